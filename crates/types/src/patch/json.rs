@@ -1,6 +1,7 @@
 //! JSON patch (RFC 6902) as the API server applies it: with limits, and with the
 //! original library's leniency (`replace` and `test` of a missing member work as on null).
 
+use crate::codec::limits::MAX_DEPTH;
 use crate::go_quote::go_quote;
 use crate::{Map, Value};
 
@@ -31,6 +32,16 @@ pub enum JsonPatchError {
     #[error("{0}")]
     Failed(String),
 }
+
+impl JsonPatchError {
+    /// Whether a `test` found another value, and nothing else is wrong.
+    pub fn is_failed_test(&self) -> bool {
+        matches!(self, Self::Failed(text) if text.starts_with(TESTING))
+    }
+}
+
+/// What the text of a failed `test` begins with.
+const TESTING: &str = "testing value";
 
 /// Applies `patch`, a list of operations, to `document`. On an error `document` is half changed.
 pub fn apply(document: &mut Value, patch: &Value) -> Result<(), JsonPatchError> {
@@ -64,7 +75,7 @@ fn one(document: &mut Value, operation: &Value, spent: &mut Spent) -> Result<(),
             let place = find(document, path).ok_or_else(|| absent_quoted("remove", path))?;
             place.remove(spent).map(drop).map_err(|why| format!("error in remove for path: '{path}': {why}"))
         }
-        "replace" => replace(document, operation),
+        "replace" => replace(document, operation, spent),
         "move" => move_on(document, operation, spent),
         "copy" => copy(document, operation, spent),
         "test" => test(document, operation),
@@ -102,10 +113,12 @@ fn value_of(operation: &Value) -> Value {
 fn add(document: &mut Value, operation: &Value, spent: &mut Spent) -> Result<(), String> {
     let path = text(operation, "path").map_err(|_| failed_to_decode("add", "path", MISSING))?;
     let place = find(document, path).ok_or_else(|| absent_quoted("add", path))?;
-    place.add(value_of(operation), spent).map_err(|why| format!("error in add for path: '{path}': {why}"))
+    let value = value_of(operation);
+    spent.nest(&value, depth(path))?;
+    place.add(value, spent).map_err(|why| format!("error in add for path: '{path}': {why}"))
 }
 
-fn replace(document: &mut Value, operation: &Value) -> Result<(), String> {
+fn replace(document: &mut Value, operation: &Value, spent: &mut Spent) -> Result<(), String> {
     let path = text(operation, "path").map_err(|why| failed_to_decode("replace", "path", &why))?;
     let value = value_of(operation);
     if path.is_empty() {
@@ -116,6 +129,7 @@ fn replace(document: &mut Value, operation: &Value) -> Result<(), String> {
         return Ok(());
     }
     let place = find(document, path).ok_or_else(|| absent("replace", "path", path))?;
+    spent.nest(&value, depth(path))?;
     match place {
         Place::Member(members, key) => {
             members.insert(key, value);
@@ -135,6 +149,9 @@ fn move_on(document: &mut Value, operation: &Value, spent: &mut Spent) -> Result
     let moved = place.remove(spent).map_err(|why| format!("error in move for path: '{key}': {why}"))?;
     let path = text(operation, "path").map_err(|why| failed_to_decode("move", "path", &why))?;
     let place = find(document, path).ok_or_else(|| absent("move", "destination path", path))?;
+    if depth(from) < depth(path) {
+        spent.nest(&moved, depth(path))?;
+    }
     place.add(moved, spent).map_err(|why| format!("error in move for path: '{path}': {why}"))
 }
 
@@ -151,6 +168,7 @@ fn copy(document: &mut Value, operation: &Value, spent: &mut Spent) -> Result<()
     };
     let path = text(operation, "path").map_err(|_| failed_to_decode("copy", "path", MISSING))?;
     let place = find(document, path).ok_or_else(|| absent("copy", "destination path", path))?;
+    spent.nest(&source, depth(path))?;
     place.add(source, spent).map_err(|why| format!("error while adding value during copy: {why}"))
 }
 
@@ -165,7 +183,7 @@ fn test(document: &mut Value, operation: &Value) -> Result<(), String> {
         let found = place.get().map_err(|why| format!("error in test for path: '{path}': {why}"))?;
         *found.unwrap_or(&Value::Null) == value
     };
-    if equal { Ok(()) } else { Err(format!("testing value {path} failed: test failed")) }
+    if equal { Ok(()) } else { Err(format!("{TESTING} {path} failed: test failed")) }
 }
 
 /// Where a pointer leads: a member that may not be there, or an item by its number's text.
@@ -247,6 +265,11 @@ fn find<'a>(document: &'a mut Value, path: &str) -> Option<Place<'a>> {
     }
 }
 
+/// How many lists and objects are around what a pointer leads to.
+fn depth(path: &str) -> usize {
+    path.matches('/').count()
+}
+
 fn unescape(part: &str) -> String {
     part.replace("~1", "/").replace("~0", "~")
 }
@@ -275,6 +298,25 @@ struct Spent {
 }
 
 impl Spent {
+    /// Refuses a value that would nest deeper than a body may when it is put `depth` levels down: a few copies of
+    /// a tree into itself are deeper than any stack. What is looked at counts as moved.
+    fn nest(&mut self, value: &Value, depth: usize) -> Result<(), String> {
+        match value {
+            Value::Array(_) | Value::Object(_) if MAX_DEPTH <= depth => {
+                Err(format!("the result is nested deeper than {MAX_DEPTH} levels"))
+            }
+            Value::Array(items) => {
+                self.shift(items.len())?;
+                items.iter().try_for_each(|item| self.nest(item, depth + 1))
+            }
+            Value::Object(members) => {
+                self.shift(members.len())?;
+                members.values().try_for_each(|member| self.nest(member, depth + 1))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Counts the items that an insertion or removal pushes aside.
     fn shift(&mut self, items: usize) -> Result<(), String> {
         self.moved += items;
@@ -518,5 +560,19 @@ mod tests {
         assert_eq!(apply(&mut value, &object(&format!("[{copy},{copy}]"))), Ok(()));
         let error = apply(&mut object(&document), &object(&format!("[{copy},{copy},{copy}]")));
         assert!(matches!(error, Err(JsonPatchError::Failed(_))));
+    }
+
+    #[test]
+    fn no_operation_nests_deeper_than_a_body_may() {
+        let nested = |levels: usize| (0..levels).fold(Value::Null, |inner, _| Value::from([("a", inner)]));
+        for op in ["add", "replace", "copy", "move"] {
+            for (levels, fits) in [(MAX_DEPTH - 300, true), (MAX_DEPTH - 299, false)] {
+                let mut document = nested(300);
+                document.set(&["b"], nested(levels));
+                let mut operation = Value::from([("op", op), ("from", "/b"), ("path", &"/a".repeat(300))]);
+                operation.set(&["value"], nested(levels));
+                assert_eq!(apply(&mut document, &vec![operation].into()).is_ok(), fits, "{op} {levels}");
+            }
+        }
     }
 }

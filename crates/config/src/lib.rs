@@ -7,6 +7,7 @@
 //! Absent on purpose: files. Callers bring bytes; when new bytes replace old ones is a table
 //! ([`encryption::reload`]) that callers act on.
 
+pub mod audit;
 pub mod encryption;
 mod error;
 mod go_duration;

@@ -1,0 +1,355 @@
+//! The Policy of audit.k8s.io/v1: which requests the audit log is told of, and at which stages.
+
+use coffer_types::codec::yaml;
+use coffer_types::meta::Meta as _;
+use coffer_types::validation::field::{FieldError, FieldErrors, Path, aggregate};
+use coffer_types::{Value, names};
+
+use crate::strict::{At, Strict};
+
+const LEVELS: [&str; 4] = ["None", "Metadata", "Request", "RequestResponse"];
+const STAGES: [&str; 4] = ["RequestReceived", "ResponseStarted", "ResponseComplete", "Panic"];
+
+/// How far a request has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// Its user is known.
+    RequestReceived,
+    /// The head of a long answer is sent.
+    ResponseStarted,
+    /// It is over.
+    ResponseComplete,
+    /// Its handler has panicked.
+    Panic,
+}
+
+impl Stage {
+    /// As policies and events have it.
+    pub fn as_str(self) -> &'static str {
+        STAGES[self as usize]
+    }
+}
+
+/// The stages at which a request is logged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Stages([bool; STAGES.len()]);
+
+impl Stages {
+    /// Whether `stage` is one of them.
+    pub fn contains(self, stage: Stage) -> bool {
+        self.0[stage as usize]
+    }
+}
+
+/// What rules look at.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Request<'a> {
+    /// Name of the user.
+    pub user: &'a str,
+    /// Groups of the user.
+    pub groups: &'a [String],
+    /// `get`, `list`, …
+    pub verb: &'a str,
+    /// The path, of a request that is about no resource.
+    pub path: Option<&'a str>,
+    /// API group.
+    pub group: &'a str,
+    /// Plural.
+    pub resource: &'a str,
+    /// Subresource, or "".
+    pub subresource: &'a str,
+    /// Namespace, or "".
+    pub namespace: &'a str,
+    /// Name, or "".
+    pub name: &'a str,
+}
+
+/// A policy that keeps the rules.
+#[derive(Debug, Default)]
+pub struct Policy {
+    omitted: Vec<String>,
+    rules: Vec<Rule>,
+}
+
+#[derive(Debug, Default)]
+struct Rule {
+    level: String,
+    users: Vec<String>,
+    groups: Vec<String>,
+    verbs: Vec<String>,
+    resources: Vec<Resources>,
+    namespaces: Vec<String>,
+    paths: Vec<String>,
+    omitted: Vec<String>,
+}
+
+#[derive(Debug, Default)]
+struct Resources {
+    group: String,
+    resources: Vec<String>,
+    names: Vec<String>,
+}
+
+impl Policy {
+    /// Reads YAML or JSON.
+    ///
+    /// # Errors
+    /// Upstream's texts. An unknown field is one too, where upstream only warns: a rule of level `None` whose
+    /// one condition is misspelt would switch the log off.
+    pub fn parse(text: &[u8]) -> Result<Self, String> {
+        let tree = yaml::decode_untyped(text).map_err(|error| format!("failed decoding: {error}"))?;
+        if (tree.object.api_version(), tree.object.kind()) != ("audit.k8s.io/v1", "Policy") {
+            return Err("failed decoding: apiVersion must be audit.k8s.io/v1, and kind Policy".to_owned());
+        }
+        let (mut policy, mut strict, root) = (Self::default(), Strict::default(), At::root());
+        for (name, value) in strict.object(&tree.object, &root, "v1.Policy") {
+            let at = root.field("Policy", name);
+            match name {
+                "apiVersion" | "kind" | "metadata" | "omitManagedFields" => {}
+                "omitStages" => policy.omitted = each(&mut strict, value, &at, "[]v1.Stage", Strict::text),
+                "rules" => policy.rules = each(&mut strict, value, &at, "[]v1.PolicyRule", Rule::read),
+                _ => strict.unknown(&root, name),
+            }
+        }
+        strict.finish(tree.strict_errors).map_err(|why| format!("failed decoding: {why}"))?;
+        let mut errors = check_stages(&policy.omitted, &Path::new("omitStages"));
+        for (index, rule) in policy.rules.iter().enumerate() {
+            rule.check(&Path::new("rules").index(index), &mut errors);
+        }
+        if !errors.is_empty() {
+            return Err(aggregate(&errors));
+        }
+        if policy.rules.is_empty() {
+            return Err("loaded illegal policy with 0 rules".to_owned());
+        }
+        Ok(policy)
+    }
+
+    /// When a request is logged, if at all. The first rule that matches decides.
+    pub fn stages(&self, request: &Request<'_>) -> Option<Stages> {
+        let rule = self.rules.iter().find(|rule| rule.matches(request))?;
+        let logged = |stage: &str| self.omitted.iter().chain(&rule.omitted).all(|omitted| omitted != stage);
+        (rule.level != "None").then(|| Stages(STAGES.map(logged)))
+    }
+
+    /// Whether a rule has the level `Request` or `RequestResponse`.
+    pub fn asks_for_bodies(&self) -> bool {
+        self.rules.iter().any(|rule| rule.level.starts_with("Request"))
+    }
+}
+
+impl Rule {
+    fn read(strict: &mut Strict, value: &Value, at: &At) -> Self {
+        let mut rule = Self::default();
+        for (name, value) in strict.object(value, at, "v1.PolicyRule") {
+            let here = at.field("PolicyRule", name);
+            let mut texts = || each(strict, value, &here, "[]string", Strict::text);
+            match name {
+                "users" => rule.users = texts(),
+                "userGroups" => rule.groups = texts(),
+                "verbs" => rule.verbs = texts(),
+                "namespaces" => rule.namespaces = texts(),
+                "nonResourceURLs" => rule.paths = texts(),
+                "omitStages" => rule.omitted = texts(),
+                "level" => rule.level = strict.text(value, &here),
+                "resources" => {
+                    rule.resources = each(strict, value, &here, "[]v1.GroupResources", Resources::read)
+                }
+                "omitManagedFields" => {}
+                _ => strict.unknown(at, name),
+            }
+        }
+        rule
+    }
+
+    fn check(&self, path: &Path, errors: &mut FieldErrors) {
+        match self.level.as_str() {
+            "" => errors.push(FieldError::required(&path.child("level"), "")),
+            level if LEVELS.contains(&level) => {}
+            level => errors.push(FieldError::not_supported(&path.child("level"), level, &LEVELS)),
+        }
+        let urls = path.child("nonResourceURLs");
+        for (index, url) in self.paths.iter().enumerate().filter(|(_, url)| *url != "*") {
+            let mut refuse = |detail| errors.push(FieldError::invalid(&urls.index(index), url, detail));
+            if !url.starts_with('/') {
+                refuse("non-resource URL rules must begin with a '/' character");
+            }
+            if url.strip_suffix('*').unwrap_or(url).contains('*') {
+                refuse("non-resource URL wildcards '*' must be the final character of the rule");
+            }
+        }
+        for resources in &self.resources {
+            resources.check(&path.child("resources"), errors);
+        }
+        errors.extend(check_stages(&self.omitted, &path.child("omitStages")));
+        if !self.paths.is_empty() && self.is_about_resources() {
+            let detail = "rules cannot apply to both regular resources and non-resource URLs";
+            errors.push(FieldError::invalid(&urls, &shown(&self.paths), detail));
+        }
+    }
+
+    fn is_about_resources(&self) -> bool {
+        !self.resources.is_empty() || !self.namespaces.is_empty()
+    }
+
+    fn matches(&self, request: &Request<'_>) -> bool {
+        let by_place = match request.path {
+            Some(path) => {
+                let covers =
+                    |url: &String| url.strip_suffix('*').map_or(url == path, |start| path.starts_with(start));
+                !self.is_about_resources() && allows(&self.paths, covers)
+            }
+            None => {
+                self.paths.is_empty()
+                    && allows(&self.namespaces, |namespace| namespace == request.namespace)
+                    && allows(&self.resources, |resources| resources.matches(request))
+            }
+        };
+        by_place
+            && allows(&self.users, |user| user == request.user)
+            && allows(&self.groups, |group| request.groups.contains(group))
+            && allows(&self.verbs, |verb| verb == request.verb)
+    }
+}
+
+impl Resources {
+    fn read(strict: &mut Strict, value: &Value, at: &At) -> Self {
+        let mut read = Self::default();
+        for (name, value) in strict.object(value, at, "v1.GroupResources") {
+            let here = at.field("GroupResources", name);
+            match name {
+                "group" => read.group = strict.text(value, &here),
+                "resources" => read.resources = each(strict, value, &here, "[]string", Strict::text),
+                "resourceNames" => read.names = each(strict, value, &here, "[]string", Strict::text),
+                _ => strict.unknown(at, name),
+            }
+        }
+        read
+    }
+
+    fn check(&self, path: &Path, errors: &mut FieldErrors) {
+        let faults = names::is_dns1123_subdomain(&self.group);
+        if !matches!(self.group.as_str(), "" | "*") && !faults.is_empty() {
+            errors.push(FieldError::invalid(&path.child("group"), &self.group, faults.join(",")));
+        }
+        if !self.names.is_empty() && self.resources.is_empty() {
+            let detail = "using resourceNames requires at least one resource";
+            errors.push(FieldError::invalid(&path.child("resourceNames"), &shown(&self.names), detail));
+        }
+    }
+
+    fn matches(&self, request: &Request<'_>) -> bool {
+        let Request { resource, subresource, .. } = *request;
+        let covers = |text: &String| match text.split_once('/') {
+            None => text == "*" || (text == resource && subresource.is_empty()),
+            Some((whole, "*")) => whole == resource,
+            Some((whole, part)) => {
+                (whole == "*" || whole == resource) && !part.is_empty() && part == subresource
+            }
+        };
+        (self.group == "*" || self.group == request.group)
+            && allows(&self.resources, covers)
+            && allows(&self.names, |name| name == request.name)
+    }
+}
+
+/// An empty list stands for everything.
+fn allows<T>(list: &[T], fits: impl FnMut(&T) -> bool) -> bool {
+    list.is_empty() || list.iter().any(fits)
+}
+
+fn each<T>(
+    strict: &mut Strict,
+    list: &Value,
+    at: &At,
+    go_type: &str,
+    read: fn(&mut Strict, &Value, &At) -> T,
+) -> Vec<T> {
+    let items = strict.list(list, at, go_type).iter().enumerate();
+    items.map(|(index, item)| read(strict, item, &at.item(index))).collect()
+}
+
+fn check_stages(stages: &[String], path: &Path) -> FieldErrors {
+    let wrong = stages.iter().enumerate().filter(|(_, stage)| !STAGES.contains(&stage.as_str()));
+    let detail = format!("allowed stages are {}", STAGES.join(","));
+    wrong.map(|(index, stage)| FieldError::invalid(&path.index(index), stage, &detail)).collect()
+}
+
+fn shown(texts: &[String]) -> Value {
+    Value::Array(texts.iter().map(|text| text.as_str().into()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(rest: &str) -> Result<Policy, String> {
+        Policy::parse(format!("apiVersion: audit.k8s.io/v1\nkind: Policy\n{rest}").as_bytes())
+    }
+
+    /// After upstream's TestChecker.
+    #[test]
+    fn a_rule_matches_as_upstream() {
+        let groups = ["humans".to_owned()];
+        let asks = Request { user: "u", groups: &groups, verb: "get", ..Request::default() };
+        let pod = Request { resource: "pods", namespace: "default", name: "a", ..asks };
+        let requests = [
+            ("pod", pod),
+            ("log", Request { subresource: "log", ..pod }),
+            (
+                "role",
+                Request { group: "rbac.authorization.k8s.io", resource: "clusterroles", name: "b", ..asks },
+            ),
+            ("path", Request { path: Some("/logs/a"), ..asks }),
+        ];
+        for (rule, expected) in [
+            ("users: [u], userGroups: [humans], verbs: [get]", "pod log role path"),
+            ("users: [v]", ""),
+            ("userGroups: [machines]", ""),
+            ("verbs: [create]", ""),
+            ("namespaces: ['']", "role"),
+            ("resources: [{group: ''}]", "pod log"),
+            ("resources: [{resources: [pods]}]", "pod"),
+            ("resources: [{resources: [pods/log]}]", "log"),
+            ("resources: [{resources: ['*/log']}]", "log"),
+            ("resources: [{resources: ['pods/*']}]", "pod log"),
+            ("resources: [{group: '*', resources: ['*'], resourceNames: [b]}]", "role"),
+            ("nonResourceURLs: ['/logs*']", "path"),
+            ("nonResourceURLs: [/logs]", ""),
+        ] {
+            let policy = parse(&format!("rules: [{{level: Metadata, {rule}}}]")).expect(rule);
+            let logged = requests.iter().filter(|(_, request)| policy.stages(request).is_some());
+            assert_eq!(logged.map(|(name, _)| *name).collect::<Vec<_>>().join(" "), expected, "{rule}");
+        }
+    }
+
+    #[test]
+    fn the_first_rule_decides_and_omitted_stages_add_up() {
+        let text = "omitStages: [Panic]\nrules: [{level: None, verbs: [get]}, {level: Request, omitStages: [RequestReceived]}]";
+        let policy = parse(text).expect("a policy");
+        assert_eq!(policy.stages(&Request { verb: "get", ..Request::default() }), None);
+        assert_eq!(policy.stages(&Request::default()), Some(Stages([false, true, true, false])));
+        assert!(policy.asks_for_bodies());
+    }
+
+    /// After upstream's TestValidatePolicy.
+    #[test]
+    fn a_wrong_policy_is_refused_with_its_field() {
+        for (rules, expected) in [
+            ("", "loaded illegal policy with 0 rules"),
+            ("{}", "rules[0].level: Required value"),
+            ("{level: All}", "rules[0].level: Unsupported value: \"All\""),
+            ("{level: None, user: [a]}", "unknown field \"rules[0].user\""),
+            ("{level: None, users: a}", "PolicyRule.rules.users of type []string"),
+            ("{level: None, nonResourceURLs: [logs]}", "must begin with a '/' character"),
+            ("{level: None, nonResourceURLs: ['/*/a']}", "must be the final character"),
+            ("{level: None, nonResourceURLs: [/a], namespaces: [a]}", "cannot apply to both"),
+            ("{level: None, resources: [{group: apps/v1}]}", "rules[0].resources.group: Invalid value"),
+            ("{level: None, resources: [{resourceNames: [a]}]}", "requires at least one resource"),
+            ("{level: None, omitStages: [End]}", "rules[0].omitStages[0]: Invalid value: \"End\""),
+        ] {
+            let error = parse(&format!("rules: [{rules}]")).expect_err(rules);
+            assert!(error.contains(expected), "{rules}: {error}");
+        }
+    }
+}

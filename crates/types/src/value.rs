@@ -37,6 +37,16 @@ pub enum Value {
 }
 
 impl Value {
+    /// The items of the list at `path`; none where there is no list.
+    pub fn items_at(&self, path: &[&str]) -> &[Value] {
+        self.at(path).and_then(Value::as_array).unwrap_or_default()
+    }
+
+    /// The member `key`, unless it is absent or null.
+    pub fn present(&self, key: &str) -> Option<&Value> {
+        self.get(key).filter(|member| !member.is_null())
+    }
+
     /// An empty object.
     pub fn object() -> Self {
         Self::Object(Map::new())

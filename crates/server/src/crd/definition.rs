@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use coffer_lang::cel::limits::PER_OBJECT;
 use coffer_types::names::{is_dns1035_label, is_dns1123_subdomain};
 use coffer_types::validation::field::{FieldError, FieldErrors, Path, Shown, go_json};
+use coffer_types::validation::webhook::{check_service, check_url};
 use coffer_types::{Map, Value};
 
 use super::names::is_established;
@@ -657,10 +658,10 @@ fn check_conversion(conversion: &Value, rules: ConversionRules, path: &Path, err
                     match (found("url"), found("service")) {
                         (Some(url), None) => {
                             let url = url.as_str().unwrap_or_default();
-                            errors.extend(webhook::check_url(&client_path.child("url"), url));
+                            errors.extend(check_url(&client_path.child("url"), url));
                         }
                         (None, Some(service)) => {
-                            errors.extend(webhook::check_service(&client_path.child("service"), service));
+                            errors.extend(check_service(&client_path.child("service"), service));
                         }
                         _ => {
                             let detail = "exactly one of url or service is required";

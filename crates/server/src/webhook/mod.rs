@@ -12,5 +12,5 @@ mod version;
 pub(crate) use self::client::WebhookClient;
 pub(crate) use self::pieces::Pieces;
 pub(crate) use self::service::{Resolve, Services};
-pub(crate) use self::target::{Target, check_bundle, check_service, check_url};
+pub(crate) use self::target::{Target, check_bundle};
 pub(crate) use self::version::ReviewVersion;

@@ -15,6 +15,7 @@ pub mod rbac;
 pub mod secret;
 #[cfg(test)]
 pub(crate) mod testing;
+pub mod webhook;
 
 use crate::Value;
 use crate::names;

@@ -1,88 +1,93 @@
 //! Who is asked about a write: webhooks, policies and their bindings, as they are stored.
 
-use super::check::{is_set, list, number, required};
+use std::collections::BTreeSet;
+
+use super::admission_rules::{self, match_resources, selectors, word};
+use super::check::{list, number, one_of, required, selector, subdomain};
 use super::{CLUSTER, Generation, KindRules, SPEC, Status};
 use crate::Value;
+use crate::meta::{Meta as _, split_api_version};
 use crate::names;
-use crate::validation::field::{FieldError, FieldErrors, Path, go_quote};
-use crate::validation::meta::{invalid_each, label_selector};
+use crate::validation::field::{FieldError, FieldErrors, Path};
+use crate::validation::meta::invalid_each;
+use crate::validation::webhook::{check_service, check_url};
 
 const ADMISSION: KindRules = KindRules { group: "admissionregistration.k8s.io", ..CLUSTER };
 const WEBHOOKS: Generation = Generation::Of(&[&["webhooks"]]);
 const REVIEW_VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 
+const FAILURE_POLICIES: [&str; 2] = ["Fail", "Ignore"];
+/// How names end that upstream keeps for what it reads from files.
+const STATIC: &str = ".static.k8s.io";
+
 pub(super) const KINDS: &[KindRules] = &[
     KindRules {
         kind: "ValidatingWebhookConfiguration",
         generation: WEBHOOKS,
-        validate: webhooks,
+        validate: |new, errors| created(webhooks, new, errors),
         validate_update: |new, _, errors| webhooks(new, errors),
         ..ADMISSION
     },
     KindRules {
         kind: "MutatingWebhookConfiguration",
         generation: WEBHOOKS,
-        validate: webhooks,
+        validate: |new, errors| created(webhooks, new, errors),
         validate_update: |new, _, errors| webhooks(new, errors),
         ..ADMISSION
     },
     KindRules {
         kind: "ValidatingAdmissionPolicy",
-        status: Status::Apart,
         generation: SPEC,
-        validate: policy,
+        validate: |new, errors| created(policy, new, errors),
         validate_update: |new, _, errors| policy(new, errors),
+        status: Status::Apart,
+        validate_status: |new, _, errors| type_checking(new, errors),
         ..ADMISSION
     },
     KindRules {
         kind: "ValidatingAdmissionPolicyBinding",
         generation: SPEC,
-        validate: |object, errors| {
-            required(object, &["spec", "policyName"], errors);
-            if list(object, &["spec", "validationActions"]).is_empty() {
-                errors.push(FieldError::required(&Path::of(&["spec", "validationActions"]), ""));
-            }
-        },
-        validate_update: |new, _, errors| required(new, &["spec", "policyName"], errors),
+        validate: |new, errors| created(binding, new, errors),
+        validate_update: |new, _, errors| binding(new, errors),
         ..ADMISSION
     },
     KindRules {
         kind: "MutatingAdmissionPolicy",
         generation: SPEC,
-        validate: policy,
+        validate: |new, errors| created(policy, new, errors),
         validate_update: |new, _, errors| policy(new, errors),
         ..ADMISSION
     },
     KindRules {
         kind: "MutatingAdmissionPolicyBinding",
         generation: SPEC,
-        validate: |object, errors| required(object, &["spec", "policyName"], errors),
-        validate_update: |new, _, errors| required(new, &["spec", "policyName"], errors),
+        validate: |new, errors| created(binding, new, errors),
+        validate_update: |new, _, errors| binding(new, errors),
         ..ADMISSION
     },
 ];
 
+fn created(check: fn(&Value, &mut FieldErrors), object: &Value, errors: &mut FieldErrors) {
+    check(object, errors);
+    if object.name().ends_with(STATIC) {
+        let detail = format!(
+            "names ending with \"{STATIC}\" are reserved for static manifest-based configurations and cannot be managed via the API"
+        );
+        errors.push(FieldError::invalid(&Path::of(&["metadata", "name"]), object.name(), detail));
+    }
+}
+
 fn webhooks(object: &Value, errors: &mut FieldErrors) {
-    let mut seen = Vec::new();
+    let mut seen = BTreeSet::new();
     for (index, hook) in list(object, &["webhooks"]).iter().enumerate() {
         let path = Path::new("webhooks").index(index);
         let name = hook.str_at(&["name"]);
         webhook_name(name, &path.child("name"), errors);
-        if seen.contains(&name) {
-            errors.push(FieldError::duplicate(&path.child("name"), name));
+        for (index, rule) in list(hook, &["rules"]).iter().enumerate() {
+            admission_rules::rule(rule, &path.child("rules").index(index), errors);
         }
-        seen.push(name);
-        for (field, allowed) in [
-            ("failurePolicy", ["Fail", "Ignore"]),
-            ("matchPolicy", ["Equivalent", "Exact"]),
-            ("reinvocationPolicy", ["IfNeeded", "Never"]),
-        ] {
-            if let Some(value) = hook.get(field).and_then(Value::as_str)
-                && !allowed.contains(&value)
-            {
-                errors.push(FieldError::not_supported(&path.child(field), value, &allowed));
-            }
-        }
+        word(hook, &path, "failurePolicy", &FAILURE_POLICIES, errors);
+        word(hook, &path, "matchPolicy", &admission_rules::MATCH_POLICIES, errors);
         let effects = ["None", "NoneOnDryRun"];
         match hook.get("sideEffects").and_then(Value::as_str) {
             None => {
@@ -100,13 +105,13 @@ fn webhooks(object: &Value, errors: &mut FieldErrors) {
             let detail = "the timeout value must be between 1 and 30 seconds";
             errors.push(FieldError::invalid(&path.child("timeoutSeconds"), seconds, detail));
         }
-        for field in ["namespaceSelector", "objectSelector"] {
-            if let Some(selector) = hook.get(field) {
-                errors.extend(label_selector(selector, &path.child(field)));
-            }
-        }
+        selectors(hook, &path, errors);
+        word(hook, &path, "reinvocationPolicy", &["IfNeeded", "Never"], errors);
         client(hook, &path.child("clientConfig"), errors);
         review_versions(hook, &path.child("admissionReviewVersions"), errors);
+        if !name.is_empty() && !seen.insert(name) {
+            errors.push(FieldError::duplicate(&path.child("name"), name));
+        }
     }
 }
 
@@ -125,36 +130,10 @@ fn webhook_name(name: &str, path: &Path, errors: &mut FieldErrors) {
 }
 
 fn client(hook: &Value, path: &Path, errors: &mut FieldErrors) {
-    let (url, service) = (["clientConfig", "url"], ["clientConfig", "service"]);
-    match (is_set(hook, &url), is_set(hook, &service)) {
-        (true, false) => {
-            let text = hook.str_at(&url);
-            let scheme = text.split_once("://").map_or("", |(scheme, _)| scheme);
-            let form = "desired format: https://host[/path]";
-            if scheme != "https" {
-                let detail = format!("'https' is the only allowed URL scheme; {form}");
-                errors.push(FieldError::invalid(&path.child("url"), scheme, detail));
-            }
-            let host =
-                text.split_once("://").map_or("", |(_, rest)| rest).split('/').next().unwrap_or_default();
-            if host.is_empty() {
-                let detail = format!("host must be specified; {form}");
-                errors.push(FieldError::invalid(&path.child("url"), host, detail));
-            }
-        }
-        (false, true) => {
-            for field in ["name", "namespace"] {
-                if hook.str_at(&["clientConfig", "service", field]).is_empty() {
-                    errors.push(FieldError::required(&path.child("service").child(field), ""));
-                }
-            }
-            if let Some(port) = number(hook, &["clientConfig", "service", "port"]) {
-                for fault in names::is_port_number(port) {
-                    let path = path.child("service").child("port");
-                    errors.push(FieldError::invalid(&path, port, format!("port is not valid: {fault}")));
-                }
-            }
-        }
+    let part = |name: &str| hook.get("clientConfig").and_then(|config| config.present(name));
+    match (part("url").and_then(Value::as_str), part("service")) {
+        (Some(url), None) => errors.extend(check_url(&path.child("url"), url)),
+        (None, Some(service)) => errors.extend(check_service(&path.child("service"), service)),
         _ => {
             let detail = "exactly one of url or service is required";
             errors.push(FieldError::required(path, detail));
@@ -169,13 +148,14 @@ fn review_versions(hook: &Value, path: &Path, errors: &mut FieldErrors) {
         return errors.push(FieldError::required(path, detail));
     }
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let mut seen = BTreeSet::new();
     for (index, version) in versions.iter().enumerate() {
         let version = text(version);
         let path = path.index(index);
-        errors.extend(invalid_each(names::is_dns1035_label(&version), &path, &version));
-        if versions[..index].iter().any(|other| text(other) == version) {
-            let detail = format!("duplicate version {}", go_quote(&version));
-            errors.push(FieldError::invalid(&path, &version, detail));
+        if seen.insert(version.clone()) {
+            errors.extend(invalid_each(names::is_dns1035_label(&version), &path, &version));
+        } else {
+            errors.push(FieldError::invalid(&path, &version, "duplicate version"));
         }
     }
     if !versions.iter().any(|version| REVIEW_VERSIONS.contains(&text(version).as_str())) {
@@ -184,17 +164,117 @@ fn review_versions(hook: &Value, path: &Path, errors: &mut FieldErrors) {
     }
 }
 
+fn in_spec<'v>(object: &'v Value, field: &str) -> (Option<&'v Value>, Path) {
+    (object.get("spec").and_then(|spec| spec.present(field)), Path::of(&["spec", field]))
+}
+
+fn mutates(object: &Value) -> bool {
+    object.kind().starts_with("Mutating")
+}
+
+/// All of a policy that stands before its expressions.
 fn policy(object: &Value, errors: &mut FieldErrors) {
-    if let Some(policy) = object.at(&["spec", "failurePolicy"]).and_then(Value::as_str)
-        && !["Fail", "Ignore"].contains(&policy)
-    {
-        let path = Path::of(&["spec", "failurePolicy"]);
-        errors.push(FieldError::not_supported(&path, policy, &["Fail", "Ignore"]));
+    one_of(object, &["spec", "failurePolicy"], &FAILURE_POLICIES, errors);
+    if let (Some(kind), path) = in_spec(object, "paramKind") {
+        param_kind(kind, &path, errors);
     }
-    if !is_set(object, &["spec", "matchConstraints"]) {
-        errors.push(FieldError::required(&Path::of(&["spec", "matchConstraints"]), ""));
-    } else if list(object, &["spec", "matchConstraints", "resourceRules"]).is_empty() {
-        let path = Path::of(&["spec", "matchConstraints", "resourceRules"]);
+    let (constraints, path) = in_spec(object, "matchConstraints");
+    let Some(constraints) = constraints else { return errors.push(FieldError::required(&path, "")) };
+    match_resources(constraints, mutates(object), &path, errors);
+    if list(constraints, &["resourceRules"]).is_empty() {
+        errors.push(FieldError::required(&path.child("resourceRules"), ""));
+    }
+}
+
+fn param_kind(param: &Value, path: &Path, errors: &mut FieldErrors) {
+    let joined = |at: &Path, value: &str, before: &str, faults: Vec<String>| {
+        (!faults.is_empty()).then(|| FieldError::invalid(at, value, format!("{before}{}", faults.join(","))))
+    };
+    let (api_version, at) = (param.str_at(&["apiVersion"]), path.child("apiVersion"));
+    if api_version.is_empty() {
+        errors.push(FieldError::required(&at, ""));
+    } else if 1 < api_version.matches('/').count() {
+        let detail = format!("unexpected GroupVersion string: {api_version}");
+        errors.push(FieldError::invalid(&at, api_version, detail));
+    } else {
+        let (group, version) = split_api_version(api_version);
+        if !group.is_empty() {
+            errors.extend(joined(&at, group, "", names::is_dns1123_subdomain(group)));
+        }
+        match version {
+            "" => errors.push(FieldError::invalid(&at, api_version, "version must be specified")),
+            _ => errors.extend(joined(&at, version, "", names::is_dns1035_label(version))),
+        }
+    }
+    let (at, before) = (path.child("kind"), "may have mixed case, but should otherwise match: ");
+    match param.str_at(&["kind"]) {
+        "" => errors.push(FieldError::required(&at, "")),
+        kind => errors.extend(joined(&at, kind, before, names::is_dns1035_label(&kind.to_lowercase()))),
+    }
+}
+
+fn type_checking(policy: &Value, errors: &mut FieldErrors) {
+    const WARNINGS: [&str; 3] = ["status", "typeChecking", "expressionWarnings"];
+    for (index, warning) in list(policy, &WARNINGS).iter().enumerate() {
+        let missing = ["warning", "fieldRef"].into_iter().filter(|field| warning.str_at(&[field]).is_empty());
+        let path = Path::of(&WARNINGS).index(index);
+        errors.extend(missing.map(|field| FieldError::required(&path.child(field), "")));
+    }
+}
+
+fn binding(object: &Value, errors: &mut FieldErrors) {
+    const POLICY: [&str; 2] = ["spec", "policyName"];
+    match object.str_at(&POLICY) {
+        "" => required(object, &POLICY, errors),
+        _ => subdomain(object, &POLICY, errors),
+    }
+    param_ref(object, errors);
+    if let (Some(resources), path) = in_spec(object, "matchResources") {
+        match_resources(resources, mutates(object), &path, errors);
+    }
+    if !mutates(object) {
+        actions(object, errors);
+    }
+}
+
+fn param_ref(binding: &Value, errors: &mut FieldErrors) {
+    const EXCLUSIVE: &str = "name and selector are mutually exclusive";
+    const NOT_FOUND: [&str; 3] = ["spec", "paramRef", "parameterNotFoundAction"];
+    let (Some(reference), path) = in_spec(binding, "paramRef") else { return };
+    let (name, selects) = (reference.str_at(&["name"]), reference.present("selector").is_some());
+    let both =
+        |field| (selects && !name.is_empty()).then(|| FieldError::forbidden(&path.child(field), EXCLUSIVE));
+    errors.extend(invalid_each(names::is_path_segment(name), &path.child("name"), name));
+    errors.extend(both("name"));
+    selector(binding, &["spec", "paramRef", "selector"], errors);
+    errors.extend(both("selector"));
+    if name.is_empty() && !selects {
+        errors.push(FieldError::required(&path, "one of name or selector must be specified"));
+    }
+    match binding.str_at(&NOT_FOUND) {
+        "" => required(binding, &NOT_FOUND, errors),
+        _ => one_of(binding, &NOT_FOUND, &["Deny", "Allow"], errors),
+    }
+}
+
+fn actions(binding: &Value, errors: &mut FieldErrors) {
+    const KNOWN: [&str; 3] = ["Audit", "Deny", "Warn"];
+    let (actions, path) = in_spec(binding, "validationActions");
+    let actions = actions.unwrap_or(&Value::Null);
+    let mut seen = BTreeSet::new();
+    for (index, action) in list(actions, &[]).iter().filter_map(Value::as_str).enumerate() {
+        if !KNOWN.contains(&action) {
+            errors.push(FieldError::not_supported(&path.index(index), action, &KNOWN));
+        }
+        if !seen.insert(action) {
+            errors.push(FieldError::duplicate(&path.index(index), action));
+        }
+    }
+    if seen.contains("Deny") && seen.contains("Warn") {
+        let detail = "must not contain both Deny and Warn (repeating the same validation failure information in the API response and headers serves no purpose)";
+        errors.push(FieldError::invalid(&path, actions, detail));
+    }
+    if seen.is_empty() {
         errors.push(FieldError::required(&path, ""));
     }
 }

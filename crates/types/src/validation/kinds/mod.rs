@@ -6,6 +6,7 @@
 //! to upstream's strategies by `tests/golden/kinds`.
 
 mod admission;
+mod admission_rules;
 mod api_service;
 mod check;
 mod cluster;
@@ -17,7 +18,7 @@ mod storage;
 mod workloads;
 
 pub use self::cluster::system_priority_classes;
-pub(crate) use self::selector::selector_text;
+pub use self::selector::selector_text;
 
 use crate::names::{self, NameRule};
 use crate::schema;

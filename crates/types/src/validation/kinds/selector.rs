@@ -4,7 +4,7 @@ use crate::Value;
 use crate::validation::kinds::check::list;
 
 /// A selector as text, its parts ordered by key.
-pub(crate) fn selector_text(selector: &Value) -> String {
+pub fn selector_text(selector: &Value) -> String {
     let mut parts: Vec<(String, String)> = Vec::new();
     let is_label_selector =
         selector.get("matchLabels").is_some() || selector.get("matchExpressions").is_some();

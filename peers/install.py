@@ -14,6 +14,7 @@ SoftHSM and the oldest etcd come from Debian with apt-get, and are only unpacked
 import fnmatch
 import hashlib
 import io
+import json
 import os
 import pathlib
 import re
@@ -70,6 +71,14 @@ KUBERNETES_FLAGS = " ".join(
 )
 
 EXTERNAL_SECRETS = "github.com/external-secrets/external-secrets"
+# Files of Go modules: name -> (module and version, its checksum, the file).
+FILES = {
+    "external-secrets-crds": (
+        f"{EXTERNAL_SECRETS}@v1.3.2",
+        "h1:u2J8RjlHIeF0oZCqtl92adI/uZWUwOesJIDkfql6LqQ=",
+        "deploy/crds/bundle.yaml",
+    ),
+}
 
 # Go programs: name -> (module folder, package, linker flags). The folders of our own
 # programs hold one main package each.
@@ -103,7 +112,7 @@ for folder in sorted((HERE / "go").iterdir()):
 
 
 def main(arguments):
-    names = [*WHEELS, *CARRIED, *DEBS, *PROGRAMS]
+    names = [*WHEELS, *CARRIED, *DEBS, *FILES, *PROGRAMS]
     if "--list" in arguments:
         print("\n".join(names))
         return 0
@@ -130,6 +139,8 @@ def main(arguments):
     for name in wanted:
         if name in DEBS:
             install_debs(name)
+        if name in FILES:
+            install_file(name)
     programs = [name for name in wanted if name in PROGRAMS]
     if programs:
         go = find_go()
@@ -192,6 +203,17 @@ def install_debs(name):
     link.unlink(missing_ok=True)
     link.symlink_to(folder / program)
     stamp(name, " ".join(packages))
+
+
+def install_file(name):
+    module, checksum, path = FILES[name]
+    if stamped(name, checksum, BIN / name):
+        return
+    found = json.loads(run([find_go(), "mod", "download", "-json", module], cwd=CACHE, stdout=subprocess.PIPE).stdout)
+    if found["Sum"] != checksum:
+        sys.exit(f"peers/install.py: {module} has the checksum {found['Sum']}, not {checksum}")
+    shutil.copyfile(pathlib.Path(found["Dir"]) / path, BIN / name)
+    stamp(name, checksum)
 
 
 def pip(*requirements):
@@ -276,6 +298,7 @@ def run(command, **options):
     done = subprocess.run(command, stdin=subprocess.DEVNULL, check=False, **options)
     if done.returncode != 0:
         sys.exit(f"peers/install.py: {' '.join(command[:4])} … ended with {done.returncode}")
+    return done
 
 
 if __name__ == "__main__":

@@ -34,6 +34,12 @@ pub(crate) fn clients() -> anyhow::Result<()> {
     measure("clients")
 }
 
+/// Writes under many policies beside kube-apiserver, and hostile rules on each path that evaluates CEL.
+pub(crate) fn admission() -> anyhow::Result<()> {
+    install(&["etcd", "kube-apiserver", "kubectl", "load"])?;
+    measure("admission")
+}
+
 /// Values on their way to and from storage beside the code of kube-apiserver, against their targets.
 pub(crate) fn transform() -> anyhow::Result<()> {
     install(&["kms", "transform"])?;

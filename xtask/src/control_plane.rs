@@ -22,7 +22,8 @@ pub(crate) const SERVICE: &str = "10.96.0.1";
 /// Addresses of Services.
 const SERVICES: &str = "10.96.0.0/16";
 /// The controllers that are coffer's own.
-const OURS: [&str; 7] = [
+const OURS: [&str; 8] = [
+    "validatingadmissionpolicy-status-controller",
     "namespace-controller",
     "garbage-collector-controller",
     "serviceaccount-controller",

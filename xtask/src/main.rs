@@ -38,7 +38,7 @@ cargo xtask TASK
                          beside kube-controller-manager; --alone: those that need none of its controllers
   conformance node [--focus EXPRESSION]
                          the stock kubelet and kube-scheduler, and the conformance tests of Secrets, projected
-                         volumes and service accounts on their node; needs root
+                         volumes, service accounts and webhooks on their node; needs root
   conformance clients [--changes N]
                          programs built on client-go and controller-runtime, through N changes each (20000)
   conformance operator   the External Secrets Operator, unmodified: its controller's suite, and its binary beside
@@ -54,6 +54,8 @@ cargo xtask TASK
   bench transform        encryption and decryption beside the code of kube-apiserver, with targets
   bench cel              rules compiled and evaluated beside the environment of kube-apiserver, with targets;
                          time and memory of hostile ones, with limits
+  bench admission        writes under 50 policies and 64 match conditions beside kube-apiserver, with targets;
+                         hostile rules on each path that evaluates CEL, with limits
   bench audit            the audit of a snapshot of 1 GiB beside etcdutl
   bench demo             the time until the demo's first file, and its memory, against their limits
   bench build            a release build into an empty directory, against its limit
@@ -112,6 +114,7 @@ fn main() -> ExitCode {
         ["bench", "store"] => bench::store(),
         ["bench", "clients"] => bench::clients(),
         ["bench", "transform"] => bench::transform(),
+        ["bench", "admission"] => bench::admission(),
         ["bench", "cel"] => bench::cel(),
         ["bench", "audit"] => bench::audit(),
         ["bench", "demo"] => bench::demo(),

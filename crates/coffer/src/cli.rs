@@ -254,7 +254,7 @@ pub(crate) struct Apiserver {
     #[arg(long, value_name = "FILE", required = true)]
     pub(crate) service_account_key_file: Vec<PathBuf>,
 
-    /// Client certificate for kubelets; without it there are no logs of pods
+    /// Client certificate for kubelets; without it there is no logs, exec, attach or port-forward
     #[arg(long, value_name = "FILE", requires_all = ["kubelet_client_key", "kubelet_certificate_authority"])]
     pub(crate) kubelet_client_certificate: Option<PathBuf>,
 
@@ -282,6 +282,14 @@ pub(crate) struct Apiserver {
     /// Admission plugins beside those that are always on: OwnerReferencesPermissionEnforcement
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     pub(crate) enable_admission_plugins: Vec<String>,
+
+    /// Policy (audit.k8s.io/v1) that says which requests are logged; bodies never are
+    #[arg(long, value_name = "FILE", requires = "audit_log_path")]
+    pub(crate) audit_policy_file: Option<PathBuf>,
+
+    /// File that audit events are appended to, one a line; - is standard output
+    #[arg(long, value_name = "FILE", requires = "audit_policy_file")]
+    pub(crate) audit_log_path: Option<PathBuf>,
 }
 
 /// `coffer watch`.

@@ -12,6 +12,7 @@ use coffer_types::time::Clock;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
+use crate::audit_log::AuditLog;
 use crate::health::HealthCheck;
 use crate::kubelet::Kubelets;
 use crate::metrics::Metrics;
@@ -21,6 +22,7 @@ use crate::resources::custom::CustomResources;
 use crate::resources::objects::StoredObjects;
 use crate::resources::printer::Printer;
 use crate::resources::row::Built;
+use crate::resources::scale::Scale;
 use crate::resources::strategy::{self, Strategy};
 use crate::resources::{Resource, Resources};
 use crate::serve::pipeline::Pipeline;
@@ -31,6 +33,9 @@ use crate::standard_checks;
 use crate::state::Server;
 pub use crate::state::{Answer, Make, Route};
 use crate::wire::{StorageCodec, Wire};
+
+/// The warning of the one deprecated kind that is served.
+const ENDPOINTS: &str = "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice";
 
 /// What a server is made of. What is stored needs only the first three.
 pub struct ApiServerConfig {
@@ -71,8 +76,10 @@ pub struct Policy {
     pub routes: Vec<Route>,
     /// More health checks.
     pub health_checks: Vec<Arc<dyn HealthCheck>>,
-    /// Who asks kubelets; without it there are no logs of pods.
+    /// Who asks kubelets; without it there are no logs of pods, and no streams into them.
     pub kubelets: Option<Kubelets>,
+    /// Where requests are recorded.
+    pub audit_log: Option<AuditLog>,
 }
 
 /// A running API server.
@@ -151,7 +158,7 @@ impl Foundation {
         });
         objects.connect(Arc::clone(&server));
         CustomResources::start(Arc::clone(&server), Arc::clone(&storage), objects);
-        let pipeline = Arc::new(Pipeline::new(Arc::clone(&server)));
+        let pipeline = Arc::new(Pipeline::new(Arc::clone(&server), policy.audit_log));
         ApiServer { pipeline, server, storage }
     }
 }
@@ -161,7 +168,7 @@ fn built_in(
     built: &Built,
     registries: &BTreeMap<(String, String), Arc<dyn Registry>>,
     create_only: &BTreeMap<String, Arc<dyn CreateOnly>>,
-    logs: bool,
+    kubelets: bool,
 ) -> Option<Resource> {
     let strategy: Arc<dyn Strategy> = if built.group == "apiextensions.k8s.io" {
         Arc::new(crate::resources::custom::DefinitionStrategy)
@@ -177,11 +184,11 @@ fn built_in(
     }
     let mut create_only_subresources = BTreeMap::new();
     info.subresources.retain(|subresource| {
-        if matches!(subresource.name.as_str(), "status" | "finalize" | "binding" | "approval") {
+        if matches!(subresource.name.as_str(), "status" | "finalize" | "binding" | "approval" | "scale") {
             return true;
         }
-        if subresource.name == "log" {
-            return logs;
+        if matches!(subresource.name.as_str(), "log" | "attach" | "exec" | "portforward") {
+            return kubelets;
         }
         // What nobody answers is not listed.
         let key = format!("{}/{}", built.plural, subresource.name);
@@ -191,6 +198,7 @@ fn built_in(
         })
     });
     Some(Resource {
+        scale: Scale::built_in(&info).map(Box::new),
         info,
         registry,
         wire,
@@ -198,9 +206,8 @@ fn built_in(
         create_only: answerer,
         create_only_subresources,
         printer: Printer::BuiltIn(built.group, built.kind),
-        scale: None,
         terminating: false,
-        deprecation: None,
+        deprecation: (built.kind == "Endpoints").then(|| ENDPOINTS.to_owned()),
         definition_version: String::new(),
     })
 }

@@ -1,10 +1,10 @@
-//! What the server asks kubelets: the logs of containers.
+//! What the server asks kubelets: the logs of containers, and streams into them.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use coffer_types::Value;
-use http::Request;
+use http::{HeaderMap, Method, Request};
 use http_body_util::Empty;
 use hyper::body::Incoming;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
@@ -85,15 +85,29 @@ impl Kubelets {
         let port = node.at(&["status", "daemonEndpoints", "kubeletEndpoint", "Port"]).and_then(Value::as_i64);
         let port = port.filter(|port| *port > 0).unwrap_or(DEFAULT_PORT);
         let host = found.str_at(&["address"]);
+        // A node writes its own address: it must not be able to choose the path at another's kubelet with it.
+        if !host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:".contains(&byte)) {
+            return Err(format!("the node's address {} is no host", crate::quote(host)));
+        }
         Ok(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
     }
 
     /// The kubelet's answer, as it comes.
-    pub(crate) async fn get(&self, address: &str, path: &str) -> Result<http::Response<Incoming>, String> {
+    pub(crate) async fn ask(
+        &self,
+        method: Method,
+        address: &str,
+        path: &str,
+        headers: HeaderMap,
+    ) -> Result<http::Response<Incoming>, String> {
         let url = format!("https://{address}{path}");
-        let failed = |why: &str| format!("Get {}: {why}", crate::quote(&url));
-        let request =
-            Request::get(&url).body(Empty::new()).map_err(|_| failed("the address is not valid"))?;
+        let verb = if method == Method::GET { "Get" } else { "Post" };
+        // Without the query: a command may hold what is secret.
+        let failed =
+            |why: &str| format!("{verb} {}: {why}", crate::quote(url.split('?').next().unwrap_or_default()));
+        let request = Request::builder().method(method).uri(&url).body(Empty::new());
+        let mut request = request.map_err(|_| failed("the address is not valid"))?;
+        *request.headers_mut() = headers;
         self.client.request(request).await.map_err(|error| {
             let mut cause: &dyn std::error::Error = &error;
             while let Some(deeper) = cause.source() {

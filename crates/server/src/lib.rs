@@ -4,6 +4,7 @@
 
 pub mod admission;
 pub mod api;
+pub mod audit_log;
 pub mod authn;
 pub mod authz;
 pub mod body;
@@ -36,6 +37,7 @@ pub mod service_addresses;
 mod standard_checks;
 mod state;
 pub mod tokens;
+mod trail;
 pub mod virtual_resources;
 mod webhook;
 mod wire;

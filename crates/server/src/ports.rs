@@ -8,13 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use coffer_lang::label_selector::LabelSelector;
 use coffer_runtime::metrics::Registry;
+use coffer_types::fields::Schema;
 use coffer_types::meta::GroupVersionKind;
 use coffer_types::{Status, Value};
 use futures::stream::BoxStream;
 use tokio_util::sync::CancellationToken;
 
 pub use crate::reinvocation::Reinvocation;
+pub use crate::trail::Trail;
 
 /// Who asks.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -27,6 +30,25 @@ pub struct UserInfo {
     pub groups: Vec<String>,
     /// Extra attributes.
     pub extra: BTreeMap<String, Vec<String>>,
+}
+
+impl UserInfo {
+    /// As reviews and audit events have it.
+    pub(crate) fn to_value(&self) -> Value {
+        let texts = |texts: &[String]| {
+            Value::from(texts.iter().map(|text| text.as_str().into()).collect::<Vec<Value>>())
+        };
+        let mut told = Value::object();
+        told.set_str(&["username"], &self.name);
+        told.set_str(&["uid"], &self.uid);
+        if !self.groups.is_empty() {
+            told.set(&["groups"], texts(&self.groups));
+        }
+        for (key, values) in &self.extra {
+            told.set(&["extra", key], texts(values));
+        }
+        told
+    }
 }
 
 /// What authentication looks at.
@@ -135,7 +157,7 @@ pub trait Authorizer: Send + Sync + 'static {
     async fn authorize(&self, attributes: &Attributes) -> (Decision, Option<String>);
 }
 
-/// `CREATE`, `UPDATE` or `DELETE`.
+/// `CREATE`, `UPDATE`, `DELETE` or `CONNECT`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
     /// A new object.
@@ -144,6 +166,8 @@ pub enum Operation {
     Update,
     /// A deletion.
     Delete,
+    /// A stream into a pod; the object is its options.
+    Connect,
 }
 
 /// What admission looks at.
@@ -174,6 +198,8 @@ pub struct Context<'a> {
     pub deadline: Option<Duration>,
     /// What is remembered between the rounds of mutating.
     pub reinvocation: &'a Reinvocation,
+    /// What the audit log is told.
+    pub trail: &'a Trail,
 }
 
 /// A resource that shows the same objects in another version.
@@ -204,8 +230,12 @@ pub trait Forms: Send + Sync {
     /// The object as JSON.
     fn encode(&self, object: &Value, kind: &GroupVersionKind) -> Result<Vec<u8>, String>;
 
-    /// The object that a patch has made of one of `kind`, without defaults.
-    fn decode(&self, patched: &Value, kind: &GroupVersionKind) -> Result<Value, String>;
+    /// The object that a patch has made of one of `kind`, without defaults; and the texts about fields that were
+    /// dropped because the kind has none such.
+    fn decode(&self, patched: &Value, kind: &GroupVersionKind) -> Result<(Value, Vec<String>), String>;
+
+    /// How objects of `kind` are merged.
+    fn schema(&self, kind: &GroupVersionKind) -> Schema<'_>;
 
     /// Fills in the defaults of `kind`.
     fn default(&self, object: &mut Value, kind: &GroupVersionKind);
@@ -403,4 +433,27 @@ pub trait Objects: Send + Sync + 'static {
 
     /// Every resource that can be listed and deleted; the same allocation as long as it is the same.
     fn served(&self) -> Arc<[ServedResource]>;
+
+    /// Every resource in each of its versions, by group, version and plural.
+    fn versions(&self) -> Arc<[ServedResource]>;
+
+    /// The OpenAPI schema of one of those, with what it refers to put in place.
+    fn schema(&self, resource: &ServedResource) -> Option<Value>;
+
+    /// As [`Objects::get`], in the version of `resource`.
+    async fn get_in(
+        &self,
+        resource: &ServedResource,
+        namespace: &str,
+        name: &str,
+        live: bool,
+    ) -> Result<Option<Value>, Status>;
+
+    /// As [`Objects::cached`], in the version of `resource`, and only those that labels select.
+    async fn selected(
+        &self,
+        resource: &ServedResource,
+        namespace: &str,
+        selector: &LabelSelector,
+    ) -> Result<Vec<Value>, Status>;
 }

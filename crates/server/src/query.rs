@@ -49,6 +49,15 @@ impl Query {
     }
 }
 
+/// A text as the value of a parameter.
+pub(crate) fn escape(text: &str) -> String {
+    let each = text.bytes().map(|byte| match byte {
+        b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' => char::from(byte).to_string(),
+        other => format!("%{other:02X}"),
+    });
+    each.collect()
+}
+
 /// Decodes percent escapes; `None` when one is malformed. Bytes that are no UTF-8 become U+FFFD.
 pub(crate) fn unescape(text: &str, plus_is_space: bool) -> Option<String> {
     if !text.contains(['%', '+']) {

@@ -1,7 +1,7 @@
-//! Which mutating webhooks are asked twice about one write. Pure.
+//! Which mutating webhooks and policies are asked twice about one write. Pure.
 //!
-//! When a webhook changes the object, the whole of mutating admission runs once more: built-in plugins
-//! always, a webhook only where its policy is `IfNeeded` and the object changed after it was asked.
+//! When one of them changes the object, the whole of mutating admission runs once more: built-in plugins
+//! always, they only where they say `IfNeeded` and the object changed after they were asked.
 
 use std::collections::BTreeSet;
 
@@ -10,32 +10,47 @@ use parking_lot::Mutex;
 
 /// What is remembered of the first round for the second.
 #[derive(Default)]
-pub struct Reinvocation(Mutex<State>);
+pub struct Reinvocation {
+    pub(crate) policies: Mutators,
+    pub(crate) webhooks: Mutators,
+}
+
+/// The same of the policies, or of the webhooks.
+#[derive(Default)]
+pub(crate) struct Mutators(Mutex<State>);
 
 #[derive(Default)]
 struct State {
     second: bool,
     wanted: bool,
-    /// Webhooks that were asked since the last change, and want to see changes.
+    /// Those that were asked since the last change, and want to see changes.
     asked: BTreeSet<String>,
-    /// Webhooks that are asked again.
+    /// Those that are asked again.
     again: BTreeSet<String>,
-    /// The object as the webhooks left it, where that matters.
+    /// The object as they left it, where that matters.
     left: Option<Value>,
 }
 
 impl Reinvocation {
     /// Whether there must be a second round.
     pub(crate) fn is_wanted(&self) -> bool {
-        self.0.lock().wanted
+        self.policies.0.lock().wanted || self.webhooks.0.lock().wanted
     }
 
     /// The second round begins.
     pub(crate) fn begin_second(&self) {
-        self.0.lock().second = true;
+        self.policies.0.lock().second = true;
+        self.webhooks.0.lock().second = true;
     }
 
-    /// The webhooks are about to be asked: what the other plugins changed since counts as a change.
+    /// Whether it has begun.
+    pub(crate) fn is_second(&self) -> bool {
+        self.webhooks.0.lock().second
+    }
+}
+
+impl Mutators {
+    /// They are about to be asked: what the other plugins changed since counts as a change.
     pub(crate) fn begin(&self, object: Option<&Value>) {
         let mut state = self.0.lock();
         if state.second && !state.asked.is_empty() && state.left.as_ref() != object {
@@ -43,25 +58,30 @@ impl Reinvocation {
         }
     }
 
-    /// Whether a webhook is asked in this round.
-    pub(crate) fn asks(&self, webhook: &str) -> bool {
+    /// Whether one is asked in this round.
+    pub(crate) fn asks(&self, key: &str) -> bool {
         let state = self.0.lock();
-        !state.second || state.again.contains(webhook)
+        !state.second || state.again.contains(key)
     }
 
-    /// A webhook has answered.
-    pub(crate) fn answered(&self, webhook: &str, if_needed: bool, changed: bool) {
-        let mut state = self.0.lock();
+    /// One has answered.
+    pub(crate) fn answered(&self, key: &str, if_needed: bool, changed: bool) {
         if changed {
-            state.all_again();
-            state.wanted = true;
+            self.changed();
         }
         if if_needed {
-            state.asked.insert(webhook.to_owned());
+            self.0.lock().asked.insert(key.to_owned());
         }
     }
 
-    /// The webhooks have been asked.
+    /// The object counts as changed for all that were asked by now.
+    pub(crate) fn changed(&self) {
+        let mut state = self.0.lock();
+        state.all_again();
+        state.wanted = true;
+    }
+
+    /// All have been asked.
     pub(crate) fn end(&self, object: Option<&Value>) {
         let mut state = self.0.lock();
         state.left = if state.second || state.asked.is_empty() { None } else { object.cloned() };
@@ -84,20 +104,20 @@ mod tests {
     fn second(first: &[&str], changed_between: bool) -> Option<Vec<String>> {
         let reinvocation = Reinvocation::default();
         let (before, after) = (Value::from("before"), Value::from("after"));
-        reinvocation.begin(Some(&before));
+        reinvocation.webhooks.begin(Some(&before));
         for webhook in first {
             let name = webhook.trim_end_matches(['!', '?']);
-            assert!(reinvocation.asks(name));
-            reinvocation.answered(name, webhook.contains('?'), webhook.contains('!'));
+            assert!(reinvocation.webhooks.asks(name));
+            reinvocation.webhooks.answered(name, webhook.contains('?'), webhook.contains('!'));
         }
-        reinvocation.end(Some(&before));
+        reinvocation.webhooks.end(Some(&before));
         if !reinvocation.is_wanted() {
             return None;
         }
         reinvocation.begin_second();
-        reinvocation.begin(Some(if changed_between { &after } else { &before }));
+        reinvocation.webhooks.begin(Some(if changed_between { &after } else { &before }));
         let names = first.iter().map(|webhook| webhook.trim_end_matches(['!', '?']));
-        Some(names.filter(|name| reinvocation.asks(name)).map(str::to_owned).collect())
+        Some(names.filter(|name| reinvocation.webhooks.asks(name)).map(str::to_owned).collect())
     }
 
     /// Cases of upstream's reinvocation tests.

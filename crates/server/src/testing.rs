@@ -7,6 +7,10 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use coffer_lang::cel::libraries::authorizer;
+use coffer_lang::cel::value::Value as CelValue;
+use coffer_lang::label_selector::LabelSelector;
+use coffer_types::fields::Schema;
 use coffer_types::meta::{GroupVersionKind, Meta as _};
 use coffer_types::random::{Random, RandomError};
 use coffer_types::time::{Clock, Sleep, Timestamp};
@@ -17,7 +21,7 @@ use parking_lot::Mutex;
 
 use crate::ports::{
     Change, Context, Deletion, Equivalent, Forms, GroupResource, Interest, Objects, Reinvocation,
-    ServedResource,
+    ServedResource, Trail,
 };
 
 /// Runs a future that needs no timer and no socket.
@@ -126,8 +130,12 @@ impl Forms for OneForm {
         Ok(out)
     }
 
-    fn decode(&self, patched: &Value, _: &GroupVersionKind) -> Result<Value, String> {
-        Ok(patched.clone())
+    fn decode(&self, patched: &Value, _: &GroupVersionKind) -> Result<(Value, Vec<String>), String> {
+        Ok((patched.clone(), Vec::new()))
+    }
+
+    fn schema(&self, _: &GroupVersionKind) -> Schema<'_> {
+        Schema::Untyped
     }
 
     fn default(&self, _: &mut Value, _: &GroupVersionKind) {}
@@ -140,6 +148,7 @@ pub(crate) struct ContextParts {
     pub(crate) options: Value,
     pub(crate) deadline: Option<Duration>,
     pub(crate) reinvocation: Reinvocation,
+    pub(crate) trail: Trail,
 }
 
 impl ContextParts {
@@ -150,8 +159,28 @@ impl ContextParts {
             options: &self.options,
             deadline: self.deadline,
             reinvocation: &self.reinvocation,
+            trail: &self.trail,
         }
     }
+}
+
+/// `authorizer` and `authorizer.requestResource` of somebody who may nothing.
+pub(crate) fn asked() -> [CelValue<'static>; 2] {
+    struct Nobody;
+    impl authorizer::Authorizer for Nobody {
+        fn authorize(&self, _: &authorizer::User, _: &authorizer::Asked) -> authorizer::Verdict {
+            authorizer::Verdict::default()
+        }
+    }
+    let nobody = Arc::new(Nobody);
+    [
+        authorizer::authorizer_value(nobody.clone(), authorizer::User::default()),
+        authorizer::resource_check_value(
+            nobody,
+            authorizer::User::default(),
+            authorizer::Resource::default(),
+        ),
+    ]
 }
 
 /// Every byte is the same.
@@ -265,6 +294,34 @@ impl Objects for MemoryObjects {
         let now = objects.iter().filter(|((own, _, _), _)| own == resource);
         let now = now.map(|(_, object)| object.clone()).collect();
         futures::stream::iter([Change::Reset(now)]).chain(futures::stream::pending()).boxed()
+    }
+
+    fn versions(&self) -> Arc<[ServedResource]> {
+        self.served()
+    }
+
+    fn schema(&self, _: &ServedResource) -> Option<Value> {
+        None
+    }
+
+    async fn get_in(
+        &self,
+        of: &ServedResource,
+        namespace: &str,
+        name: &str,
+        live: bool,
+    ) -> Result<Option<Value>, Status> {
+        self.get(&of.name, namespace, name, live).await
+    }
+
+    async fn selected(
+        &self,
+        of: &ServedResource,
+        namespace: &str,
+        selector: &LabelSelector,
+    ) -> Result<Vec<Value>, Status> {
+        let all = self.list(&of.name, namespace).await?;
+        Ok(all.into_iter().filter(|object| selector.matches(object.labels())).collect())
     }
 
     fn served(&self) -> Arc<[ServedResource]> {

@@ -140,9 +140,9 @@ impl Wire {
         }
     }
 
-    /// What a webhook's patch has made of an object, without defaults. What the schema does not know is
-    /// dropped in silence, or kept where the resource is a custom one: reading it drops it.
-    pub(crate) fn reshape(&self, tree: &Value) -> Result<Value, String> {
+    /// What admission's patch has made of an object, without defaults. What the schema does not know is
+    /// dropped and told of, or kept where the resource is a custom one: reading it drops it.
+    pub(crate) fn reshape(&self, tree: &Value) -> Result<(Value, Vec<String>), String> {
         match self {
             Self::BuiltIn(wire) => {
                 let (api_version, kind) = wire.named(tree);
@@ -154,9 +154,9 @@ impl Wire {
                 let decoded = json::retype(wire.kind.message, tree).map_err(|error| error.0)?;
                 let mut object = decoded.object;
                 object.set_type(&wire.kind.api_version(), wire.kind.kind);
-                Ok(object)
+                Ok((object, decoded.strict_errors))
             }
-            Self::Custom(_) => CustomWire::reshape(tree),
+            Self::Custom(_) => Ok((CustomWire::reshape(tree)?, Vec::new())),
         }
     }
 

@@ -1,4 +1,4 @@
-//! What `bench trip`, `bench store` and `bench clients` share: kube-apiserver and coffer, one after the other on the same
+//! What the benchmarks of whole servers share: kube-apiserver and coffer, one after the other on the same
 //! etcd, with the same client (client-go), TLS, RBAC and aesgcm on both, and a list of rows.
 //!
 //! Figures are per CPU second of the server's process, so that a busy machine changes them little.
@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, Pki, program};
+use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, Kubectl, Pki, program};
 use serde_json::Value;
 
 /// Objects that lists hold.
@@ -39,6 +39,8 @@ pub(crate) struct Row {
 pub(crate) enum Figure {
     /// Operations per CPU second, under a load with these arguments.
     Rate(&'static [&'static str]),
+    /// The same, once a function has configured the server.
+    RateAfter(fn(&Kubectl), &'static [&'static str]),
     /// CPU milliseconds of one operation, under a load with these arguments.
     Cost(&'static [&'static str]),
     /// Resident memory in MiB, after a while without load.
@@ -166,7 +168,7 @@ pub(crate) fn compare(rows: &[Row]) {
     }
 }
 
-fn coffer() -> Command {
+pub(crate) fn coffer() -> Command {
     Command::new(env!("CARGO_BIN_EXE_coffer"))
 }
 
@@ -185,6 +187,10 @@ fn measure(name: &str, server: &mut dyn Server, rows: &[Row]) -> Vec<f64> {
         .map(|row| {
             let figure = match &row.figure {
                 Figure::Rate(arguments) => rate(&load(server, arguments)),
+                Figure::RateAfter(configure, arguments) => {
+                    configure(&Kubectl::new(server.kubeconfig()));
+                    rate(&load(server, arguments))
+                }
                 Figure::Cost(arguments) => 1000.0 / rate(&load(server, arguments)),
                 Figure::Resident => resident(server.id()),
                 Figure::Holding(arguments) => number(&load(server, arguments), "rss_open_server"),
@@ -252,8 +258,13 @@ fn ready(server: &mut dyn Server) -> f64 {
 /// MiB.
 fn resident(id: u32) -> f64 {
     std::thread::sleep(QUIET);
+    memory(id, "VmRSS:")
+}
+
+/// A line of a process's status, in MiB.
+pub(crate) fn memory(id: u32, name: &str) -> f64 {
     let status = std::fs::read_to_string(format!("/proc/{id}/status")).unwrap_or_default();
-    let line = status.lines().find(|line| line.starts_with("VmRSS:")).unwrap_or_default();
+    let line = status.lines().find(|line| line.starts_with(name)).unwrap_or_default();
     let kilobytes: f64 =
         line.split_whitespace().nth(1).and_then(|number| number.parse().ok()).unwrap_or(f64::NAN);
     kilobytes / 1024.0

@@ -19,7 +19,7 @@ use crate::cli::Apiserver;
 use crate::control_plane::encryption::{Configured, FeatureGates};
 use crate::control_plane::listen::bind;
 use crate::control_plane::policy::CheckTimeouts;
-use crate::control_plane::{ControlPlane, ServerOptions, StartError, certificate, store};
+use crate::control_plane::{ControlPlane, ServerOptions, StartError, audit_log, certificate, store};
 use crate::exit::{Exit, Failure};
 use crate::say;
 use crate::signals::{self, Signals};
@@ -49,6 +49,8 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
         &store::read("--tls-cert-file", &flags.tls_cert_file)?,
         &SecretBytes::new(store::read("--tls-private-key-file", &flags.tls_private_key_file)?),
     )?;
+    let audit_files = flags.audit_policy_file.as_ref().zip(flags.audit_log_path.as_ref());
+    let audit_log = audit_files.map(|(policy, log)| audit_log::open(policy, log)).transpose()?;
     let gates = FeatureGates::parse(&flags.feature_gates)?;
     let reload =
         if flags.encryption_provider_config_automatic_reload { Reload::Automatic } else { Reload::Never };
@@ -73,6 +75,7 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
         random,
         timeouts: CheckTimeouts::new(flags.etcd_healthcheck_timeout, flags.etcd_readycheck_timeout),
         kubelets: kubelets(flags)?,
+        audit_log,
     })
     .map_err(|error| refused(flags, &error))?;
     let server = control_plane.server.clone();

@@ -126,6 +126,7 @@ impl Chain {
             random: random.clone(),
             timeouts: CheckTimeouts::default(),
             kubelets: None,
+audit_log: None,
         })
         .map_err(|error| match error {
             StartError::Prefix(error) => Failure::usage(format!("--etcd-prefix: {error}")),

@@ -2,6 +2,7 @@
 
 pub(crate) mod at_rest;
 pub(crate) mod audit;
+pub(crate) mod audit_log;
 pub(crate) mod certificate;
 pub(crate) mod data_dir;
 pub(crate) mod encryption;
@@ -19,6 +20,7 @@ use std::time::Duration;
 
 use coffer_runtime::metrics::Registry as MetricsRegistry;
 use coffer_server::api::{ApiServer, ApiServerConfig, Foundation};
+use coffer_server::audit_log::{AuditLog, Sink};
 use coffer_server::controllers;
 use coffer_server::kubelet::Kubelets;
 use coffer_server::security::{Security, SecurityConfig, SecurityError};
@@ -48,6 +50,8 @@ pub(crate) struct ServerOptions {
     pub(crate) timeouts: policy::CheckTimeouts,
     /// Who asks kubelets for logs.
     pub(crate) kubelets: Option<Kubelets>,
+    /// Which requests are logged, and where.
+    pub(crate) audit_log: Option<(coffer_config::audit::Policy, Sink)>,
 }
 
 /// Why an API server cannot be started; whoever named the files knows which one it is.
@@ -73,7 +77,8 @@ pub(crate) struct ControlPlane {
 impl ControlPlane {
     /// Opens the stored resources and starts the controllers. Serves nobody yet.
     pub(crate) fn start(options: ServerOptions) -> Result<Self, StartError> {
-        let ServerOptions { kv, prefix, encryption, security, clock, random, timeouts, kubelets } = options;
+        let ServerOptions { kv, prefix, encryption, security, clock, random, timeouts, kubelets, audit_log } =
+            options;
         let Configured { encryption, watched, metrics } = encryption;
         let transformers = by_resource(encryption.current().transformers());
         let storage = Storage::new(kv.clone(), clock.clone(), &prefix, transformers);
@@ -90,6 +95,7 @@ impl ControlPlane {
             Security::new(security, objects.clone(), clock.clone(), random).map_err(StartError::Security)?;
         let mut policy = policy::policy(&security);
         policy.kubelets = kubelets;
+        policy.audit_log = audit_log.map(|(rules, sink)| AuditLog::new(rules, sink, clock.clone(), &metrics));
         policy.routes.push(at_rest::route(kv.clone(), &prefix, encryption.clone()));
         policy.routes.push(audit::route(&kv, &prefix, &encryption, &clock));
         policy.routes.push(stored::route(&kv, &prefix, &encryption));

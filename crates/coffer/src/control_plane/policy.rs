@@ -22,6 +22,7 @@ pub(crate) fn policy(security: &Security) -> Policy {
         routes: security.discovery.as_ref().map(token_documents).unwrap_or_default(),
         health_checks: Vec::new(),
         kubelets: None,
+        audit_log: None,
     }
 }
 

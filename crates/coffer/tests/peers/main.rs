@@ -3,6 +3,7 @@
 //! They come from the cache that `cargo xtask peers` fills; a missing one is a failure, never a skip.
 
 mod audit;
+mod audit_log;
 mod bootstrap;
 mod canary;
 mod clients;

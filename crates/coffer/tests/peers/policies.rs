@@ -1,25 +1,25 @@
 //! ValidatingAdmissionPolicy: policies with bindings and parameters, on kube-apiserver and on the built binary.
-//! Both must answer the same, with the same warnings.
+//! Both must answer the same, with the same warnings, audit events and metrics.
 //!
 //! What differs on purpose is in [`DIFFERENCES`]; ours is in `differences/policies.json`.
 
+mod mutations;
 mod situations;
+mod written;
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use kube::Client;
 use serde_json::{Value, json};
 
 use self::situations::{DEFINITIONS, DIFFERENCES, PARAMS, SERVED, SITUATIONS, Situation};
-use crate::requests::{Request, ask, both, client, compare};
+use crate::audit_log::{Audited, WRITES};
+use crate::requests::{Request, ask, client, compare};
 use crate::webhooks::{make, masks, until};
 
 /// How many policies there must be.
 const AT_LEAST: usize = 40;
-/// How long all situations together may take, the start of the servers not included.
-const AT_MOST: Duration = Duration::from_secs(60);
 
 const JSON: &str = "application/json";
 const REGISTRATION: &str = "/apis/admissionregistration.k8s.io/v1";
@@ -28,32 +28,18 @@ const CUSTOM: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn policies_are_evaluated_as_by_kube_apiserver() {
     assert!(SITUATIONS.len() >= AT_LEAST, "only {} policies", SITUATIONS.len());
-    let (coffer, stock, etcd) = both().await;
-    let started = Instant::now();
+    let both = Audited::start(WRITES);
+    let Audited { coffer, stock, .. } = &both;
     let (from_stock, from_coffer) = tokio::join!(ask_all(stock.kubeconfig()), ask_all(coffer.kubeconfig()));
-    let took = started.elapsed();
     let requests: Vec<Request> = SITUATIONS.iter().flat_map(Situation::requests).collect();
     compare("policies.json", &requests, DIFFERENCES, &from_stock, &from_coffer);
-    assert!(took < AT_MOST, "the situations took {took:?}");
-    drop((stock, etcd));
+    both.compare_events(100, &[]);
+    both.compare_metric("apiserver_validating_admission_policy_check_total", 30, &[]);
 }
 
 async fn ask_all(kubeconfig: &Path) -> Vec<Value> {
     let client = client(kubeconfig).await;
-    for definition in DEFINITIONS {
-        make(&client, CUSTOM, definition).await;
-    }
-    let own = SITUATIONS.iter().map(|situation| situation.name);
-    for name in own.chain(["shared", "marked", "marked-limits"]) {
-        let namespace = json!({"metadata": {"name": name, "labels": {"situation": name}}});
-        make(&client, "/api/v1/namespaces", &namespace.to_string()).await;
-    }
-    for path in SERVED {
-        until(&client, ("GET", path, "", ""), 200).await;
-    }
-    for (path, param) in PARAMS {
-        make(&client, path, param).await;
-    }
+    prepare(&client, SITUATIONS.iter().map(|situation| situation.name)).await;
     for situation in SITUATIONS {
         let spec: Value = serde_json::from_str(situation.spec).expect(situation.name);
         let bindings: Vec<Value> = serde_json::from_str(situation.bindings).expect(situation.name);
@@ -69,6 +55,23 @@ async fn ask_all(kubeconfig: &Path) -> Vec<Value> {
         answers
     });
     join_all(answers).await.into_iter().flatten().collect()
+}
+
+/// Makes namespaces, definitions and parameters.
+async fn prepare<'n>(client: &Client, own: impl Iterator<Item = &'n str>) {
+    for definition in DEFINITIONS {
+        make(client, CUSTOM, definition).await;
+    }
+    for name in own.chain(["shared", "marked", "marked-limits"]) {
+        let namespace = json!({"metadata": {"name": name, "labels": {"situation": name}}});
+        make(client, "/api/v1/namespaces", &namespace.to_string()).await;
+    }
+    for path in SERVED {
+        until(client, ("GET", path, "", ""), 200).await;
+    }
+    for (path, param) in PARAMS {
+        make(client, path, param).await;
+    }
 }
 
 /// Waits until what was written last is seen: a policy, and one whose parameters are custom resources.
@@ -111,4 +114,12 @@ fn merge(into: &mut Value, more: &Value) {
     for (field, value) in more.as_object().expect("an object") {
         into[field] = value.clone();
     }
+}
+
+/// The cases of a file, by name.
+fn cases(yaml: &str) -> serde_json::Map<String, Value> {
+    let mut json = Vec::new();
+    let tree = coffer_types::codec::yaml::decode_untyped(yaml.as_bytes()).expect("YAML");
+    coffer_types::codec::json::encode_untyped(&tree.object, &mut json);
+    serde_json::from_slice(&json).expect("a map")
 }

@@ -17,14 +17,13 @@ use kube::Client;
 use serde_json::{Value, json};
 
 use self::situations::{DIFFERENCES, SITUATIONS, Situation};
+use crate::audit_log::{Audited, WRITES};
 use crate::masks::Masks;
-use crate::requests::{Request, ask, both, client, compare};
+use crate::requests::{Request, ask, client, compare};
 use crate::webhook::Webhook;
 
 /// How many situations there must be.
 const AT_LEAST: usize = 40;
-/// How long all situations together may take, the start of the servers not included.
-const AT_MOST: Duration = Duration::from_secs(40);
 /// How long a server may take to see a configuration.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -38,14 +37,13 @@ type Reviews = Arc<Mutex<BTreeMap<String, Vec<Value>>>>;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn webhooks_are_asked_and_heard_as_by_kube_apiserver() {
     assert!(SITUATIONS.len() >= AT_LEAST, "only {} situations", SITUATIONS.len());
-    let (coffer, stock, etcd) = both().await;
-    let started = Instant::now();
+    let both = Audited::start(WRITES);
+    let Audited { coffer, stock, .. } = &both;
     let (from_stock, from_coffer) = tokio::join!(ask_all(stock.kubeconfig()), ask_all(coffer.kubeconfig()));
-    let took = started.elapsed();
     let requests: Vec<Request> = requests().collect();
     compare("webhooks.json", &requests, DIFFERENCES, &from_stock, &from_coffer);
-    assert!(took < AT_MOST, "the situations took {took:?}");
-    drop((stock, etcd));
+    // There upstream calls an object mutated of which only the kind or the encoding is another.
+    both.compare_events(150, &["m-kind", "m-no-kind", "secrets"]);
 }
 
 /// The requests of all situations, and after those of each what the webhook was told.

@@ -84,9 +84,9 @@ impl Environment {
     }
 
     /// This environment with a variable more; its object types are declared, too.
-    /// Returns the place of its value among those of an evaluation.
+    /// Returns the place of its value among those of an evaluation; one that is declared again keeps its place.
     pub fn declare(&mut self, name: &str, declared: Arc<DeclaredType>) -> usize {
-        let slot = self.variables.len();
+        let slot = self.variables.get(name).map_or(self.variables.len(), |known| known.slot);
         self.declare_objects(&declared);
         self.variables.insert(name.to_owned(), Variable { declared, slot });
         slot

@@ -36,6 +36,11 @@ impl Memory {
         Self { left: bytes }
     }
 
+    /// The bytes that are left.
+    pub fn left(&self) -> usize {
+        self.left
+    }
+
     /// Takes `bytes`.
     ///
     /// # Errors
@@ -44,6 +49,7 @@ impl Memory {
         self.left = self.left.checked_sub(bytes).ok_or_else(Error::memory_limit)?;
         Ok(())
     }
+
     /// Takes what a pattern's compiled form counts for.
     ///
     /// # Errors

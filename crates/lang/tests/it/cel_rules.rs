@@ -7,6 +7,7 @@ use coffer_lang::cel::environment::Environment;
 use coffer_lang::cel::error::Error;
 use coffer_lang::cel::estimate::Range;
 use coffer_lang::cel::functions::{CallCosts, Library};
+use coffer_lang::cel::limits::Memory;
 use coffer_lang::cel::program::{Budget, Variables};
 use coffer_lang::cel::schemas::{self, SchemaSizes};
 use coffer_lang::cel::types::Type;
@@ -85,7 +86,7 @@ struct Objects<'o> {
 }
 
 impl<'o> Variables<'o> for Objects<'o> {
-    fn get(&self, slot: usize) -> Result<Option<Value<'o>>, Error> {
+    fn get(&self, slot: usize, _: &mut Memory) -> Result<Option<Value<'o>>, Error> {
         let object = self.objects.get(slot).and_then(Option::as_ref);
         let value = object.map(|object| Value::view(object, self.declared)).transpose()?;
         Ok(if self.optional && slot == 1 { Some(Value::Optional(value.map(Arc::new))) } else { value })

@@ -1,14 +1,13 @@
 //! Admission: plugins that change or refuse objects before they are stored, one a file.
 //!
-//! Webhooks and policies stand at the end of the chain in rooms of their own. Absent yet: policies that mutate,
-//! and the audit log that policies write to.
+//! Webhooks and policies stand at the end of the chain in rooms of their own.
 
-mod asker;
 pub mod certificate_signers;
-mod expressions;
+pub(crate) mod expressions;
 mod followed;
 pub mod limit_ranges;
 mod matching;
+mod mutated;
 pub mod namespace_lifecycle;
 pub mod node_restriction;
 pub mod node_taint;
@@ -16,8 +15,8 @@ pub mod owner_references;
 pub mod pod_priority;
 pub mod pod_tolerations;
 pub mod policies;
-pub(crate) mod policy_expressions;
 pub mod rbac_escalation;
+mod request;
 pub mod resource_quota;
 mod rule;
 pub mod runtime_class;
@@ -42,7 +41,7 @@ pub use self::node_taint::NodeTaint;
 pub use self::owner_references::OwnerReferences;
 pub use self::pod_priority::PodPriority;
 pub use self::pod_tolerations::PodTolerations;
-pub use self::policies::Policies;
+pub use self::policies::{MutatingPolicies, ParamAccess, ValidatingPolicies};
 pub use self::rbac_escalation::RbacEscalation;
 pub use self::resource_quota::Quotas;
 pub use self::runtime_class::RuntimeClasses;
@@ -76,7 +75,7 @@ pub struct Enabled {
 }
 
 /// Plugins that are always on, by upstream's names.
-const ALWAYS: [&str; 15] = [
+const ALWAYS: [&str; 16] = [
     "NamespaceLifecycle",
     "LimitRanger",
     "ServiceAccount",
@@ -88,6 +87,7 @@ const ALWAYS: [&str; 15] = [
     "CertificateApproval",
     "CertificateSigning",
     "CertificateSubjectRestriction",
+    "MutatingAdmissionPolicy",
     "MutatingAdmissionWebhook",
     "ValidatingAdmissionPolicy",
     "ValidatingAdmissionWebhook",
@@ -135,8 +135,10 @@ pub fn chain(dependencies: Dependencies) -> AdmissionChain {
     }
     plugins.push(Arc::new(RuntimeClasses::new(objects.clone())));
     plugins.push(Arc::new(CertificateSigners::new(authorizer.clone())));
+    plugins.push(Arc::new(ParamAccess::new(objects.clone(), authorizer.clone())));
+    plugins.push(Arc::new(MutatingPolicies::new(objects.clone(), clock.clone(), authorizer.clone())));
     plugins.push(Arc::new(webhooks(Phase::Mutating)));
-    plugins.push(Arc::new(Policies::new(objects.clone(), clock.clone(), authorizer.clone())));
+    plugins.push(Arc::new(ValidatingPolicies::new(objects.clone(), clock.clone(), authorizer.clone())));
     plugins.push(Arc::new(webhooks(Phase::Validating)));
     plugins.push(Arc::new(RbacEscalation::new(rbac, authorizer)));
     plugins.push(Arc::new(Quotas::new(objects, clock)));

@@ -362,7 +362,7 @@ fn the_chain_is_in_order() {
         authorizer: rbac,
         enabled: Enabled::default(),
     });
-    assert_eq!(chain.len(), 14);
+    assert_eq!(chain.len(), 16);
     // The missing namespace is seen before the missing account.
     let case =
         Case { operation: Operation::Create, resource: "pods", kind: "Pod", namespace: "gone", name: "p" };

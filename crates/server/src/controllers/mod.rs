@@ -14,6 +14,7 @@ mod namespace_deletion;
 mod namespaces;
 mod node_lifecycle;
 mod pod_binder;
+mod policy_status;
 mod resource_quota;
 mod role_aggregation;
 mod root_ca;
@@ -130,6 +131,8 @@ pub enum Action {
         /// The resources.
         resources: Vec<GroupResource>,
     },
+    /// Hold a policy against the schemas that are served, and write its status.
+    CheckTypes(Target, Value),
     /// Ask [`Controller::watches`] again.
     Rewatch,
     /// Say this after a while.
@@ -356,6 +359,7 @@ pub fn all(settings: &Settings) -> Result<Vec<Box<dyn Controller>>, String> {
         Box::new(custom_resources::Naming::default()),
         Box::new(node_lifecycle::NodeLifecycle::default()),
         Box::new(resource_quota::ResourceQuotas::default()),
+        Box::new(policy_status::PolicyStatus::default()),
     ];
     if let Some(key) = &settings.signing_key {
         all.push(Box::new(token_secrets::TokenSecrets::new(key.clone(), &settings.root_ca)));

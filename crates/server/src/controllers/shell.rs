@@ -13,7 +13,8 @@ use futures::future::BoxFuture;
 use futures::stream::{BoxStream, FuturesUnordered, SelectAll};
 use futures::{FutureExt as _, StreamExt as _};
 
-use super::{Action, Controller, Edit, Event, Owner, Report, Target, core};
+use super::{Action, Controller, Edit, Event, Owner, Report, Target, core, policy_status};
+use crate::admission::policies::type_checking;
 use crate::authz::rbac::PolicyKind;
 use crate::authz::{NodeAuthorizer, Rbac};
 use crate::ports::{Change, GroupResource, Interest, Objects, ServedResource};
@@ -209,6 +210,11 @@ async fn perform(objects: &dyn Objects, clock: &dyn Clock, action: Action) -> Re
             Err(status) => return Err(status),
         },
         Action::Edit(target, edit) => apply_edit(objects, clock, &target, &edit).await?,
+        Action::CheckTypes(target, policy) => {
+            let warnings = type_checking::warnings(&policy, objects);
+            let edit = Edit::ReplaceStatus(policy_status::checked(policy, warnings));
+            apply_edit(objects, clock, &target, &edit).await?;
+        }
         Action::Delete(target, propagation) => {
             let deletion = target.deletion(propagation);
             ignore_gone(objects.delete(&target.resource, &target.namespace, &target.name, &deletion).await)?;

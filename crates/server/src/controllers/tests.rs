@@ -85,6 +85,7 @@ fn show(actions: &[Action]) -> Vec<String> {
                 let names: Vec<&str> = resources.iter().map(|resource| resource.resource.as_str()).collect();
                 format!("read {namespace}: {}", names.join(","))
             }
+            Action::CheckTypes(target, _) => format!("check types of {}", target.name),
             Action::Rewatch => "rewatch".to_owned(),
             Action::Later(after, _) => format!("later {}", after.as_secs()),
         })
@@ -884,7 +885,7 @@ fn every_controller_is_started() {
     };
     let names: Vec<&str> =
         all(&settings).expect("controllers").iter().map(|controller| controller.name()).collect();
-    assert_eq!(names.len(), 13);
+    assert_eq!(names.len(), 14);
     let distinct: std::collections::BTreeSet<&&str> = names.iter().collect();
     assert_eq!(distinct.len(), names.len());
     assert_eq!(Propagation::default(), Propagation::Background);

@@ -27,6 +27,11 @@ impl ScalePaths {
         })
     }
 
+    /// Those of the built-in workloads, whose selector is no text.
+    pub(crate) fn built_in() -> Self {
+        Self { spec: ".spec.replicas".to_owned(), status: ".status.replicas".to_owned(), selector: None }
+    }
+
     /// The names on the way to the wanted number.
     pub fn names(&self) -> Vec<String> {
         split(&self.spec).map(str::to_owned).collect()

@@ -7,11 +7,12 @@ use bytes::Bytes;
 use coffer_store::registry::Stored;
 use coffer_types::{Status, Value};
 use http::{HeaderMap, Method};
+use hyper::upgrade::OnUpgrade;
 use parking_lot::Mutex;
 
 use super::options;
 use crate::body::{self, Body};
-use crate::ports::Attributes;
+use crate::ports::{Attributes, Trail};
 use crate::query::Query;
 use crate::route::RequestInfo;
 use crate::state::Server;
@@ -29,6 +30,10 @@ pub(crate) struct Call {
     /// Not yet read; behind a lock only so that handlers can share the call across threads.
     pub(crate) body: Mutex<Option<Body>>,
     pub(crate) warnings: Vec<String>,
+    /// What the audit log is told.
+    pub(crate) trail: Trail,
+    /// The connection once it has changed its protocol, where the client asks for that.
+    pub(crate) upgrade: Option<OnUpgrade>,
 }
 
 impl Call {

@@ -40,6 +40,7 @@ pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Respo
 
 /// Creates a decoded object.
 pub(crate) async fn run(scope: &mut Scope<'_>, mut object: Value) -> Result<Output, Status> {
+    scope.trail.name(object.name());
     meta::wipe_system_fields(&mut object);
     scope.settle_namespace(&mut object)?;
     scope.merge_owners(&mut object, false);

@@ -1,8 +1,10 @@
 //! The object of a write in its other forms, for webhooks and policies.
 
 use async_trait::async_trait;
-use coffer_types::Value;
+use coffer_types::codec::autoscaling;
+use coffer_types::fields::Schema;
 use coffer_types::meta::{GroupVersionKind, Meta as _};
+use coffer_types::{Value, schema};
 
 use crate::negotiate::Media;
 use crate::ports::{Attributes, Equivalent, Forms};
@@ -100,6 +102,9 @@ impl Forms for ResourceForms<'_> {
                 Ok(events::from_core(object.clone()))
             }
             Wire::BuiltIn(_) if to.kind == "Event" => Ok(events::to_core(object.clone())),
+            Wire::BuiltIn(_) if to.kind == "HorizontalPodAutoscaler" => {
+                Ok(if to.version == "v1" { autoscaling::to_v1(object) } else { autoscaling::to_v2(object) })
+            }
             Wire::BuiltIn(_) => Err(wrong()),
             Wire::Custom(wire) => match &wire.converter {
                 Some(converter) => {
@@ -125,8 +130,15 @@ impl Forms for ResourceForms<'_> {
         Ok(bytes)
     }
 
-    fn decode(&self, patched: &Value, kind: &GroupVersionKind) -> Result<Value, String> {
+    fn decode(&self, patched: &Value, kind: &GroupVersionKind) -> Result<(Value, Vec<String>), String> {
         self.wire(kind)?.reshape(patched)
+    }
+
+    fn schema(&self, kind: &GroupVersionKind) -> Schema<'_> {
+        match schema::lookup(&kind.group, &kind.version, &kind.kind) {
+            Some(built_in) => Schema::Message(built_in.message),
+            None => self.resource.wire.schema(&kind.api_version()),
+        }
     }
 
     fn default(&self, object: &mut Value, kind: &GroupVersionKind) {

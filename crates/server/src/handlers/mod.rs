@@ -18,6 +18,8 @@ pub(crate) mod options;
 mod patch;
 mod patching;
 mod pod_log;
+mod pod_stream;
+mod pod_target;
 mod scale;
 mod selection;
 mod table;

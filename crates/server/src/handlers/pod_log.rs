@@ -1,17 +1,16 @@
 //! GET pods/NAME/log: what a container printed, as its kubelet tells it.
 
-use coffer_store::registry::ReadAt;
 use coffer_types::meta::Meta as _;
 use coffer_types::validation::field::{FieldError, FieldErrors, Path, to_status};
 use coffer_types::{Status, Value};
 use http::header::CONTENT_TYPE;
-use http::{HeaderValue, Response};
+use http::{HeaderMap, HeaderValue, Method, Response};
 use http_body_util::{BodyExt as _, Limited};
 
 use super::call::Call;
+use super::pod_target::{container_of, kubelet_of, pod_of};
 use crate::body::{self, Body};
-use crate::ports::GroupResource;
-use crate::query::Query;
+use crate::query::{Query, escape};
 use crate::resources::Resource;
 use crate::respond;
 
@@ -25,21 +24,12 @@ pub(super) async fn handle(call: &Call, resource: &Resource) -> Result<Response<
     if !errors.is_empty() {
         return Err(to_status("", "PodLogOptions", name, &errors));
     }
-    let registry = resource.registry()?;
-    let stored = registry.get(&call.info.namespace, name, ReadAt::Latest).await?;
-    let pod = resource.wire.read(&stored)?;
+    let pod = pod_of(call, resource).await?;
     let container = container_of(&pod, call.query.text("container"))?;
-    let node = pod.str_at(&["spec", "nodeName"]);
-    if node.is_empty() {
-        return Ok(plain(body::full("")));
-    }
-    let nodes = call.server.resources.preferred(&GroupResource::new("", "nodes"));
-    let nodes = nodes.ok_or_else(respond::no_such_resource)?;
-    let stored = nodes.registry()?.get("", node, ReadAt::Any).await?;
-    let node = nodes.wire.read(&stored)?;
-    let address = kubelets.address(&node).map_err(Status::internal)?;
+    let Some(address) = kubelet_of(call, kubelets, &pod).await? else { return Ok(plain(body::full(""))) };
     let path = path_of(&pod, &container, &call.query);
-    let answer = kubelets.get(&address, &path).await.map_err(Status::internal)?;
+    let answer =
+        kubelets.ask(Method::GET, &address, &path, HeaderMap::new()).await.map_err(Status::internal)?;
     let code = answer.status().as_u16();
     if !(200..=206).contains(&code) {
         let text = Limited::new(answer.into_body(), REFUSAL_LIMIT).collect().await;
@@ -107,44 +97,6 @@ fn faults(query: &Query) -> Result<FieldErrors, Status> {
     Ok(errors)
 }
 
-/// The container that is meant.
-fn container_of(pod: &Value, wanted: &str) -> Result<String, Status> {
-    let names = |field: &str| -> Vec<&str> {
-        let all = pod.at(&["spec", field]).and_then(Value::as_array).unwrap_or_default();
-        all.iter().map(|container| container.str_at(&["name"])).collect()
-    };
-    let (main, init, ephemeral) =
-        (names("containers"), names("initContainers"), names("ephemeralContainers"));
-    if !wanted.is_empty() {
-        let known = main.iter().chain(&init).chain(&ephemeral).any(|name| *name == wanted);
-        return if known {
-            Ok(wanted.to_owned())
-        } else {
-            Err(Status::bad_request(format!("container {wanted} is not valid for pod {}", pod.name())))
-        };
-    }
-    match (&main[..], &init[..], &ephemeral[..]) {
-        ([one], [], []) => Ok((*one).to_owned()),
-        ([], ..) => {
-            Err(Status::bad_request(format!("a container name must be specified for pod {}", pod.name())))
-        }
-        _ => {
-            let mut text = format!(
-                "a container name must be specified for pod {}, choose one of: [{}]",
-                pod.name(),
-                main.join(" ")
-            );
-            if !init.is_empty() {
-                text.push_str(&format!(" or one of the init containers: [{}]", init.join(" ")));
-            }
-            if !ephemeral.is_empty() {
-                text.push_str(&format!(" or one of the ephemeral containers: [{}]", ephemeral.join(" ")));
-            }
-            Err(Status::bad_request(text))
-        }
-    }
-}
-
 /// What the kubelet is asked for.
 fn path_of(pod: &Value, container: &str, query: &Query) -> String {
     let mut parameters = Vec::new();
@@ -156,16 +108,7 @@ fn path_of(pod: &Value, container: &str, query: &Query) -> String {
     for name in ["sinceSeconds", "sinceTime", "tailLines", "limitBytes", "stream"] {
         let value = query.text(name);
         if !value.is_empty() {
-            let escaped: String = value
-                .bytes()
-                .map(|byte| match byte {
-                    b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' => {
-                        char::from(byte).to_string()
-                    }
-                    other => format!("%{other:02X}"),
-                })
-                .collect();
-            parameters.push(format!("{name}={escaped}"));
+            parameters.push(format!("{name}={}", escape(value)));
         }
     }
     let query = if parameters.is_empty() { String::new() } else { format!("?{}", parameters.join("&")) };
@@ -179,48 +122,6 @@ mod tests {
 
     fn pod(text: &str) -> Value {
         json::decode_untyped(text.as_bytes()).expect("JSON").object
-    }
-
-    /// The cases of TestCheckLogLocation of k8s.io/kubernetes v1.37.2.
-    #[test]
-    fn a_container_is_named_where_there_are_several() {
-        let simple = |containers: &str, init: &str| {
-            let list = |names: &str| -> String {
-                let names = names.split_whitespace().map(|name| format!(r#"{{"name":"{name}"}}"#));
-                names.collect::<Vec<_>>().join(",")
-            };
-            pod(&format!(
-                r#"{{"metadata":{{"name":"test","namespace":"n"}},"spec":{{"containers":[{}],"initContainers":[{}]}}}}"#,
-                list(containers),
-                list(init)
-            ))
-        };
-        for (containers, init, wanted, expected) in [
-            ("", "", "", Err("a container name must be specified for pod test")),
-            ("mycontainer", "", "", Ok("mycontainer")),
-            (
-                "container1 container2",
-                "",
-                "",
-                Err(
-                    "a container name must be specified for pod test, choose one of: [container1 container2]",
-                ),
-            ),
-            (
-                "container1 container2",
-                "initcontainer1",
-                "",
-                Err(
-                    "a container name must be specified for pod test, choose one of: [container1 container2] or one of the init containers: [initcontainer1]",
-                ),
-            ),
-            ("container1 container2", "", "unknown", Err("container unknown is not valid for pod test")),
-            ("container1 container2", "", "container2", Ok("container2")),
-        ] {
-            let found = container_of(&simple(containers, init), wanted);
-            let found = found.as_deref().map_err(|status| status.message.as_str());
-            assert_eq!(found, expected, "{containers}, {wanted}");
-        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The `scale` subresource of custom resources: a Scale stands for a few fields of the object.
+//! The `scale` subresource: a Scale stands for a few fields of the object.
 
 use async_trait::async_trait;
 use coffer_store::registry::{Current, Preconditions, ReadAt, Updater};
@@ -189,6 +189,7 @@ impl Step<'_, '_> {
         scope.merge_owners(&mut new_scale, true);
         ignore_timestamps(&mut new_scale, &old_scale);
         let replicas = new_scale.at(&["spec", "replicas"]).and_then(Value::as_i64).unwrap_or(0);
+        scope.refuse_invalid(&scope.name, &scale.validate(replicas))?;
         if replicas == ABSENT {
             let field = crate::quote(&scale.paths.spec);
             return Err(Status::bad_request(format!("the spec replicas field {field} cannot be empty")));

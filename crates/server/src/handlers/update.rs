@@ -231,6 +231,8 @@ impl Step<'_, '_> {
             scope.record_manager(None, &mut object).await;
         }
         scope.mutate(Operation::Create, None, Some(&mut object)).await?;
+        // Its key is made of the name in the URL, whatever admission has called it.
+        let mut object = named_as_url(scope, object)?;
         scope.fill_system_fields(&mut object)?;
         std::mem::take(&mut self.claims).release(scope.server).await;
         self.claims = service_addresses::settle(scope, &mut object, None).await?;

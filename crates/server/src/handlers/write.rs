@@ -11,7 +11,7 @@ use coffer_types::{Status, Value, random};
 use super::call::{Call, Output};
 use super::forms::ResourceForms;
 use super::options::{FieldValidation, WriteOptions};
-use crate::ports::{Admission, Attributes, Context, Operation, Reinvocation};
+use crate::ports::{Admission, Attributes, Context, Operation, Reinvocation, Trail};
 use crate::resources::Resource;
 use crate::state::Server;
 use crate::wire::{Decoded, Writer};
@@ -46,6 +46,8 @@ pub(crate) struct Scope<'a> {
     pub(crate) admission: bool,
     /// When the request must have been answered, on the monotonic clock.
     pub(crate) deadline: Option<Duration>,
+    /// What the audit log is told.
+    pub(crate) trail: Trail,
     /// What a deletion was asked with.
     pub(crate) deletion: Option<Value>,
     /// Whether the object is one of a collection that is deleted.
@@ -68,6 +70,7 @@ impl<'a> Scope<'a> {
             options,
             admission: true,
             deadline: call.deadline,
+            trail: call.trail.clone(),
             deletion: None,
             of_collection: false,
             warnings: Vec::new(),
@@ -154,7 +157,9 @@ impl<'a> Scope<'a> {
         };
         let outcome = outcome.await;
         self.warnings.append(&mut warnings);
-        outcome
+        // Nobody moves an object out of the namespace that it is stored under.
+        let written = object.filter(|_| operation != Operation::Connect);
+        outcome.and_then(|()| written.map_or(Ok(()), |object| self.settle_namespace(object)))
     }
 
     /// Validating admission.
@@ -220,6 +225,7 @@ impl<'a> Scope<'a> {
             Operation::Create => self.options.to_value("CreateOptions"),
             Operation::Update => self.options.to_value("UpdateOptions"),
             Operation::Delete => self.deletion.clone().unwrap_or_default(),
+            Operation::Connect => Value::Null,
         };
         let forms = ResourceForms::new(self.server, self.resource, attributes, &self.subresource);
         Parts { forms, name: name.to_owned(), options, reinvocation: Reinvocation::default() }
@@ -309,13 +315,14 @@ struct Parts<'a> {
 }
 
 impl Parts<'_> {
-    fn context(&self, scope: &Scope<'_>) -> Context<'_> {
+    fn context<'c>(&'c self, scope: &'c Scope<'_>) -> Context<'c> {
         Context {
             forms: &self.forms,
             name: &self.name,
             options: &self.options,
             deadline: scope.deadline,
             reinvocation: &self.reinvocation,
+            trail: &scope.trail,
         }
     }
 }

@@ -54,6 +54,14 @@ pub(super) fn add(
     (name, list)
 }
 
+/// The schema of one version as it is published.
+pub(super) fn published(schema: &Tree, components: &mut Components) -> Option<Value> {
+    let (mut schema, object_meta) = (as_json(schema)?, metadata_of("Namespace", components));
+    spell_out(&mut schema, &object_meta);
+    add_object_fields(&mut schema, &object_meta);
+    Some(schema.into())
+}
+
 const SELECTABLE: &str = "x-kubernetes-selectable-fields";
 
 fn selectable_fields(definition: &Tree, version: &str) -> Vec<Value> {
@@ -119,7 +127,10 @@ fn spell_out(schema: &mut Map<String, Value>, object_meta: &Value) {
 fn of_version(definition: &Tree, version: &str) -> Option<Map<String, Value>> {
     let versions = definition.at(&["spec", "versions"]).and_then(Tree::as_array)?;
     let found = versions.iter().find(|one| one.str_at(&["name"]) == version)?;
-    let schema = found.at(&["schema", "openAPIV3Schema"])?;
+    as_json(found.at(&["schema", "openAPIV3Schema"])?)
+}
+
+fn as_json(schema: &Tree) -> Option<Map<String, Value>> {
     let mut text = Vec::new();
     json::encode_untyped(schema, &mut text);
     serde_json::from_slice(&text).ok()

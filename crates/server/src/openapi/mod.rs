@@ -4,6 +4,7 @@
 mod custom;
 mod descriptions;
 mod paths;
+pub(crate) mod resolved;
 mod schemas;
 mod version_2;
 

@@ -1,7 +1,7 @@
 //! The table of built-in resources.
 //!
 //! Names, short names, categories and verbs are upstream's; what coffer does not
-//! serve (`pods/exec`, `nodes/proxy`, …) is not listed.
+//! serve (`pods/proxy`, `nodes/proxy`, …) is not listed.
 
 use super::info::Behaviour;
 use super::row::{Built, PLAIN, Sub, core, status};
@@ -10,6 +10,10 @@ use super::row::{Built, PLAIN, Sub, core, status};
 const EVENT_TTL_SECONDS: u64 = 3600;
 
 const REVIEW: &[&str] = &["create"];
+
+const fn stream(name: &'static str, kind: &'static str) -> Sub {
+    Sub { name, body: None, kind, verbs: &["create", "get"] }
+}
 
 const fn rbac(
     kind: &'static str,
@@ -75,8 +79,11 @@ const BUILT_IN: &[Built] = &[
     Built {
         categories: &["all"],
         subresources: &[
+            stream("attach", "PodAttachOptions"),
             Sub { name: "binding", body: None, kind: "Binding", verbs: REVIEW },
+            stream("exec", "PodExecOptions"),
             Sub { name: "log", body: None, kind: "Pod", verbs: &["get"] },
+            stream("portforward", "PodPortForwardOptions"),
             status("Pod"),
         ],
         behaviour: Behaviour { returns_deleted: true, go_type: "core.Pod", ..PLAIN },

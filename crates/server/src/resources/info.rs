@@ -1,7 +1,7 @@
 //! What is known of a resource without its store and its codec.
 
 use crate::negotiate::Offers;
-use crate::ports::GroupResource;
+use crate::ports::{GroupResource, ServedResource};
 
 /// Verbs of a stored built-in resource, alphabetical as upstream lists them.
 pub(crate) const ALL_VERBS: &[&str] =
@@ -74,6 +74,12 @@ impl ResourceInfo {
     /// Group and plural.
     pub(crate) fn name(&self) -> GroupResource {
         GroupResource::new(&self.group, &self.plural)
+    }
+
+    /// As the server's own parts know it.
+    pub(crate) fn served(&self) -> ServedResource {
+        let (version, kind) = (self.version.clone(), self.kind.clone());
+        ServedResource { name: self.name(), version, kind, namespaced: self.namespaced }
     }
 
     /// `v1` or `group/version`.

@@ -69,6 +69,8 @@ impl Resource {
 pub(crate) struct Served {
     /// What can be listed and deleted, each in its preferred version.
     collected: Arc<[ServedResource]>,
+    /// Everything, in each version.
+    pub(crate) versions: Arc<[ServedResource]>,
     resources: BTreeMap<(String, String, String), Arc<Resource>>,
     /// Groups of custom resources.
     custom_groups: Vec<CustomGroup>,
@@ -98,8 +100,8 @@ impl Served {
         resources: BTreeMap<(String, String, String), Arc<Resource>>,
         custom_groups: Vec<CustomGroup>,
     ) -> Self {
-        let mut served =
-            Self { collected: Arc::default(), resources, custom_groups, openapi: OnceLock::new() };
+        let mut served = Self { resources, custom_groups, ..Self::default() };
+        served.versions = served.all().map(|resource| resource.info.served()).collect();
         served.collected = served.all().filter_map(|resource| served.as_collected(resource)).collect();
         served
     }
@@ -111,12 +113,7 @@ impl Served {
         // The two kinds of Event are one and the same store.
         let alias = info.group == "events.k8s.io";
         let collected = preferred && !alias && info.verbs.contains(&"list") && info.verbs.contains(&"delete");
-        collected.then(|| ServedResource {
-            name,
-            version: info.version.clone(),
-            kind: info.kind.clone(),
-            namespaced: info.namespaced,
-        })
+        collected.then(|| info.served())
     }
 
     /// Every resource that can be listed and deleted; the same allocation until that changes.

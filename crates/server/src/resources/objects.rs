@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use coffer_lang::label_selector::LabelSelector;
 use coffer_store::registry::{Event, EventType, ListRequest, Predicate, ReadAt, Stored, WatchOptions};
 use coffer_types::meta::Meta as _;
 use coffer_types::{Status, Value};
@@ -18,7 +19,8 @@ use crate::handlers::update::Change as Write;
 use crate::handlers::write::{Scope, decoded};
 use crate::handlers::{bind, create, delete, update};
 use crate::ports::{
-    Attributes, Change, Deletion, GroupResource, Interest, Objects, Propagation, ServedResource, UserInfo,
+    Attributes, Change, Deletion, GroupResource, Interest, Objects, Propagation, ServedResource, Trail,
+    UserInfo,
 };
 use crate::state::Server;
 
@@ -62,6 +64,14 @@ impl StoredObjects {
 
     fn resource(&self, name: &GroupResource) -> Result<Arc<Resource>, Status> {
         let found = self.server()?.resources.preferred(name);
+        found.ok_or_else(|| Status::not_found(&name.group, &name.resource, ""))
+    }
+
+    fn version(
+        &self,
+        ServedResource { name, version, .. }: &ServedResource,
+    ) -> Result<Arc<Resource>, Status> {
+        let found = self.server()?.resources.load().find(&name.group, version, &name.resource).cloned();
         found.ok_or_else(|| Status::not_found(&name.group, &name.resource, ""))
     }
 
@@ -115,6 +125,7 @@ fn scope<'a>(
         manager: MANAGER.to_owned(),
         admission: false,
         deadline: None,
+        trail: Trail::default(),
         deletion: None,
         of_collection: false,
         warnings: Vec::new(),
@@ -130,13 +141,7 @@ impl Objects for StoredObjects {
         name: &str,
         live: bool,
     ) -> Result<Option<Value>, Status> {
-        let resource = self.resource(resource)?;
-        let at = if live { ReadAt::Latest } else { ReadAt::Any };
-        match resource.registry()?.get(namespace, name, at).await {
-            Ok(stored) => resource.wire.read(&stored).map(Some),
-            Err(status) if status.code == 404 => Ok(None),
-            Err(status) => Err(status),
-        }
+        get(&*self.resource(resource)?, namespace, name, live).await
     }
 
     async fn field(
@@ -235,6 +240,61 @@ impl Objects for StoredObjects {
 
     fn served(&self) -> Arc<[ServedResource]> {
         self.server().map(|server| server.resources.load().collected()).unwrap_or_default()
+    }
+
+    fn versions(&self) -> Arc<[ServedResource]> {
+        self.server().map(|server| Arc::clone(&server.resources.load().versions)).unwrap_or_default()
+    }
+
+    fn schema(&self, resource: &ServedResource) -> Option<Value> {
+        crate::openapi::resolved::schema(&*self.version(resource).ok()?)
+    }
+
+    async fn get_in(
+        &self,
+        resource: &ServedResource,
+        namespace: &str,
+        name: &str,
+        live: bool,
+    ) -> Result<Option<Value>, Status> {
+        get(&*self.version(resource)?, namespace, name, live).await
+    }
+
+    async fn selected(
+        &self,
+        resource: &ServedResource,
+        namespace: &str,
+        selector: &LabelSelector,
+    ) -> Result<Vec<Value>, Status> {
+        let resource = self.version(resource)?;
+        let predicate = Arc::new(Labelled(selector.clone()));
+        let wanted = ListRequest { predicate, ..everything(namespace, ReadAt::Any) };
+        let page = resource.registry()?.list(wanted).await?;
+        page.items.iter().map(|stored| resource.wire.read(stored)).collect()
+    }
+}
+
+/// Selects without decoding.
+struct Labelled(LabelSelector);
+
+impl Predicate for Labelled {
+    fn is_everything(&self) -> bool {
+        self.0.is_everything()
+    }
+
+    fn matches(&self, stored: &Stored) -> bool {
+        let labels = &stored.attributes.labels;
+        self.0
+            .matches_with(|key| labels.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str()))
+    }
+}
+
+async fn get(resource: &Resource, namespace: &str, name: &str, live: bool) -> Result<Option<Value>, Status> {
+    let at = if live { ReadAt::Latest } else { ReadAt::Any };
+    match resource.registry()?.get(namespace, name, at).await {
+        Ok(stored) => resource.wire.read(&stored).map(Some),
+        Err(status) if status.code == 404 => Ok(None),
+        Err(status) => Err(status),
     }
 }
 

@@ -46,6 +46,9 @@ pub(super) const fn status(kind: &'static str) -> Sub {
     Sub { name: "status", body: None, kind, verbs: STATUS_VERBS }
 }
 
+pub(super) const SCALE: Sub =
+    Sub { name: "scale", body: Some(("autoscaling", "v1")), kind: "Scale", verbs: STATUS_VERBS };
+
 pub(super) const fn core(
     kind: &'static str,
     plural: &'static str,

@@ -1,11 +1,12 @@
-//! What serves the `scale` subresource of a custom resource.
+//! What serves the `scale` subresource of a workload or a custom resource.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coffer_types::Value;
 use coffer_types::fields::scale::ReplicasPaths;
-use coffer_types::validation::field::FieldErrors;
+use coffer_types::validation::field::{FieldError, FieldErrors, Path};
+use coffer_types::validation::kinds::selector_text;
 
 use super::Resource;
 use super::info::{Behaviour, ResourceInfo};
@@ -24,6 +25,7 @@ pub(crate) struct Scale {
     pub(crate) managed: Arc<ReplicasPaths>,
     /// How Scales are read, written and printed; nothing is stored.
     pub(crate) resource: Resource,
+    built_in: bool,
 }
 
 impl Scale {
@@ -55,12 +57,30 @@ impl Scale {
             definition_version: String::new(),
             scale: None,
         };
-        Some(Self { paths, managed, resource })
+        Some(Self { paths, managed, resource, built_in: object.behaviour.offers != Offers::Custom })
+    }
+
+    /// The subresource of a built-in kind, if it has one.
+    pub(crate) fn built_in(object: &ResourceInfo) -> Option<Self> {
+        object.subresource("scale")?;
+        let (paths, mut managed) = (ScalePaths::built_in(), ReplicasPaths::default());
+        managed.insert(object.api_version(), Some(&paths.names()));
+        Self::new(paths, Arc::new(managed), object)
+    }
+
+    /// What is wrong with a wanted number as that of a Scale; a custom resource refuses it as its own.
+    pub(crate) fn validate(&self, replicas: i64) -> FieldErrors {
+        let path = Path::of(&["spec", "replicas"]);
+        let negative = || FieldError::invalid(&path, replicas, "must be greater than or equal to 0");
+        (self.built_in && replicas < 0).then(negative).into_iter().collect()
     }
 
     /// The Scale of an object, and whether the object says how many are wanted.
     pub(crate) fn of(&self, object: &Value) -> Result<(Value, bool), String> {
-        let (scale, found) = self.paths.scale(object)?;
+        let (mut scale, found) = self.paths.scale(object)?;
+        if let Some(selector) = object.at(&["spec", "selector"]).filter(|_| self.built_in) {
+            scale.set_str(&["status", "selector"], &selector_text(selector));
+        }
         self.resource.wire.retype(&scale).map(|decoded| (decoded.object, found))
     }
 }

@@ -1,7 +1,7 @@
 //! The kinds that are stored for others: no part of coffer acts on them.
 
 use super::info::Behaviour;
-use super::row::{Built, PLAIN, STATUS_VERBS, Sub, core, status};
+use super::row::{Built, PLAIN, SCALE, STATUS_VERBS, Sub, core, status};
 
 /// A row; the names are the kind, the plural and the singular.
 const fn stored(
@@ -50,7 +50,7 @@ pub(super) const STORED: &[Built] = &[
     },
     Built {
         categories: &["all"],
-        subresources: &[status("ReplicationController")],
+        subresources: &[SCALE, status("ReplicationController")],
         ..stored(
             "",
             "v1",
@@ -88,17 +88,17 @@ pub(super) const STORED: &[Built] = &[
     },
     Built {
         categories: &["all"],
-        subresources: &[status("Deployment")],
+        subresources: &[SCALE, status("Deployment")],
         ..stored("apps", "v1", ("Deployment", "deployments", "deployment"), &["deploy"], "apps.Deployment")
     },
     Built {
         categories: &["all"],
-        subresources: &[status("ReplicaSet")],
+        subresources: &[SCALE, status("ReplicaSet")],
         ..stored("apps", "v1", ("ReplicaSet", "replicasets", "replicaset"), &["rs"], "apps.ReplicaSet")
     },
     Built {
         categories: &["all"],
-        subresources: &[status("StatefulSet")],
+        subresources: &[SCALE, status("StatefulSet")],
         ..stored("apps", "v1", ("StatefulSet", "statefulsets", "statefulset"), &["sts"], "apps.StatefulSet")
     },
     Built {

@@ -11,8 +11,8 @@ use coffer_types::validation::meta::{self, MetaRules};
 use coffer_types::validation::{node, plain, pod, rbac, secret};
 use coffer_types::{SecretBytes, Value};
 
-use crate::admission::policy_expressions;
-use crate::admission::webhooks::conditions;
+use crate::admission::expressions::conditions;
+use crate::admission::policies::checks;
 use crate::ports::UserInfo;
 
 /// What is special about the objects of one resource.
@@ -315,7 +315,8 @@ impl Stored {
             "MutatingWebhookConfiguration" | "ValidatingWebhookConfiguration" => {
                 conditions::check_all(object)
             }
-            "ValidatingAdmissionPolicy" => policy_expressions::check_validating(object),
+            "ValidatingAdmissionPolicy" => checks::check_validating(object),
+            "MutatingAdmissionPolicy" => checks::check_mutating(object),
             _ => FieldErrors::new(),
         }
     }

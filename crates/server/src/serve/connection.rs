@@ -61,8 +61,7 @@ pub(super) async fn serve(
     session.set_buffer_limit(Some(RECORDS));
     let certificates = session.peer_certificates().unwrap_or_default();
     let certificates = certificates.iter().map(|certificate| certificate.to_vec()).collect();
-    let peer = Arc::new(Peer { certificates, user: None });
-    // The handshake has settled the protocol; guessing it from the first bytes would have no deadline.
+    let peer = Arc::new(Peer { certificates, user: None, address: Some(address.ip().to_canonical()) });
     let http2 = session.alpn_protocol() == Some(b"h2");
     let builder = builder(http2, &clock);
     let activity = Arc::new(Activity::default());
@@ -78,7 +77,10 @@ pub(super) async fn serve(
         })
     };
     let (stream, sending) = gather(Lingering::new(stream, Arc::clone(&clock)));
-    let connection = builder.serve_connection(TokioIo::new(stream), service);
+    if !http2 {
+        sending.resign();
+    }
+    let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     tokio::pin!(connection);
     let (mut stopping, mut leaving, mut limit) = (false, false, HEADER_DEADLINE);
     loop {

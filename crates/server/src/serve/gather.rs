@@ -37,6 +37,8 @@ struct Gathered<S> {
     waited: bool,
     /// Whether something has been written since the last flush.
     unflushed: bool,
+    /// Whether a flush is carried out, and [`Sending`] does nothing.
+    direct: bool,
     /// Why writing failed, until the connection is told.
     failed: Option<io::Error>,
 }
@@ -44,18 +46,25 @@ struct Gathered<S> {
 /// The two halves of a stream. They may only be used by the same task.
 pub(super) fn gather<S>(stream: S) -> (Gathering<S>, Sending<S>) {
     let bytes = Vec::new();
-    let gathered = Gathered { stream, bytes, written: 0, waited: false, unflushed: false, failed: None };
+    let gathered =
+        Gathered { stream, bytes, written: 0, waited: false, unflushed: false, direct: false, failed: None };
     let gathered = Arc::new(Mutex::new(gathered));
     (Gathering(Arc::clone(&gathered)), Sending(gathered))
 }
 
 impl<S: AsyncWrite + Unpin> Sending<S> {
+    /// Leaves flushing to the connection's half, which may then go to another task. That is for HTTP/1.1: it has
+    /// one answer at a time, and its stream outlives it when the protocol is changed.
+    pub(super) fn resign(&self) {
+        self.0.lock().direct = true;
+    }
+
     /// To be called whenever the connection has been polled and is not done. `more` says whether there
     /// may be more to send in a moment.
     pub(super) fn poll(&self, context: &mut Context<'_>, more: bool) {
         let mut gathered = self.0.lock();
         let gathered = &mut *gathered;
-        if gathered.bytes.is_empty() && !gathered.unflushed {
+        if gathered.direct || (gathered.bytes.is_empty() && !gathered.unflushed) {
             return;
         }
         if more && !gathered.bytes.is_empty() && !std::mem::replace(&mut gathered.waited, true) {
@@ -79,6 +88,9 @@ impl<S: AsyncWrite + Unpin> Sending<S> {
 impl<S: AsyncWrite + Unpin> Sending<S> {
     /// Sends the rest once the connection is done, which may not have come to its orderly end.
     pub(super) async fn rest(&self) {
+        if self.0.lock().direct {
+            return;
+        }
         // Whom it was meant for is gone when that fails.
         let _ = poll_fn(|context| self.0.lock().poll_send(context)).await;
     }
@@ -165,9 +177,11 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
     }
 
     /// What is gathered is sent by [`Sending`].
-    fn poll_flush(self: Pin<&mut Self>, _context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.0.lock().failed.take() {
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut gathered = self.0.lock();
+        match gathered.failed.take() {
             Some(error) => Poll::Ready(Err(error)),
+            None if gathered.direct => gathered.poll_send(context),
             None => Poll::Ready(Ok(())),
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! Nothing of a body is read before the user is known and allowed.
 
+use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,15 +12,18 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::header::{CACHE_CONTROL, CONTENT_LENGTH, HeaderName, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
+use http_body_util::BodyExt as _;
+use hyper::upgrade::OnUpgrade;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::warnings;
+use crate::audit_log::{AuditLog, Entry, Received};
 use crate::authz::{self, impersonation};
 use crate::body::{self, Body};
 use crate::handlers::call::Call;
 use crate::handlers::dispatch::dispatch;
-use crate::ports::{Attributes, Authenticated, AuthenticationSource, Credentials, Decision, UserInfo};
+use crate::ports::{Attributes, Authenticated, AuthenticationSource, Credentials, Decision, Trail, UserInfo};
 use crate::query::{self, Query};
 use crate::respond;
 use crate::route::RequestInfo;
@@ -55,6 +59,8 @@ pub(crate) struct Peer {
     pub(crate) certificates: Vec<Vec<u8>>,
     /// The user of an in-process connection.
     pub(crate) user: Option<UserInfo>,
+    /// The other end of a socket.
+    pub(crate) address: Option<IpAddr>,
 }
 
 /// What a request begins with.
@@ -62,11 +68,14 @@ struct Head {
     method: Method,
     uri: http::Uri,
     headers: Arc<http::HeaderMap>,
+    audit_id: String,
+    upgrade: Option<OnUpgrade>,
 }
 
 /// The filters around the handlers.
 pub(crate) struct Pipeline {
     server: Arc<Server>,
+    audit_log: Option<Arc<AuditLog>>,
     reads: Semaphore,
     writes: Semaphore,
     probes: Semaphore,
@@ -81,12 +90,15 @@ struct Record {
     user: Option<(String, AuthenticationSource)>,
     /// As whom the request was carried out, when that is somebody else.
     acting_as: Option<String>,
+    /// Where the audit log wants the request.
+    entry: Option<Entry>,
 }
 
 impl Pipeline {
-    pub(crate) fn new(server: Arc<Server>) -> Self {
+    pub(crate) fn new(server: Arc<Server>, audit_log: Option<AuditLog>) -> Self {
         Self {
             server,
+            audit_log: audit_log.map(Arc::new),
             reads: Semaphore::new(MAX_READS),
             writes: Semaphore::new(MAX_WRITES),
             probes: Semaphore::new(MAX_PROBES),
@@ -104,9 +116,15 @@ impl Pipeline {
 
     async fn answer(&self, request: Request<Body>, peer: Arc<Peer>) -> Response<Body> {
         let started = self.server.clock.monotonic();
-        let (parts, body) = request.into_parts();
-        let parts = Head { method: parts.method, uri: parts.uri, headers: Arc::new(parts.headers) };
-        let audit_id = self.audit_id(&parts);
+        let (mut parts, body) = request.into_parts();
+        let parts = Head {
+            audit_id: self.audit_id(&parts.headers),
+            upgrade: parts.extensions.remove(),
+            method: parts.method,
+            uri: parts.uri,
+            headers: Arc::new(parts.headers),
+        };
+        let audit_id = &parts.audit_id;
         let query = Arc::new(Query::parse(parts.uri.query().unwrap_or_default()));
         let info = RequestInfo::new(&parts.method, parts.uri.path(), &query).map(Arc::new);
         let mut record = Record::default();
@@ -123,6 +141,7 @@ impl Pipeline {
                     Ok(answer) => answer,
                     Err(_panic) => {
                         tracing::error!(method = %parts.method, path = %info.path, "a handler panicked");
+                        record.audit(Entry::panicked);
                         Ok(respond::text(
                             StatusCode::INTERNAL_SERVER_ERROR,
                             "This request caused apiserver to panic. Look in the logs for details.",
@@ -139,13 +158,13 @@ impl Pipeline {
                     internal = status.internal.as_deref().unwrap_or_default(), "request failed"
                 );
             }
-            respond::failure(&status, &parts.headers, &query)
+            record.refusal(&status, &parts, &query)
         });
         let headers = response.headers_mut();
         if info.is_some() {
             headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache, private"));
         }
-        if let Ok(audit_id) = HeaderValue::from_str(&audit_id) {
+        if let Ok(audit_id) = HeaderValue::from_str(audit_id) {
             headers.insert(AUDIT_ID, audit_id);
         }
         for warning in warnings::headers(std::mem::take(&mut record.warnings)) {
@@ -160,7 +179,10 @@ impl Pipeline {
             user = record.user(), authenticator = record.authenticator(),
             acting_as = record.acting_as.as_deref().unwrap_or_default(), "request"
         );
-        response
+        match record.entry {
+            Some(entry) => audited(response, entry, info.is_some_and(|info| is_long_running(&info))),
+            None => response,
+        }
     }
 
     /// The filters in their order, then the handler.
@@ -194,17 +216,19 @@ impl Pipeline {
             if is_long_running(info) { None } else { Some(request_deadline(&parts.method, query)?) };
         let must_end = deadline.map(|(limit, _)| self.server.clock.monotonic() + limit);
         let run = async {
-            let authenticated = self.authenticate(parts, peer).await?;
+            let authenticated = self.authenticate(parts, peer).await;
+            record.entry = self.entry(parts, info, peer, authenticated.as_ref().ok());
+            let authenticated = authenticated?;
             record.warnings.extend(authenticated.warnings);
             record.user = Some((authenticated.user.name.clone(), authenticated.source));
-            let user = match self.impersonated(parts, info, authenticated.user).await {
+            let user = match self.impersonated(parts, info, authenticated.user, record).await {
                 Ok(user) => user,
-                Err(status) => return Ok(unsniffable(respond::failure(&status, &parts.headers, query))),
+                Err(status) => return Ok(unsniffable(record.refusal(&status, parts, query))),
             };
             record.note_acting_as(&user);
             let Some(_slot) = self.slot(&parts.method, info, &user) else { return Ok(too_many()) };
             let attributes = attributes(info, user);
-            if let Some(refusal) = self.refusal(&attributes, query, parts).await? {
+            if let Some(refusal) = self.refusal(&attributes, query, parts, record).await? {
                 return Ok(refusal);
             }
             // Custom resources are not behind that router.
@@ -221,6 +245,8 @@ impl Pipeline {
                 deadline: must_end,
                 body: Mutex::new(Some(body)),
                 warnings: Vec::new(),
+                trail: record.trail(),
+                upgrade: parts.upgrade.clone(),
             };
             let answer = dispatch(&mut call).await;
             record.warnings.append(&mut call.warnings);
@@ -247,17 +273,39 @@ impl Pipeline {
         self.server.authenticator.authenticate(credentials).await
     }
 
+    /// The entry in the audit log, if there is a log and it wants the request.
+    fn entry(
+        &self,
+        parts: &Head,
+        info: &RequestInfo,
+        peer: &Peer,
+        who: Option<&Authenticated>,
+    ) -> Option<Entry> {
+        let Head { audit_id: id, uri, headers, .. } = parts;
+        let received =
+            Received { id, uri, headers, address: peer.address, info, user: who.map(|who| &who.user) };
+        let entry = self.audit_log.as_ref()?.begin(&received)?;
+        if let Some(who) = who {
+            entry.trail.annotate("coffer.dev/authenticator", || who.source.as_str().to_owned());
+        }
+        Some(entry)
+    }
+
     /// The user whom the request wants to act as, when it may.
     async fn impersonated(
         &self,
         parts: &Head,
         info: &RequestInfo,
         user: UserInfo,
+        record: &mut Record,
     ) -> Result<UserInfo, Status> {
         match impersonation::wanted(&parts.headers)? {
             None => Ok(user),
             Some(wanted) => {
-                impersonation::authorize(&*self.server.authorizer, &wanted, &attributes(info, user)).await
+                let asking = attributes(info, user);
+                let user = impersonation::authorize(&*self.server.authorizer, &wanted, &asking).await?;
+                record.audit(|entry| entry.impersonates(&user));
+                Ok(user)
             }
         }
     }
@@ -284,12 +332,21 @@ impl Pipeline {
         attributes: &Attributes,
         query: &Query,
         parts: &Head,
+        record: &mut Record,
     ) -> Result<Option<Response<Body>>, Status> {
         let (decision, error) = self.server.authorizer.authorize(attributes).await;
-        let reason = match decision {
-            Decision::Allow(_) => return Ok(None),
-            Decision::Deny(reason) | Decision::NoOpinion(reason) => reason,
+        let (allowed, reason) = match decision {
+            Decision::Allow(reason) => (true, reason),
+            Decision::Deny(reason) | Decision::NoOpinion(reason) => (false, reason),
         };
+        let trail = record.trail();
+        trail.annotate("authorization.k8s.io/decision", || {
+            if allowed { "allow" } else { "forbid" }.to_owned()
+        });
+        trail.annotate("authorization.k8s.io/reason", || reason.clone());
+        if allowed {
+            return Ok(None);
+        }
         if let Some(error) = error {
             let path = coffer_types::validation::field::go_quote(&attributes.path);
             return Ok(Some(respond::text(
@@ -297,12 +354,12 @@ impl Pipeline {
                 &escape(&format!("Internal Server Error: {path}: {error}")),
             )));
         }
-        let response = respond::failure(&authz::forbidden(attributes, &reason), &parts.headers, query);
+        let response = record.refusal(&authz::forbidden(attributes, &reason), parts, query);
         Ok(Some(unsniffable(response)))
     }
 
-    fn audit_id(&self, parts: &Head) -> String {
-        let sent = parts.headers.get(AUDIT_ID).and_then(|value| value.to_str().ok());
+    fn audit_id(&self, headers: &http::HeaderMap) -> String {
+        let sent = headers.get(AUDIT_ID).and_then(|value| value.to_str().ok());
         match sent {
             Some(sent) if !sent.is_empty() && sent.len() <= MAX_AUDIT_ID => sent.to_owned(),
             _ => random::uuid(&*self.server.random).unwrap_or_default(),
@@ -311,6 +368,22 @@ impl Pipeline {
 }
 
 impl Record {
+    fn audit(&mut self, note: impl FnOnce(&mut Entry)) {
+        if let Some(entry) = &mut self.entry {
+            note(entry);
+        }
+    }
+
+    fn trail(&self) -> Trail {
+        self.entry.as_ref().map(|entry| entry.trail.clone()).unwrap_or_default()
+    }
+
+    /// The answer that tells a status, which is noted.
+    fn refusal(&mut self, status: &Status, parts: &Head, query: &Query) -> Response<Body> {
+        self.audit(|entry| entry.refused(status));
+        respond::failure(status, &parts.headers, query)
+    }
+
     fn user(&self) -> &str {
         self.user.as_ref().map_or("", |(name, _)| name)
     }
@@ -324,6 +397,19 @@ impl Record {
             self.acting_as = Some(user.name.clone());
         }
     }
+}
+
+/// Ends an entry of the audit log: now, or with the body of a `long` answer.
+fn audited(response: Response<Body>, mut entry: Entry, long: bool) -> Response<Body> {
+    entry.answered(response.status().as_u16(), long);
+    if !long {
+        return response;
+    }
+    let holding = move |frame| {
+        let _until_the_end = &entry;
+        frame
+    };
+    response.map(|body| body.map_frame(holding).boxed_unsync())
 }
 
 /// A verb in the path without what it is about.

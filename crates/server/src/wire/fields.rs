@@ -12,6 +12,17 @@ use super::{Wire, events};
 use crate::conversion::Converter;
 
 impl Wire {
+    /// How the objects are merged; a custom resource has a schema for each version.
+    pub(crate) fn schema(&self, api_version: &str) -> Schema<'_> {
+        match self {
+            Self::BuiltIn(wire) => Schema::Message(wire.kind.message),
+            Self::Custom(wire) => {
+                let tree = wire.schemas.trees.get(api_version).and_then(Option::as_ref);
+                tree.map_or(Schema::Untyped, Schema::CustomResource)
+            }
+        }
+    }
+
     /// What converts the objects between versions, if that is a webhook.
     fn converter(&self) -> Option<&Arc<Converter>> {
         match self {

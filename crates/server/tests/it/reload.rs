@@ -532,7 +532,7 @@ async fn k7_keys_are_rotated_without_a_restart() {
     let first = by_resource(world.encryption.current().transformers());
     let storage = Storage::new(kv.clone(), clock.clone(), "/registry", first);
     *storage_of.lock() = Some(storage.clone());
-    let api = secured_over(storage, clock, Vec::new()).await;
+    let api = secured_over(storage, clock, Vec::new(), None).await;
     let admin = Client::in_groups(&api, "admin", &["system:masters"]);
     let create = async |name: &str| {
         let answer = admin.post(SECRETS, &json!({"metadata": {"name": name}}).to_string()).await;

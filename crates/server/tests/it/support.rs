@@ -121,21 +121,6 @@ pub(crate) async fn server_of(
     more: Vec<Box<dyn Controller>>,
     health_checks: Vec<Arc<dyn HealthCheck>>,
 ) -> ApiServer {
-    server_beside(clock, admission, more, health_checks, None).await
-}
-
-/// A server that asks these kubelets.
-pub(crate) async fn server_with_kubelets(kubelets: Kubelets) -> ApiServer {
-    server_beside(Arc::new(SystemClock::new()), Vec::new(), Vec::new(), Vec::new(), Some(kubelets)).await
-}
-
-async fn server_beside(
-    clock: Arc<dyn Clock>,
-    admission: AdmissionChain,
-    more: Vec<Box<dyn Controller>>,
-    health_checks: Vec<Arc<dyn HealthCheck>>,
-    kubelets: Option<Kubelets>,
-) -> ApiServer {
     let kv = Embedded::in_memory(EmbeddedOptions::new(clock.clone())).await.expect("a store in memory");
     let storage = Storage::new(Arc::new(kv), clock.clone(), "/registry", Box::new(|_, _| Arc::new(Identity)));
     let foundation = Foundation::open(ApiServerConfig {
@@ -158,7 +143,8 @@ async fn server_beside(
             Box::new(|_| panic!("as a handler with a fault does")),
         )],
         health_checks,
-        kubelets,
+        kubelets: None,
+        audit_log: None,
     });
     let settings = Settings {
         root_ca: String::new(),
@@ -201,6 +187,14 @@ pub(crate) async fn secured_with(clock: Arc<dyn Clock>, routes: Vec<Route>) -> A
     secured_on(Arc::new(kv), Box::new(|_, _| Arc::new(Identity)), clock, routes).await
 }
 
+/// The whole server, which asks these kubelets.
+pub(crate) async fn secured_with_kubelets(kubelets: Kubelets) -> ApiServer {
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+    let kv = Embedded::in_memory(EmbeddedOptions::new(clock.clone())).await.expect("a store in memory");
+    let storage = Storage::new(Arc::new(kv), clock.clone(), "/registry", Box::new(|_, _| Arc::new(Identity)));
+    secured_over(storage, clock, Vec::new(), Some(kubelets)).await
+}
+
 /// The whole server over a given store.
 pub(crate) async fn secured_on(
     kv: Arc<dyn Kv>,
@@ -208,7 +202,7 @@ pub(crate) async fn secured_on(
     clock: Arc<dyn Clock>,
     routes: Vec<Route>,
 ) -> ApiServer {
-    secured_over(Storage::new(kv, clock.clone(), "/registry", transformers), clock, routes).await
+    secured_over(Storage::new(kv, clock.clone(), "/registry", transformers), clock, routes, None).await
 }
 
 /// The whole server over given stores.
@@ -216,6 +210,7 @@ pub(crate) async fn secured_over(
     storage: Arc<Storage>,
     clock: Arc<dyn Clock>,
     routes: Vec<Route>,
+    kubelets: Option<Kubelets>,
 ) -> ApiServer {
     let random = Arc::new(SystemRandom::new());
     let mut files = Files::new();
@@ -243,7 +238,8 @@ pub(crate) async fn secured_over(
         create_only: security.create_only,
         routes,
         health_checks: Vec::new(),
-        kubelets: None,
+        kubelets,
+        audit_log: None,
     });
     let fed = Arc::default();
     tokio::spawn(controllers::feed_policy(security.rbac, objects.clone(), Arc::clone(&fed)));

@@ -165,7 +165,7 @@ async fn conditions_decide_and_the_policy_where_they_fail() {
     for line in [
         r#"apiserver_admission_match_condition_exclusions_total{name="no.example.com",kind="webhook",type="validate",operation="CREATE"} 1"#,
         r#"apiserver_admission_match_condition_evaluation_errors_total{name="closed.example.com",kind="webhook",type="validating",operation="CREATE"} 1"#,
-        r#"apiserver_admission_match_condition_evaluation_seconds_count{name="yes.example.com",kind="webhook",type="validating",operation="CREATE"} 1"#,
+        r#"apiserver_admission_match_condition_evaluation_seconds_count{name="no.example.com",kind="webhook",type="validating",operation="CREATE"} 1"#,
     ] {
         assert!(metrics.contains(line), "{line}\n{metrics}");
     }

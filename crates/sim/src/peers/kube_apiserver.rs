@@ -18,6 +18,8 @@ pub struct ApiserverOptions<'a> {
     pub reload: bool,
     /// `--etcd-prefix`; `/registry` unless given.
     pub prefix: Option<&'a str>,
+    /// Other flags.
+    pub more: &'a [String],
 }
 
 impl ApiserverOptions<'_> {
@@ -36,6 +38,7 @@ impl ApiserverOptions<'_> {
         if self.reload {
             flags.push("--encryption-provider-config-automatic-reload=true".to_owned());
         }
+        flags.extend_from_slice(self.more);
         flags
     }
 }

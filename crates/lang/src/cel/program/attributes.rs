@@ -43,8 +43,8 @@ impl<'v> Evaluator<'v, '_, '_> {
         }
     }
 
-    fn variable(&self, slot: usize, name: &str) -> Result<Value<'v>, Error> {
-        let found = self.variables.get(slot)?;
+    fn variable(&mut self, slot: usize, name: &str) -> Result<Value<'v>, Error> {
+        let found = self.variables.get(slot, &mut self.memory)?;
         found.ok_or_else(|| Error::new(format!("no such attribute(s): {name}")))
     }
 

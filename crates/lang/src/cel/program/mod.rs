@@ -50,18 +50,19 @@ impl Default for Budget<'_> {
 
 /// Gives variables their values.
 pub trait Variables<'v> {
-    /// The value of the variable in `slot`, if there is one.
+    /// The value of the variable in `slot`, if there is one. One that is made now takes from `memory`, which is
+    /// that of the evaluation that asks.
     ///
     /// # Errors
     /// When it has none for a reason, which is that of the evaluation then.
-    fn get(&self, slot: usize) -> Result<Option<Value<'v>>, Error>;
+    fn get(&self, slot: usize, memory: &mut Memory) -> Result<Option<Value<'v>>, Error>;
 }
 
 /// Values in the places of their variables.
 struct Slots<'a, 'v>(&'a [Option<Value<'v>>]);
 
 impl<'v> Variables<'v> for Slots<'_, 'v> {
-    fn get(&self, slot: usize) -> Result<Option<Value<'v>>, Error> {
+    fn get(&self, slot: usize, _: &mut Memory) -> Result<Option<Value<'v>>, Error> {
         Ok(self.0.get(slot).cloned().flatten())
     }
 }
@@ -72,6 +73,8 @@ pub struct Evaluation<'v> {
     pub result: Result<Value<'v>, Error>,
     /// What it cost, also where it failed.
     pub cost: u64,
+    /// What it took of its memory, in bytes.
+    pub memory: usize,
 }
 
 impl Environment {
@@ -126,7 +129,7 @@ impl Program {
         let mut evaluator =
             evaluate::Evaluator::new(variables, self.locals, Memory::new(budget.memory), budget);
         let result = evaluator.evaluate(&self.root);
-        Evaluation { result, cost: evaluator.cost() }
+        Evaluation { result, cost: evaluator.cost(), memory: budget.memory - evaluator.memory.left() }
     }
 
     /// Evaluates with `variables` in the places that the environment gave them.
@@ -210,7 +213,7 @@ mod tests {
     struct Counted(std::cell::RefCell<Vec<usize>>);
 
     impl<'v> Variables<'v> for Counted {
-        fn get(&self, slot: usize) -> Result<Option<Value<'v>>, Error> {
+        fn get(&self, slot: usize, _: &mut Memory) -> Result<Option<Value<'v>>, Error> {
             self.0.borrow_mut().push(slot);
             match slot {
                 1 => Ok(Some(Value::Int(7))),

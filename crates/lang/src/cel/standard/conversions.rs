@@ -212,7 +212,7 @@ fn to_string<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<V
 }
 
 /// A duration in seconds, as a float that was never exact beyond its digits.
-fn seconds(nanoseconds: i64) -> String {
+pub(crate) fn seconds(nanoseconds: i64) -> String {
     let whole = nanoseconds / 1_000_000_000;
     let fraction = nanoseconds % 1_000_000_000;
     format!("{}s", whole as f64 + fraction as f64 / 1e9)

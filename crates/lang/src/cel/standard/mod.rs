@@ -6,6 +6,7 @@ mod optional;
 mod text;
 mod times;
 
+pub(crate) use self::conversions::seconds;
 use super::functions::Library;
 use super::types::{OPTIONAL, Type};
 

@@ -7,29 +7,26 @@ use coffer_types::meta::{GroupVersionKind, Meta as _};
 use coffer_types::patch::to_json_form;
 
 use super::policy::ParamRef;
-use crate::ports::{GroupResource, Objects, ServedResource};
+use crate::ports::{Objects, ServedResource};
 
 /// A kind of parameters, as it is served.
 pub(super) struct ParamResource {
     kind: GroupVersionKind,
-    served: ServedResource,
+    pub(super) served: ServedResource,
 }
 
 impl ParamResource {
     /// Looks for the resource whose objects are of `kind`.
-    pub(super) fn find(objects: &Arc<dyn Objects>, kind: &GroupVersionKind) -> Result<Self, String> {
-        let served = objects.served();
-        let found = served.iter().find(|one| one.name.group == kind.group && one.kind == kind.kind);
+    pub(super) fn find(objects: &dyn Objects, kind: &GroupVersionKind) -> Result<Self, String> {
+        let served = objects.versions();
+        let found = served
+            .iter()
+            .find(|one| one.kind == kind.kind && one.name.group == kind.group && one.version == kind.version);
         let found = found.cloned().ok_or_else(|| {
             let GroupVersionKind { group, version, kind } = kind;
             format!("failed to find resource referenced by paramKind: '{group}/{version}, Kind={kind}'")
         })?;
         Ok(Self { kind: kind.clone(), served: found })
-    }
-
-    /// Whether the parameters are Secrets.
-    pub(super) fn is_secret(&self) -> bool {
-        (self.kind.group.as_str(), self.kind.kind.as_str()) == ("", "Secret")
     }
 
     /// The parameters, in JSON's form.
@@ -40,7 +37,7 @@ impl ParamResource {
         namespace: &str,
     ) -> Result<Vec<Value>, String> {
         let namespace = self.namespace(wanted, namespace)?;
-        let resource = &self.served.name;
+        let resource = &self.served;
         let found = match &wanted.selector {
             Some(_) if !wanted.name.is_empty() => {
                 return Err("paramRef.name and paramRef.selector are mutually exclusive".to_owned());
@@ -51,9 +48,7 @@ impl ParamResource {
             None => named(objects, resource, namespace, &wanted.name).await?.into_iter().collect(),
             Some(selector) => {
                 let selector = selector.as_ref().map_err(Clone::clone)?;
-                let mut all = objects.cached(resource, namespace).await.map_err(|status| status.message)?;
-                all.retain(|param| selector.matches(param.labels()));
-                all
+                objects.selected(resource, namespace, selector).await.map_err(|status| status.message)?
             }
         };
         if found.is_empty() && wanted.needed {
@@ -87,12 +82,12 @@ impl ParamResource {
 /// What was written just now is found too.
 async fn named(
     objects: &Arc<dyn Objects>,
-    resource: &GroupResource,
+    resource: &ServedResource,
     namespace: &str,
     name: &str,
 ) -> Result<Option<Value>, String> {
     for live in [false, true] {
-        let found = objects.get(resource, namespace, name, live).await.map_err(|status| status.message)?;
+        let found = objects.get_in(resource, namespace, name, live).await.map_err(|status| status.message)?;
         if found.is_some() {
             return Ok(found);
         }

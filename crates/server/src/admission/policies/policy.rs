@@ -6,11 +6,23 @@ use coffer_lang::label_selector::LabelSelector;
 use coffer_types::Value;
 use coffer_types::meta::{GroupVersionKind, Meta as _, split_api_version};
 
-use super::validator::Validator;
+use crate::admission::expressions::conditions::Conditions;
 use crate::admission::matching::Constraints;
 
-/// A ValidatingAdmissionPolicy.
-pub(super) struct Policy {
+/// The group of policies and bindings.
+pub(super) const GROUP: &str = "admissionregistration.k8s.io";
+
+/// What one kind of policy does, compiled.
+pub(super) trait Evaluator: Send + Sync + 'static {
+    /// The plurals of its policies and of their bindings.
+    const RESOURCES: [&'static str; 2];
+
+    /// Compiles the expressions of a policy's `spec`.
+    fn of(spec: &Value) -> Self;
+}
+
+/// A Mutating- or ValidatingAdmissionPolicy.
+pub(super) struct Policy<E> {
     pub(super) name: String,
     /// Which requests it is about, or why nobody knows.
     pub(super) constraints: Result<Constraints, String>,
@@ -20,38 +32,43 @@ pub(super) struct Policy {
     pub(super) fails_open: bool,
     spec: Value,
     /// Compiled when a request first needs it: a policy without bindings costs nothing.
-    validator: OnceLock<Validator>,
+    evaluator: OnceLock<E>,
+    conditions: OnceLock<Option<Conditions>>,
 }
 
-impl Policy {
+impl<E: Evaluator> Policy<E> {
     pub(super) fn of(policy: &Value) -> Self {
         let nothing = Value::object();
         let spec = policy.get("spec").unwrap_or(&nothing);
-        let constraints = match present(spec, "matchConstraints") {
+        let constraints = match spec.present("matchConstraints") {
             Some(constraints) => constraints_of(constraints),
             None => Err("policy contained no match constraints, a required field".to_owned()),
         };
-        let param_kind = present(spec, "paramKind").map(|kind| {
-            let (group, version) = split_api_version(kind.str_at(&["apiVersion"]));
-            GroupVersionKind {
-                group: group.to_owned(),
-                version: version.to_owned(),
-                kind: kind.str_at(&["kind"]).to_owned(),
-            }
-        });
         Self {
             name: policy.name().to_owned(),
             constraints,
-            param_kind,
+            param_kind: param_kind(policy),
             fails_open: spec.str_at(&["failurePolicy"]) == "Ignore",
             spec: spec.clone(),
-            validator: OnceLock::new(),
+            evaluator: OnceLock::new(),
+            conditions: OnceLock::new(),
         }
     }
 
-    pub(super) fn validator(&self) -> &Validator {
-        self.validator.get_or_init(|| Validator::of(&self.spec))
+    pub(super) fn evaluator(&self) -> &E {
+        self.evaluator.get_or_init(|| E::of(&self.spec))
     }
+
+    pub(super) fn conditions(&self) -> Option<&Conditions> {
+        self.conditions.get_or_init(|| Conditions::of(&self.spec)).as_ref()
+    }
+}
+
+/// The kind of a policy's parameters.
+pub(super) fn param_kind(policy: &Value) -> Option<GroupVersionKind> {
+    let kind = policy.get("spec")?.present("paramKind")?;
+    let (group, version) = split_api_version(kind.str_at(&["apiVersion"]));
+    Some(GroupVersionKind::new(group, version, kind.str_at(&["kind"])))
 }
 
 /// What is done about a refused validation.
@@ -72,7 +89,7 @@ impl Action {
     }
 }
 
-/// A ValidatingAdmissionPolicyBinding.
+/// A binding; that of a mutating policy has no actions.
 pub(super) struct Binding {
     pub(super) name: String,
     pub(super) policy: String,
@@ -103,10 +120,10 @@ impl Binding {
             "Audit" => Some(Action::Audit),
             _ => None,
         });
-        let params = present(spec, "paramRef").map(|params| ParamRef {
+        let params = spec.present("paramRef").map(|params| ParamRef {
             name: params.str_at(&["name"]).to_owned(),
             namespace: params.str_at(&["namespace"]).to_owned(),
-            selector: present(params, "selector").map(|selector| {
+            selector: params.present("selector").map(|selector| {
                 LabelSelector::from_object(Some(selector)).map_err(|error| error.to_string())
             }),
             needed: params.str_at(&["parameterNotFoundAction"]) == "Deny",
@@ -114,20 +131,16 @@ impl Binding {
         Self {
             name: binding.name().to_owned(),
             policy: spec.str_at(&["policyName"]).to_owned(),
-            constraints: present(spec, "matchResources").map(constraints_of),
+            constraints: spec.present("matchResources").map(constraints_of),
             params,
             actions: actions.collect(),
         }
     }
 }
 
-fn present<'v>(value: &'v Value, field: &str) -> Option<&'v Value> {
-    value.get(field).filter(|value| !value.is_null())
-}
-
 fn constraints_of(constraints: &Value) -> Result<Constraints, String> {
     for (field, selector) in [("namespaceSelector", "namespace"), ("objectSelector", "object")] {
-        if present(constraints, field).is_none() {
+        if constraints.present(field).is_none() {
             return Err(format!(
                 "a nil {selector} selector was passed, please ensure selectors are initialized properly"
             ));

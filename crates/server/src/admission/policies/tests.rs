@@ -1,30 +1,20 @@
 //! Cases of upstream's tests of the plugin, and what they leave out.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use coffer_types::codec::yaml;
+use coffer_types::meta::GroupVersionKind;
+use coffer_types::{Status, Value};
 
-use super::*;
-use crate::ports::{Attributes, Change, Decision, Operation, ServedResource, UserInfo};
+use super::ValidatingPolicies as Policies;
+use super::validating::FAILURES;
+use crate::ports::{
+    Admission, Admit as _, Attributes, Authorizer, Change, Decision, GroupResource, Operation,
+    ServedResource, Trail, UserInfo,
+};
 use crate::testing::{ContextParts, MemoryObjects, OneForm, TestClock, block_on};
-
-/// `authorizer` and `authorizer.requestResource` of somebody who may nothing.
-pub(super) fn asked() -> [CelValue<'static>; 2] {
-    struct Nobody;
-    impl authorizer::Authorizer for Nobody {
-        fn authorize(&self, _: &authorizer::User, _: &authorizer::Asked) -> authorizer::Verdict {
-            authorizer::Verdict::default()
-        }
-    }
-    let nobody = Arc::new(Nobody);
-    [
-        authorizer::authorizer_value(nobody.clone(), authorizer::User::default()),
-        authorizer::resource_check_value(
-            nobody,
-            authorizer::User::default(),
-            authorizer::Resource::default(),
-        ),
-    ]
-}
 
 /// Everybody may get.
 struct Readers;
@@ -89,8 +79,8 @@ fn set(plugin: &Policies, policies: &[&str], bindings: &[&str]) {
         });
         each.collect()
     };
-    plugin.policies.take(Change::Reset(all(policies, "matchConstraints")));
-    plugin.bindings.take(Change::Reset(all(bindings, "matchResources")));
+    plugin.source.policies.take(Change::Reset(all(policies, "matchConstraints")));
+    plugin.source.bindings.take(Change::Reset(all(bindings, "matchResources")));
 }
 
 /// What is asked: kind, plural, namespace, name.
@@ -104,7 +94,7 @@ type Refused = Option<(u16, String, String)>;
 struct Answer {
     status: Result<(), Status>,
     warnings: Vec<String>,
-    annotations: Annotations,
+    annotations: BTreeMap<String, String>,
 }
 
 impl Answer {
@@ -132,7 +122,12 @@ fn ask_about(plugin: &Policies, About(kind, plural, namespace, name): About, obj
     };
     let own = GroupVersionKind { group: group.to_owned(), version: "v1".to_owned(), kind: kind.to_owned() };
     let forms = OneForm { kind: own, ..OneForm::default() };
-    let parts = ContextParts { name: name.to_owned(), options: Value::object(), ..ContextParts::default() };
+    let parts = ContextParts {
+        name: name.to_owned(),
+        options: Value::object(),
+        trail: Trail::kept(),
+        ..ContextParts::default()
+    };
     let request = Admission {
         attributes: &attributes,
         operation: Operation::Create,
@@ -143,15 +138,8 @@ fn ask_about(plugin: &Policies, About(kind, plural, namespace, name): About, obj
     };
     let object = parse(object);
     let mut warnings = Vec::new();
-    block_on(async {
-        let exempt = is_exempt_from_policies(&request);
-        let (mut status, annotations) = plugin.decide(&request, Some(&object), &mut warnings).await;
-        if exempt {
-            warnings.clear();
-            status = plugin.validate(&request, Some(&object), &mut warnings).await;
-        }
-        Answer { status, warnings, annotations }
-    })
+    let status = block_on(plugin.validate(&request, Some(&object), &mut warnings));
+    Answer { status, warnings, annotations: parts.trail.notes().annotations }
 }
 
 fn ask(plugin: &Policies) -> Answer {
@@ -566,4 +554,20 @@ fn all_policies_are_asked() {
     let answer = ask(&plugin(&[&two, &one], &[&bind("b2", "p2"), &bind("b1", "p1")], &[]));
     assert_eq!(answer.text(), DENIED.replace("'p'", "'p1'").replace("'b'", "'b1'"));
     assert_eq!(answer.warnings.len(), 2);
+}
+
+/// The match conditions of upstream's TestValidate.
+#[test]
+fn conditions_decide_before_validations() {
+    let failed = denied("expression 'object.nothing == 1' resulted in error: no such key: nothing");
+    for (more, expected) in [
+        ("matchConditions: [{expression: 'true'}]", DENIED),
+        ("matchConditions: [{expression: 'false'}]", ""),
+        ("matchConditions: [{expression: object.nothing == 1}, {expression: 'false'}]", ""),
+        ("matchConditions: [{expression: object.nothing == 1}]", &failed),
+        ("failurePolicy: Ignore, matchConditions: [{expression: object.nothing == 1}]", ""),
+    ] {
+        let policy = DENY.replace("validations:", &format!("{more}, validations:"));
+        assert_eq!(ask(&plugin(&[&policy], &[BIND], &[])).text(), expected, "{more}");
+    }
 }

@@ -5,8 +5,9 @@ use coffer_lang::cel::types::Type;
 use coffer_lang::cel::value::Value as CelValue;
 use coffer_types::Value;
 
-use super::evaluation::{Outcome, Scope, Seen, Set};
-use crate::authz::quote::aggregate;
+use super::policy::Evaluator;
+use crate::admission::expressions::compile::Purpose;
+use crate::admission::expressions::evaluation::{Outcome, Scope, Seen, Set};
 
 /// Longest message that an expression may make, in bytes.
 const LONGEST_MESSAGE: usize = 5 * 1024;
@@ -17,7 +18,6 @@ pub(super) const INVALID: &str = "Invalid";
 pub(super) struct Validator {
     scope: Scope,
     fails_open: bool,
-    conditions: Set,
     validations: Set,
     messages: Set,
     annotations: Set,
@@ -61,11 +61,14 @@ pub(super) enum Annotation {
 pub(super) struct Verdict {
     pub(super) refusals: Vec<Refusal>,
     pub(super) annotations: Vec<Annotation>,
+    /// Failures that the policy ignores.
+    pub(super) ignored: Vec<String>,
 }
 
-impl Validator {
-    /// Compiles the expressions of a policy's `spec`.
-    pub(super) fn of(spec: &Value) -> Self {
+impl Evaluator for Validator {
+    const RESOURCES: [&'static str; 2] = ["validatingadmissionpolicies", "validatingadmissionpolicybindings"];
+
+    fn of(spec: &Value) -> Self {
         let list = |field: &str| spec.get(field).and_then(Value::as_array).unwrap_or_default();
         let params = spec.get("paramKind").is_some_and(|kind| !kind.is_null());
         let scope = Scope::new(params, list("variables"));
@@ -86,11 +89,10 @@ impl Validator {
         });
         Self {
             fails_open: spec.str_at(&["failurePolicy"]) == "Ignore",
-            conditions: scope.set(true, &[Type::Bool], of("matchConditions", "expression")),
-            validations: scope.set(true, &[Type::Bool], of("validations", "expression")),
-            messages: scope.set(false, &[Type::String], messages),
+            validations: scope.set(Purpose::Deciding, &[Type::Bool], of("validations", "expression")),
+            messages: scope.set(Purpose::Telling, &[Type::String], messages),
             annotations: scope.set(
-                true,
+                Purpose::Deciding,
                 &[Type::String, Type::Null],
                 of("auditAnnotations", "valueExpression"),
             ),
@@ -99,77 +101,53 @@ impl Validator {
             scope,
         }
     }
+}
 
-    /// Evaluates the policy. `condition_request` is what its match conditions see as `request`.
-    pub(super) fn validate(&self, seen: &Seen<'_>, condition_request: &Value) -> Verdict {
-        self.validate_within(seen, condition_request, limits::PER_OBJECT)
+impl Validator {
+    /// Evaluates the policy, whose match conditions hold.
+    pub(super) fn validate(&self, seen: &Seen<'_>) -> Verdict {
+        self.validate_within(seen, limits::PER_OBJECT)
     }
 
-    fn validate_within(&self, seen: &Seen<'_>, condition_request: &Value, budget: u64) -> Verdict {
-        if !self.conditions.is_empty() {
-            match self.is_about(seen, condition_request) {
-                Ok(true) => {}
-                Ok(false) => return Verdict::default(),
-                Err(why) => return self.failed(why),
-            }
-        }
+    fn validate_within(&self, seen: &Seen<'_>, budget: u64) -> Verdict {
         let (outcomes, left) = match self.validations.run(&self.scope, seen, true, budget) {
             Ok(found) => found,
             Err(why) => return self.failed(why),
         };
         // Whom to ask is for what decides only.
         let messages = self.messages.run(&self.scope, seen, false, left).map(|(messages, _)| messages);
-        let mut refusals = Vec::new();
-        for (index, outcome) in outcomes.iter().enumerate() {
-            let refusal = match outcome {
-                Some(Err(why)) => self.failure(index, why.clone()),
-                _ if let Err(why) = &messages => {
-                    self.failure(index, format!("failed messageExpression: {why}"))
+        let mut verdict = Verdict::default();
+        for (index, outcome) in outcomes.into_iter().enumerate() {
+            match (outcome, &messages) {
+                (Some(Err(why)), _) => self.fail(&mut verdict, index, why),
+                (_, Err(why)) => self.fail(&mut verdict, index, format!("failed messageExpression: {why}")),
+                (Some(Ok(CelValue::Bool(true))) | None, _) => {}
+                (Some(Ok(_)), Ok(messages)) => {
+                    let (message, reason) = self.tell(index, messages.get(index));
+                    verdict.refusals.push(Refusal { index, message, reason });
                 }
-                Some(Ok(CelValue::Bool(true))) | None => None,
-                Some(Ok(_)) => {
-                    let message = messages.as_ref().ok().and_then(|messages| messages.get(index));
-                    let (message, reason) = self.tell(index, message);
-                    Some(Refusal { index, message, reason })
-                }
-            };
-            refusals.extend(refusal);
+            }
         }
+        drop(messages);
         match self.annotations.run(&self.scope, seen, false, budget) {
-            Ok((outcomes, _)) => Verdict { refusals, annotations: self.annotate(&outcomes) },
+            Ok((outcomes, _)) => Verdict { annotations: self.annotate(&outcomes), ..verdict },
             Err(why) => self.failed(why),
         }
     }
 
-    /// Whether the policy is about the request, by its conditions.
-    fn is_about(&self, seen: &Seen<'_>, request: &Value) -> Result<bool, String> {
-        let seen = Seen { request, namespace: None, ..seen.clone() };
-        let outcomes = self.conditions.run(&self.scope, &seen, true, limits::MATCH_CONDITIONS);
-        let outcomes = match outcomes {
-            Ok((outcomes, _)) => outcomes,
-            Err(_) if self.fails_open => return Ok(false),
-            Err(why) => return Err(why),
-        };
-        let is_no = |outcome: &Outcome<'_>| matches!(outcome, Some(Ok(CelValue::Bool(false))));
-        if outcomes.iter().any(is_no) {
-            return Ok(false);
-        }
-        let failures: Vec<String> =
-            outcomes.into_iter().flatten().filter_map(|outcome| outcome.err()).collect();
-        match (failures.is_empty(), self.fails_open) {
-            (true, _) => Ok(true),
-            (false, true) => Ok(false),
-            (false, false) => Err(aggregate(&failures)),
-        }
-    }
-
     /// Nothing counts but that something has failed.
-    fn failed(&self, why: String) -> Verdict {
-        Verdict { refusals: self.failure(0, why).into_iter().collect(), annotations: Vec::new() }
+    pub(super) fn failed(&self, why: String) -> Verdict {
+        let mut verdict = Verdict::default();
+        self.fail(&mut verdict, 0, why);
+        verdict
     }
 
-    fn failure(&self, index: usize, why: String) -> Option<Refusal> {
-        (!self.fails_open).then(|| Refusal::new(index, why))
+    fn fail(&self, verdict: &mut Verdict, index: usize, why: String) {
+        if self.fails_open {
+            verdict.ignored.push(why);
+        } else {
+            verdict.refusals.push(Refusal::new(index, why));
+        }
     }
 
     fn tell(&self, index: usize, message: Option<&Outcome<'_>>) -> (String, String) {
@@ -204,9 +182,9 @@ impl Validator {
 mod tests {
     use coffer_types::codec::yaml;
 
-    use super::super::evaluation::OUT_OF_BUDGET;
-    use super::super::tests::asked;
     use super::*;
+    use crate::admission::expressions::evaluation::OUT_OF_BUDGET;
+    use crate::testing::asked;
 
     fn within(spec: &str, budget: u64) -> Verdict {
         let parse = |text: &str| yaml::decode_untyped(text.as_bytes()).expect("YAML").object;
@@ -220,7 +198,7 @@ mod tests {
             asked: asked(),
             secret: false,
         };
-        Validator::of(&spec).validate_within(&seen, &request, budget)
+        Validator::of(&spec).validate_within(&seen, budget)
     }
 
     fn refusals(spec: &str) -> Vec<(usize, String, String)> {
@@ -283,22 +261,6 @@ mod tests {
                 "{variables: [{name: v, expression: authorizer.path('/').check('get').reason()}], validations: [{expression: 'false', messageExpression: variables.v + 'x'}]}",
                 &[(0, "failed expression: false", "Invalid")],
             ),
-            (
-                "{matchConditions: [{name: a, expression: 'false'}], validations: [{expression: object.nothing == 1}]}",
-                &[],
-            ),
-            (
-                "{matchConditions: [{name: a, expression: object.nothing == 1}, {name: b, expression: 'false'}], validations: [{expression: 'false'}]}",
-                &[],
-            ),
-            (
-                "{matchConditions: [{name: a, expression: object.nothing == 1}], validations: [{expression: 'true'}]}",
-                &[(0, failed, "Invalid")],
-            ),
-            (
-                "{failurePolicy: Ignore, matchConditions: [{name: a, expression: object.nothing == 1}], validations: [{expression: 'false'}]}",
-                &[],
-            ),
         ] {
             let expected: Vec<(usize, String, String)> = expected
                 .iter()
@@ -317,16 +279,18 @@ mod tests {
         assert_eq!(within(told, 4).refusals, refused(format!("failed messageExpression: {OUT_OF_BUDGET}")));
         assert_eq!(within(told, 3).refusals, refused(OUT_OF_BUDGET.to_owned()));
         let ignored = told.replacen('{', "{failurePolicy: Ignore, ", 1);
-        assert_eq!((within(&ignored, 4), within(&ignored, 3)), (Verdict::default(), Verdict::default()));
+        for verdict in [within(&ignored, 4), within(&ignored, 3)] {
+            assert_eq!((verdict.refusals.len(), verdict.ignored.len()), (0, 1));
+        }
         // Annotations have the whole budget again, and where it does not do nothing else counts.
         let both = "{validations: [{expression: object.metadata.name == 'b'}], auditAnnotations: [{key: k, valueExpression: object.metadata.name + ''}]}";
         let published = vec![Annotation::Publish("k".to_owned(), "a".to_owned())];
         let refusals = refused("failed expression: object.metadata.name == 'b'".to_owned());
-        assert_eq!(within(both, 4), Verdict { refusals, annotations: published });
+        assert_eq!(within(both, 4), Verdict { refusals, annotations: published, ignored: Vec::new() });
         let dear = both.replace("+ ''", "+ '' + object.metadata.name");
         assert_eq!(
             within(&dear, 4),
-            Verdict { refusals: refused(OUT_OF_BUDGET.to_owned()), annotations: Vec::new() }
+            Verdict { refusals: refused(OUT_OF_BUDGET.to_owned()), ..Verdict::default() }
         );
     }
 

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use coffer_types::{Status, Value, random};
 
-use super::Webhooks;
-use super::conditions::Verdict;
 use super::hook::{Hook, SideEffects};
 use super::metrics::Rejection;
 use super::review::{self, Answer, Encoded, Unusable};
+use super::{Phase, Webhooks};
+use crate::admission::expressions::conditions::Verdict;
 use crate::admission::rule::{Invocation, name_of};
 use crate::ports::{Admission, Operation};
 use crate::quote;
@@ -86,6 +86,10 @@ impl Webhooks {
                 }
             })?;
         warnings.extend(answer.warnings.iter().cloned());
+        for (key, value) in answer.annotations.as_object().into_iter().flatten() {
+            let value = value.as_str().unwrap_or_default();
+            request.context.trail.annotate(format_args!("{}/{key}", hook.name), || value.to_owned());
+        }
         if answer.allowed {
             return Ok(answer);
         }
@@ -98,17 +102,29 @@ impl Webhooks {
         left.map_or(hook.timeout, |left| left.min(hook.timeout))
     }
 
+    /// What the audit log calls one call.
+    pub(super) fn audit_key(&self, request: &Admission<'_>, index: usize) -> String {
+        let phase = if self.phase == Phase::Mutating { "mutation" } else { "validating" };
+        let round = u8::from(request.context.reinvocation.is_second());
+        format!("{phase}.webhook.admission.k8s.io/round_{round}_index_{index}")
+    }
+
     /// Counts what conditions said.
     pub(super) fn note(&self, hook: &Hook, operation: Operation, verdict: &Verdict, elapsed: Duration) {
         if let Some(metrics) = self.metrics.get() {
-            metrics.conditions([&hook.name, self.phase.step(), name_of(operation)], verdict, elapsed);
+            metrics.conditions.note(
+                [&hook.name, "webhook", self.phase.step(), name_of(operation)],
+                verdict,
+                elapsed,
+            );
         }
     }
 
-    /// The status to answer with, when an outcome stands in the way. It is counted, too.
+    /// The status to answer with, when an outcome stands in the way. It is counted, too. `index` is the webhook's
+    /// place as the audit log names it.
     pub(super) fn judge(
         &self,
-        hook: &Hook,
+        (index, hook): (usize, &Hook),
         request: &Admission<'_>,
         outcome: Result<(), Failure>,
         elapsed: Duration,
@@ -122,6 +138,8 @@ impl Webhooks {
                 if let Some(metrics) = self.metrics.get() {
                     metrics.failed_open(&hook.name, step);
                 }
+                let key = self.audit_key(request, index);
+                request.context.trail.annotate(format_args!("failed-open.{key}"), || hook.name.clone());
                 (code, None, Ok(()))
             }
             Err(Failure::Calling(text, code)) => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
-use super::conditions::Conditions;
+use crate::admission::expressions::conditions::Conditions;
 use crate::admission::matching::Constraints;
 use crate::webhook::{ReviewVersion, WebhookClient};
 
@@ -33,7 +33,7 @@ pub(super) struct Hook {
     /// Which requests it is asked about.
     pub(super) constraints: Constraints,
     /// What decides last.
-    pub(super) conditions: Conditions,
+    pub(super) conditions: Option<Conditions>,
     /// `failurePolicy: Ignore`.
     pub(super) fails_open: bool,
     /// How long it may take.
@@ -51,6 +51,11 @@ pub(super) struct Hook {
 }
 
 impl Hook {
+    /// The name of its configuration.
+    pub(super) fn configuration(&self) -> &str {
+        self.uid.split('/').next().unwrap_or_default()
+    }
+
     /// Reads the webhooks of a configuration. `client` makes or finds what calls an address.
     pub(super) fn all_of(
         configuration: &Value,

@@ -3,9 +3,9 @@
 use coffer_types::{Status, Value};
 
 use super::Webhooks;
-use super::conditions::Verdict;
 use super::hook::Hook;
-use super::review::told;
+use crate::admission::expressions::conditions::Verdict;
+use crate::admission::expressions::inputs::Inputs;
 use crate::admission::matching::Matcher;
 use crate::admission::rule::Invocation;
 use crate::ports::Admission;
@@ -15,23 +15,29 @@ pub(super) struct Chooser<'a> {
     webhooks: &'a Webhooks,
     request: &'a Admission<'a>,
     matcher: Matcher<'a>,
+    pub(super) inputs: Inputs<'a>,
 }
 
 impl<'a> Chooser<'a> {
     pub(super) fn new(webhooks: &'a Webhooks, request: &'a Admission<'a>) -> Self {
-        Self { webhooks, request, matcher: Matcher::new(&webhooks.objects, request) }
+        Self {
+            webhooks,
+            request,
+            matcher: Matcher::new(&webhooks.objects, request),
+            inputs: Inputs::new(request, &webhooks.authorizer),
+        }
     }
 
     /// How the webhook is asked about the object as it is now, if it is.
     pub(super) async fn choose(
-        &self,
+        &mut self,
         hook: &Hook,
         object: Option<&Value>,
     ) -> Result<Option<Invocation>, Status> {
         let Some(invocation) = self.matcher.matches(&hook.constraints, object).await? else {
             return Ok(None);
         };
-        if hook.conditions.is_empty() || self.by_conditions(hook, &invocation, object).await? {
+        if self.by_conditions(hook, &invocation, object).await? {
             return Ok(Some(invocation));
         }
         Ok(None)
@@ -39,25 +45,19 @@ impl<'a> Chooser<'a> {
 
     /// Conditions see the object in the version of the webhook.
     async fn by_conditions(
-        &self,
+        &mut self,
         hook: &Hook,
         invocation: &Invocation,
         object: Option<&Value>,
     ) -> Result<bool, Status> {
         let request = self.request;
-        let forms = request.context.forms;
-        let mut seen = [None, None];
-        for (seen, object) in seen.iter_mut().zip([object, request.old]) {
-            if let Some(object) = object {
-                *seen = Some(forms.convert(object, &invocation.kind).await.map_err(Status::internal)?);
-            }
-        }
-        let told = told(invocation, request);
+        let Some(conditions) = &hook.conditions else { return Ok(true) };
+        let view = self.inputs.view(invocation, object).await.map_err(Status::internal)?;
         let started = self.webhooks.clock.monotonic();
-        let objects = seen.each_ref().map(Option::as_ref);
-        let verdict = hook.conditions.verdict(request, &told, objects, &self.webhooks.authorizer);
+        let verdict = conditions.verdict(&view.seen_by_conditions(None));
         let elapsed = self.webhooks.clock.monotonic().saturating_sub(started);
         self.webhooks.note(hook, request.operation, &verdict, elapsed);
+        self.inputs.took(elapsed).await;
         match verdict {
             Verdict::Asked => Ok(true),
             Verdict::Excluded => Ok(false),

@@ -1,16 +1,15 @@
 //! Admission webhooks: the rules that clusters keep outside of the server.
 //!
-//! [`Followed`] follows the configurations, [`matching`] decides who is asked, with [`conditions`] in CEL, [`review`] is what is sent
+//! [`Followed`] follows the configurations, [`matching`] decides who is asked, [`review`] is what is sent
 //! and what is taken of an answer, [`call`] asks one webhook, [`Webhooks`] asks all.
 //! Neither what is sent nor what is answered is logged, and no error holds a value of an object.
 
 mod call;
-pub(crate) mod conditions;
 mod hook;
 mod matching;
 mod metrics;
 mod mutating;
-pub(super) mod review;
+mod review;
 mod validating;
 
 use std::sync::{Arc, OnceLock};

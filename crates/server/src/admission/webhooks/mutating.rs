@@ -5,19 +5,17 @@ use std::sync::Arc;
 use coffer_types::codec::json;
 use coffer_types::meta::GroupVersionKind;
 use coffer_types::patch::{self as patches};
-use coffer_types::{Status, Value, fields};
+use coffer_types::{Status, Value};
 
 use super::Webhooks;
 use super::call::{Failure, encode};
 use super::hook::Hook;
 use super::matching::Chooser;
 use super::review::{Answer, Encoded, JSON_PATCH};
+use crate::admission::mutated;
 use crate::admission::rule::Invocation;
 use crate::ports::{Admission, Forms};
 use crate::quote;
-
-/// What upstream warns of when a patch has spoiled who owns which field.
-const SPOILED: &str = ".metadata.managedFields was in an invalid state after admission; this could be caused by an outdated mutating admission controller; please fix your requests: ";
 
 /// The object on its way through the webhooks, in the version that the last one saw.
 struct Current<'a> {
@@ -41,12 +39,12 @@ impl Webhooks {
         object: Option<&mut Value>,
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
-        let reinvocation = request.context.reinvocation;
+        let reinvocation = &request.context.reinvocation.webhooks;
         reinvocation.begin(object.as_deref());
-        let chooser = Chooser::new(self, request);
+        let mut chooser = Chooser::new(self, request);
         let forms = request.context.forms;
         let mut current: Option<Current<'_>> = None;
-        for hook in hooks {
+        for (index, hook) in hooks.iter().enumerate() {
             let now = current.as_ref().map_or(object.as_deref(), |current| current.object.as_ref());
             let Some(invocation) = chooser.choose(hook, now).await? else { continue };
             if !reinvocation.asks(&hook.uid) {
@@ -57,8 +55,14 @@ impl Webhooks {
             let started = self.clock.monotonic();
             let outcome = self.ask(hook, &invocation, request, current, warnings).await;
             let elapsed = self.clock.monotonic().saturating_sub(started);
-            reinvocation.answered(&hook.uid, hook.if_needed, matches!(outcome, Ok(true)));
-            self.judge(hook, request, outcome.map(drop), elapsed)?;
+            let changed = matches!(outcome, Ok(true));
+            chooser.inputs.changed();
+            reinvocation.answered(&hook.uid, hook.if_needed, changed);
+            request.context.trail.annotate(self.audit_key(request, index), || {
+                let (configuration, name) = (quote(hook.configuration()), quote(&hook.name));
+                format!(r#"{{"configuration":{configuration},"webhook":{name},"mutated":{changed}}}"#)
+            });
+            self.judge((index, hook), request, outcome.map(drop), elapsed)?;
         }
         let object = match (object, current) {
             (Some(object), Some(mut current)) if current.changed => {
@@ -68,8 +72,7 @@ impl Webhooks {
                     Status::plain(bare.map_or(status.message, |cause| cause.message))
                 })?;
                 let changed = current.object.take().unwrap_or_default();
-                let before = std::mem::replace(object, changed);
-                restore_managers(before, object, warnings);
+                mutated::replace(object, changed, warnings);
                 Some(&*object)
             }
             (object, _) => object.map(|object| &*object),
@@ -169,7 +172,7 @@ impl<'a> Current<'a> {
         }
         let mut document = patches::to_json_form(object);
         patches::json::apply(&mut document, &patch).map_err(Failure::internal)?;
-        let mut patched = self.forms.decode(&document, &self.kind).map_err(|why| {
+        let (mut patched, _unknown) = self.forms.decode(&document, &self.kind).map_err(|why| {
             // Upstream finds out late that a patch has made another kind of the object, and says it bare.
             let other_kind = why.starts_with("converting ");
             if other_kind { Failure::Refused(Status::plain(why)) } else { Failure::internal(why) }
@@ -190,20 +193,4 @@ fn is_of(object: &Value, kind: &GroupVersionKind) -> bool {
 
 fn unmarshal(found: &Value, into: &str) -> String {
     format!("json: cannot unmarshal {} into Go value of type jsonpatch.{into}", found.json_kind())
-}
-
-/// Entries of managers that cannot be read any more are those from before.
-fn restore_managers(before: Value, object: &mut Value, warnings: &mut Vec<String>) {
-    const PATH: [&str; 2] = ["metadata", "managedFields"];
-    if before.at(&PATH) == object.at(&PATH) {
-        return;
-    }
-    let Err(error) = fields::check(object) else { return };
-    warnings.push(format!("{SPOILED}{error}"));
-    match before.at(&PATH) {
-        Some(managers) => object.set(&PATH, managers.clone()),
-        None => {
-            object.remove(&PATH);
-        }
-    }
 }

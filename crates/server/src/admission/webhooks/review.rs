@@ -6,12 +6,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use coffer_types::codec::{json, yaml};
-use coffer_types::meta::{GroupVersionKind, Meta as _, split_api_version};
+use coffer_types::meta::{Meta as _, split_api_version};
 use coffer_types::status::{Cause, Details};
 use coffer_types::{SecretBytes, Status, Value};
 
 use super::Phase;
-use crate::admission::rule::{Invocation, name_of};
+use crate::admission::request::told;
+use crate::admission::rule::Invocation;
 use crate::ports::Admission;
 use crate::quote;
 use crate::webhook::{Pieces, ReviewVersion};
@@ -67,54 +68,6 @@ pub(super) fn request(
     pieces
 }
 
-/// What of a request is told beside its objects; conditions see the same.
-pub(in crate::admission) fn told(invocation: &Invocation, admission: &Admission<'_>) -> Value {
-    let context = admission.context;
-    let attributes = admission.attributes;
-    let kind = |kind: &GroupVersionKind| {
-        Value::from([
-            ("group", Value::from(kind.group.as_str())),
-            ("version", kind.version.as_str().into()),
-            ("kind", kind.kind.as_str().into()),
-        ])
-    };
-    let resource = |[group, version, resource]: [&str; 3]| {
-        Value::from([("group", group), ("version", version), ("resource", resource)])
-    };
-    let own = [attributes.group.as_str(), &attributes.version, &attributes.resource];
-    let mut request = Value::from([
-        ("kind", kind(&invocation.kind)),
-        ("resource", resource(invocation.resource.each_ref().map(String::as_str))),
-        ("requestKind", kind(context.forms.kind())),
-        ("requestResource", resource(own)),
-        ("operation", name_of(admission.operation).into()),
-        ("dryRun", admission.dry_run.into()),
-        ("options", context.options.clone()),
-    ]);
-    request.set_str(&["subResource"], &attributes.subresource);
-    request.set_str(&["requestSubResource"], &attributes.subresource);
-    request.set_str(&["name"], context.name);
-    request.set_str(&["namespace"], &attributes.namespace);
-    request.set(&["userInfo"], user(admission));
-    request
-}
-
-fn user(admission: &Admission<'_>) -> Value {
-    let user = &admission.attributes.user;
-    let texts =
-        |texts: &[String]| Value::from(texts.iter().map(|text| text.as_str().into()).collect::<Vec<Value>>());
-    let mut told = Value::object();
-    told.set_str(&["username"], &user.name);
-    told.set_str(&["uid"], &user.uid);
-    if !user.groups.is_empty() {
-        told.set(&["groups"], texts(&user.groups));
-    }
-    for (key, values) in &user.extra {
-        told.set(&["extra", key], texts(values));
-    }
-    told
-}
-
 /// What a webhook has answered.
 #[derive(Debug, Default)]
 pub(super) struct Answer {
@@ -125,6 +78,8 @@ pub(super) struct Answer {
     /// Why not.
     pub(super) result: Option<Value>,
     pub(super) warnings: Vec<String>,
+    /// `auditAnnotations`.
+    pub(super) annotations: Value,
 }
 
 /// Why an answer cannot be used, and whether it was not even understood.
@@ -306,6 +261,7 @@ impl Response {
                 patch_type: text("patchType", "v1.PatchType")?,
                 result,
                 warnings,
+                annotations: present("auditAnnotations").cloned().unwrap_or_default(),
             },
         })
     }

@@ -25,7 +25,7 @@ impl Webhooks {
         object: Option<&Value>,
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
-        let chooser = Chooser::new(self, request);
+        let mut chooser = Chooser::new(self, request);
         let mut seen: Vec<(GroupVersionKind, [Encoded; 2])> = Vec::new();
         let mut chosen: Vec<(&Hook, Invocation, [Encoded; 2])> = Vec::new();
         for hook in hooks {
@@ -52,7 +52,7 @@ impl Webhooks {
                 let mut warnings = Vec::new();
                 let answer = self.call(hook, &invocation, request, encoded, &mut warnings).await;
                 let elapsed = self.clock.monotonic().saturating_sub(started);
-                (index, self.judge(hook, request, answer.map(drop), elapsed), warnings)
+                (index, self.judge((index, hook), request, answer.map(drop), elapsed), warnings)
             })
             .collect();
         let mut first = Ok(());

@@ -1,23 +1,24 @@
-//! Sets of expressions of a policy, and what they see.
+//! Sets of expressions of a webhook or a policy, and what they may take.
 //!
 //! Every set has a budget of its own. What variables cost is taken from the budget of the set that asks for them;
-//! each is evaluated at most once for a set, when it is first asked for.
+//! each is evaluated at most once for a set, when it is first asked for. A set and its variables have the
+//! memory of one evaluation together.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
-use coffer_lang::cel::environment::Environment;
 use coffer_lang::cel::error::Error;
-use coffer_lang::cel::program::{Budget, Program, Variables};
+use coffer_lang::cel::limits::{self, Memory};
+use coffer_lang::cel::program::{Budget, Evaluation, Program, Variables};
 use coffer_lang::cel::types::Type;
 use coffer_lang::cel::value::{MadeObject, Object, Value as CelValue};
 use coffer_types::Value;
 
-use crate::admission::expressions::{self, VARIABLES, compile, take_over, variable_type, with_variables};
+use super::compile::{Purpose, VARIABLES, compile, environment, take_over, variable_type, with_variables};
 use crate::quote;
 
 /// What is said when a set of expressions costs more than it may.
-pub(super) const OUT_OF_BUDGET: &str =
+pub(crate) const OUT_OF_BUDGET: &str =
     "validation failed due to running out of cost budget, no further validation rules will be run";
 /// How many variables may be waiting for each other: each takes part of the stack.
 const DEEPEST: usize = 32;
@@ -25,12 +26,11 @@ const DEEPEST: usize = 32;
 const ASKING: usize = 2;
 
 /// What the expressions of a policy can use.
-pub(super) struct Scope {
-    /// Environments with and without whom to ask.
-    environments: [Environment; 2],
+pub(crate) struct Scope {
+    params: bool,
+    /// Names and types of the variables.
+    known: Vec<(String, Type)>,
     variables: Vec<Variable>,
-    /// How many places stand before those of whom to ask.
-    shared: usize,
 }
 
 struct Variable {
@@ -40,8 +40,8 @@ struct Variable {
 
 impl Scope {
     /// Compiles the variables, each of which can use those before it.
-    pub(super) fn new(params: bool, variables: &[Value]) -> Self {
-        let asking = expressions::environment(params, true);
+    pub(crate) fn new(params: bool, variables: &[Value]) -> Self {
+        let asking = environment(params, Purpose::Deciding);
         let mut known: Vec<(String, Type)> = Vec::new();
         let mut compiled: Vec<Variable> = Vec::new();
         for variable in variables {
@@ -55,29 +55,27 @@ impl Scope {
                 None => compiled.push(variable),
             }
         }
-        let environments =
-            [true, false].map(|asks| with_variables(expressions::environment(params, asks), &known));
-        Self { environments, variables: compiled, shared: if params { 5 } else { 4 } }
+        Self { params, known, variables: compiled }
     }
 
     /// A set of expressions, some of which may be missing.
-    pub(super) fn set<'e>(
+    pub(crate) fn set<'e>(
         &self,
-        asks: bool,
+        purpose: Purpose,
         accepted: &[Type],
         expressions: impl IntoIterator<Item = Option<&'e str>>,
     ) -> Set {
-        let environment = &self.environments[usize::from(!asks)];
+        let environment = &with_variables(environment(self.params, purpose), &self.known);
         let compiled = expressions.into_iter().map(|expression| {
             let expression = expression?;
             let program = compile(environment, expression, accepted);
             Some(Compiled { expression: expression.to_owned(), program })
         });
-        Set { asks, expressions: compiled.collect() }
+        Set { asks: purpose != Purpose::Telling, expressions: compiled.collect() }
     }
 
     /// What expressions see, with nothing evaluated yet.
-    fn activation<'v>(&'v self, seen: &Seen<'v>, asks: bool) -> Activation<'v> {
+    fn activation<'v>(&'v self, seen: &Seen<'v>, asks: bool, budget: u64) -> Activation<'v> {
         let value = |value: Option<&'v Value>| Some(value.map_or(CelValue::Null, CelValue::plain));
         let mut inputs = vec![
             value(seen.object),
@@ -85,7 +83,7 @@ impl Scope {
             Some(CelValue::plain(seen.request)),
             value(seen.namespace),
         ];
-        if self.shared == 5 {
+        if self.params {
             inputs.push(value(seen.params));
         }
         inputs.extend(seen.asked.iter().map(|value| Some(value.clone()).filter(|_| asks)));
@@ -94,13 +92,14 @@ impl Scope {
             inputs,
             values: RefCell::new(self.variables.iter().map(|_| None).collect()),
             depth: Cell::new(0),
-            spent: Cell::new(0),
+            left: Cell::new(Some(budget)),
+            held: Cell::new(0),
         }
     }
 }
 
 /// Expressions that share a budget.
-pub(super) struct Set {
+pub(crate) struct Set {
     /// Whether they were compiled with whom to ask.
     asks: bool,
     expressions: Vec<Option<Compiled>>,
@@ -113,41 +112,36 @@ struct Compiled {
 
 /// What expressions see of a request.
 #[derive(Clone)]
-pub(super) struct Seen<'v> {
-    pub(super) object: Option<&'v Value>,
-    pub(super) old: Option<&'v Value>,
-    pub(super) request: &'v Value,
-    pub(super) namespace: Option<&'v Value>,
-    pub(super) params: Option<&'v Value>,
+pub(crate) struct Seen<'v> {
+    pub(crate) object: Option<&'v Value>,
+    pub(crate) old: Option<&'v Value>,
+    pub(crate) request: &'v Value,
+    pub(crate) namespace: Option<&'v Value>,
+    pub(crate) params: Option<&'v Value>,
     /// `authorizer` and `authorizer.requestResource`.
-    pub(super) asked: [CelValue<'v>; ASKING],
+    pub(crate) asked: [CelValue<'v>; ASKING],
     /// Whether errors may hold what nobody may read.
-    pub(super) secret: bool,
+    pub(crate) secret: bool,
 }
 
 /// What came of one expression; none where there is none.
-pub(super) type Outcome<'v> = Option<Result<CelValue<'v>, String>>;
+pub(crate) type Outcome<'v> = Option<Result<CelValue<'v>, String>>;
 
 impl Set {
-    pub(super) fn is_empty(&self) -> bool {
-        self.expressions.is_empty()
-    }
-
     /// Evaluates all, and returns what is left of the budget. Whom to ask is given only if `asks`.
-    pub(super) fn run<'v>(
+    pub(crate) fn run<'v>(
         &'v self,
         scope: &'v Scope,
         seen: &Seen<'v>,
         asks: bool,
         budget: u64,
     ) -> Result<(Vec<Outcome<'v>>, u64), String> {
-        let activation = scope.activation(seen, asks);
+        if self.expressions.iter().all(Option::is_none) {
+            return Ok((self.expressions.iter().map(|_| None).collect(), budget));
+        }
+        let activation = scope.activation(seen, asks, budget);
         let view = View { activation: &activation, asks: self.asks };
         let mut left = budget;
-        let mut pay = |cost: u64| {
-            left = left.checked_sub(cost).ok_or_else(|| OUT_OF_BUDGET.to_owned())?;
-            Ok::<(), String>(())
-        };
         let mut outcomes = Vec::with_capacity(self.expressions.len());
         for compiled in &self.expressions {
             let Some(Compiled { expression, program }) = compiled else {
@@ -161,9 +155,8 @@ impl Set {
                     continue;
                 }
             };
-            let evaluation = program.evaluate_with(&view, Budget::default());
-            pay(activation.spent.take())?;
-            pay(evaluation.cost)?;
+            let evaluation = view.evaluate(program, limits::MEMORY.saturating_sub(activation.held.get()));
+            left = activation.left.get().ok_or(OUT_OF_BUDGET)?;
             outcomes.push(Some(evaluation.result.map_err(|error| {
                 let why = if seen.secret { "<content redacted>" } else { error.message() };
                 format!("expression '{expression}' resulted in error: {why}")
@@ -181,12 +174,14 @@ struct Activation<'v> {
     values: RefCell<Vec<Option<Result<CelValue<'v>, Error>>>>,
     /// How many variables are being evaluated.
     depth: Cell<usize>,
-    /// What variables have cost since somebody paid for them.
-    spent: Cell<u64>,
+    /// What is left of the budget; nothing once it is overdrawn.
+    left: Cell<Option<u64>>,
+    /// Bytes that the values made so far hold.
+    held: Cell<usize>,
 }
 
 impl<'v> Activation<'v> {
-    fn variable(&self, place: usize) -> Result<CelValue<'v>, Error> {
+    fn variable(&self, place: usize, memory: &mut Memory) -> Result<CelValue<'v>, Error> {
         let known = self.values.borrow().get(place).cloned().flatten();
         if let Some(known) = known {
             return known;
@@ -201,6 +196,10 @@ impl<'v> Activation<'v> {
             Ok(program) => program,
             Err(why) => return self.keep(place, Err(named("compile", why))),
         };
+        // The set has failed by now: a thousand dear variables cost no more than ten.
+        if self.left.get().is_none() {
+            return Err(Error::cost_limit());
+        }
         if self.depth.get() == DEEPEST {
             return Err(named("evaluate", "too many variables wait for each other"));
         }
@@ -208,9 +207,10 @@ impl<'v> Activation<'v> {
         let _without = self.keep(place, Err(named("evaluate", "it needs itself")));
         self.depth.set(self.depth.get() + 1);
         let view = View { activation: self, asks: true };
-        let evaluation = program.evaluate_with(&view, Budget::default());
+        let before = self.held.get();
+        let evaluation = view.evaluate(program, memory.left());
         self.depth.set(self.depth.get() - 1);
-        self.spent.set(self.spent.get().saturating_add(evaluation.cost));
+        memory.charge((self.held.get() - before).min(memory.left()))?;
         let result = evaluation.result.map_err(|error| named("evaluate", error.message()));
         self.keep(place, result)
     }
@@ -229,28 +229,52 @@ struct View<'a, 'v> {
     asks: bool,
 }
 
+impl<'v> View<'_, 'v> {
+    /// Evaluates within `memory` bytes, and notes what it has cost and what its value holds.
+    fn evaluate(&self, program: &'v Program, memory: usize) -> Evaluation<'v> {
+        let Activation { left, held, .. } = self.activation;
+        let before = held.get();
+        let evaluation = program.evaluate_with(self, Budget { memory, ..Budget::default() });
+        left.set(left.get().and_then(|left| left.checked_sub(evaluation.cost)));
+        // What its variables hold is part of what it took, and is counted already.
+        let own = evaluation.memory.saturating_sub(held.get() - before);
+        held.set(held.get() + own.min(most_held(&evaluation.result)));
+        evaluation
+    }
+}
+
+/// The most bytes that a result keeps alive.
+fn most_held(result: &Result<CelValue<'_>, Error>) -> usize {
+    use CelValue::{Bool, Double, Int, Null, String, Uint};
+    match result {
+        Ok(Null | Bool(_) | Int(_) | Uint(_) | Double(_)) => 0,
+        Ok(String(text)) => text.len(),
+        Ok(_) => usize::MAX,
+        Err(error) => error.message().len(),
+    }
+}
+
 impl<'v> Variables<'v> for View<'_, 'v> {
-    fn get(&self, slot: usize) -> Result<Option<CelValue<'v>>, Error> {
-        let Activation { scope, inputs, .. } = self.activation;
-        let place = if self.asks || slot < scope.shared { slot } else { slot + ASKING };
+    fn get(&self, slot: usize, memory: &mut Memory) -> Result<Option<CelValue<'v>>, Error> {
+        let inputs = &self.activation.inputs;
+        let place = if self.asks || slot + ASKING < inputs.len() { slot } else { slot + ASKING };
         match place.checked_sub(inputs.len()) {
             None => Ok(inputs[place].clone()),
             Some(0) => {
                 let all = MadeObject { type_name: VARIABLES.into(), fields: Vec::new() };
                 Ok(Some(CelValue::Object(Object::Made(Arc::new(all)))))
             }
-            Some(behind) => self.activation.variable(behind - 1).map(Some),
+            Some(behind) => self.activation.variable(behind - 1, memory).map(Some),
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use coffer_lang::cel::limits;
     use coffer_types::codec::yaml;
 
-    use super::super::tests::asked;
     use super::*;
+    use crate::testing::asked;
 
     const OBJECT: &str = "{metadata: {name: endpoints1}, subsets: [{addresses: [{ip: 127.0.0.0}]}]}";
 
@@ -262,7 +286,11 @@ mod tests {
     fn evaluate(variables: &str, expression: &str, asks: bool, budget: u64) -> Result<bool, String> {
         let (variables, object, request) = (parse(variables), parse(OBJECT), Value::object());
         let scope = Scope::new(false, variables.as_array().expect("a list"));
-        let set = scope.set(asks, &[Type::Bool], [Some(expression)]);
+        let set = scope.set(
+            if asks { Purpose::Deciding } else { Purpose::Telling },
+            &[Type::Bool],
+            [Some(expression)],
+        );
         let seen = Seen {
             object: Some(&object),
             old: None,
@@ -417,5 +445,22 @@ mod tests {
         assert_eq!(evaluate(may, "variables.may", true, limits::PER_OBJECT), Ok(false));
         let expected = "expression 'variables.may' resulted in error: composited variable \"may\" fails to evaluate: no such attribute(s): authorizer";
         assert_eq!(evaluate(may, "variables.may", false, limits::PER_OBJECT), Err(expected.to_owned()));
+    }
+
+    #[test]
+    fn variables_share_the_memory_of_one_evaluation() {
+        // Five million characters.
+        let large = format!("'xxxxx'{}", ".replace('x', 'xxxxxxxxxx')".repeat(6));
+        let three = |expression: &str| {
+            let each = ["a", "b", "c"].map(|name| format!("{{name: {name}, expression: \"{expression}\"}}"));
+            format!("[{}]", each.join(", "))
+        };
+        let run =
+            |variables: &str, expression| evaluate(&three(variables), expression, true, limits::PER_OBJECT);
+        let all = "has(variables.a) && has(variables.b) && has(variables.c)";
+        assert_eq!(run(&large, "has(variables.a) && has(variables.b)"), Ok(true));
+        assert!(run(&large, all).is_err_and(|why| why.contains(Error::memory_limit().message())));
+        // What is not kept is given back.
+        assert_eq!(run(&format!("{large}.size()"), all), Ok(true));
     }
 }

@@ -1,33 +1,27 @@
-//! `matchConditions`: expressions that decide whether a webhook is asked.
+//! `matchConditions`: expressions that decide whether a webhook or a policy is asked.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use coffer_lang::cel::environment::Environment;
-use coffer_lang::cel::libraries::authorizer;
 use coffer_lang::cel::limits;
-use coffer_lang::cel::program::{Budget, Program};
 use coffer_lang::cel::types::Type;
 use coffer_lang::cel::value::Value as CelValue;
-use coffer_types::Value;
-use coffer_types::names;
-use coffer_types::patch::to_json_form;
+use coffer_runtime::metrics::{Family, Registry};
 use coffer_types::validation::field::{FieldError, FieldErrors, Path};
+use coffer_types::{Value, names};
 
-use crate::admission::asker::{Asker, resource_of, user_of};
-use crate::admission::expressions;
+use super::compile::{Purpose, compile, environment, refused};
+use super::evaluation::{Scope, Seen, Set};
 use crate::authz::quote::aggregate;
-use crate::ports::{Admission, Authorizer};
 
-/// Most conditions of one webhook.
+/// Most conditions of one webhook or policy.
 const MAX_CONDITIONS: usize = 64;
-/// What is said when the conditions of a webhook cost more than they may together.
-const OUT_OF_BUDGET: &str =
-    "validation failed due to running out of cost budget, no further validation rules will be run";
 
 /// What conditions say of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Verdict {
-    /// The webhook is asked.
+pub(crate) enum Verdict {
+    /// All of them hold.
     Asked,
     /// It is passed over: a condition says no.
     Excluded,
@@ -35,89 +29,89 @@ pub(super) enum Verdict {
     Unknown(usize, String),
 }
 
-/// The conditions of one webhook, compiled.
-pub(super) struct Conditions(Vec<Condition>);
-
-struct Condition {
-    expression: String,
-    program: Result<Program, String>,
+/// The conditions of one webhook or policy, compiled. They have none of a policy's variables.
+pub(crate) struct Conditions {
+    scope: Scope,
+    set: Set,
 }
 
 impl Conditions {
-    /// Reads and compiles the `matchConditions` of a webhook.
-    pub(super) fn of(hook: &Value) -> Self {
-        let conditions = hook.get("matchConditions").and_then(Value::as_array).unwrap_or_default();
-        let compiled = conditions.iter().map(|condition| {
-            let expression = condition.str_at(&["expression"]).to_owned();
-            let program = compile(&expression);
-            Condition { expression, program }
-        });
-        Self(compiled.collect())
+    /// Compiles the `matchConditions` of a webhook, or of a policy's `spec`; `None` where there are none.
+    pub(crate) fn of(owner: &Value) -> Option<Self> {
+        let conditions = owner.items_at(&["matchConditions"]);
+        (!conditions.is_empty()).then(|| {
+            let scope = Scope::new(owner.present("paramKind").is_some(), &[]);
+            let expressions = conditions.iter().map(|condition| Some(condition.str_at(&["expression"])));
+            Self { set: scope.set(Purpose::Deciding, &[Type::Bool], expressions), scope }
+        })
     }
 
-    /// Whether there are none.
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Evaluates them on the objects in the version of the webhook.
-    pub(super) fn verdict(
-        &self,
-        request: &Admission<'_>,
-        told: &Value,
-        [object, old]: [Option<&Value>; 2],
-        authorizer: &Arc<dyn Authorizer>,
-    ) -> Verdict {
-        let (object, old) = (object.map(to_json_form), old.map(to_json_form));
-        let asker = Arc::new(Asker::new(authorizer, request.attributes));
-        let user = user_of(request.attributes);
-        let resource = resource_of(request);
-        // An error may hold what was worked on, such as the text that is no number.
-        let is_secret =
-            (request.attributes.group.as_str(), request.attributes.resource.as_str()) == ("", "secrets");
-        let mut left = limits::MATCH_CONDITIONS;
+    /// Evaluates all of them.
+    pub(crate) fn verdict(&self, seen: &Seen<'_>) -> Verdict {
+        let outcomes = match self.set.run(&self.scope, seen, true, limits::MATCH_CONDITIONS) {
+            Ok((outcomes, _)) => outcomes,
+            Err(why) => return Verdict::Unknown(0, why),
+        };
         let mut failures = Vec::new();
-        for condition in &self.0 {
-            let program = match &condition.program {
-                Ok(program) => program,
-                Err(why) => {
-                    failures.push(format!("compilation error: {why}"));
-                    continue;
-                }
-            };
-            let variables = [
-                Some(object.as_ref().map_or(CelValue::Null, CelValue::plain)),
-                Some(old.as_ref().map_or(CelValue::Null, CelValue::plain)),
-                Some(CelValue::plain(told)),
-                Some(CelValue::Null),
-                Some(authorizer::authorizer_value(asker.clone(), user.clone())),
-                Some(authorizer::resource_check_value(asker.clone(), user.clone(), resource.clone())),
-            ];
-            let evaluation = program.evaluate(&variables, Budget::default());
-            if left < evaluation.cost {
-                return Verdict::Unknown(0, OUT_OF_BUDGET.to_owned());
-            }
-            left -= evaluation.cost;
-            match evaluation.result {
+        for outcome in outcomes.into_iter().flatten() {
+            match outcome {
                 Ok(CelValue::Bool(false)) => return Verdict::Excluded,
                 Ok(_) => {}
-                Err(error) => failures.push(format!(
-                    "expression '{}' resulted in error: {}",
-                    condition.expression,
-                    if is_secret { "<content redacted>" } else { error.message() }
-                )),
+                Err(why) => failures.push(why),
             }
         }
         if failures.is_empty() {
-            return Verdict::Asked;
+            Verdict::Asked
+        } else {
+            Verdict::Unknown(failures.len(), aggregate(&failures))
         }
-        Verdict::Unknown(failures.len(), aggregate(&failures))
     }
 }
 
-/// Compiles the condition of a webhook; the variables have the order in which [`Conditions::verdict`] gives them.
-fn compile(expression: &str) -> Result<Program, String> {
-    expressions::compile(expressions::environment(false, true), expression.trim(), &[Type::Bool])
+/// What is counted about conditions, under upstream's names.
+pub(crate) struct ConditionMetrics {
+    errors: Arc<Family>,
+    exclusions: Arc<Family>,
+    durations: Arc<Family>,
+}
+
+impl ConditionMetrics {
+    pub(crate) fn new(registry: &Registry) -> Self {
+        const LABELS: &[&str] = &["name", "kind", "type", "operation"];
+        Self {
+            errors: registry.counter(
+                "apiserver_admission_match_condition_evaluation_errors_total",
+                "Match conditions that ended in an error.",
+                LABELS,
+            ),
+            exclusions: registry.counter(
+                "apiserver_admission_match_condition_exclusions_total",
+                "Requests that a match condition kept from its webhook.",
+                LABELS,
+            ),
+            durations: registry.histogram(
+                "apiserver_admission_match_condition_evaluation_seconds",
+                "Time of match conditions that said no or failed.",
+                LABELS,
+                &[0.001, 0.005, 0.01, 0.025, 0.1, 0.2, 0.25],
+            ),
+        }
+    }
+
+    /// Counts a verdict. As upstream, conditions that all hold leave no trace.
+    pub(crate) fn note(&self, labels: [&str; 4], verdict: &Verdict, elapsed: Duration) {
+        match (verdict, labels) {
+            (Verdict::Asked, _) => return,
+            (Verdict::Excluded, [name, "webhook", step, operation]) => {
+                // Upstream calls the phase otherwise here.
+                let step = if step == "validating" { "validate" } else { step };
+                self.exclusions.increment(&[name, "webhook", step, operation]);
+            }
+            (Verdict::Excluded, _) => {}
+            (Verdict::Unknown(errors, _), _) => (0..*errors).for_each(|_| self.errors.increment(&labels)),
+        }
+        self.durations.observe(&labels, elapsed.as_secs_f64());
+    }
 }
 
 /// What is wrong with the conditions of the webhooks of a configuration.
@@ -126,7 +120,7 @@ pub(crate) fn check_all(configuration: &Value) -> FieldErrors {
     let each = hooks.iter().enumerate().flat_map(|(index, hook)| {
         let conditions = hook.get("matchConditions").and_then(Value::as_array).unwrap_or_default();
         let path = Path::new("webhooks").index(index).child("matchConditions");
-        check(conditions, &path, expressions::environment(false, true))
+        check(conditions, &path, environment(false, Purpose::Deciding))
     });
     each.collect()
 }
@@ -148,8 +142,8 @@ pub(in crate::admission) fn check(
         let at = path.child("expression");
         if expression.is_empty() {
             errors.push(FieldError::required(&at, ""));
-        } else if let Err(why) = expressions::compile(environment, expression, &[Type::Bool]) {
-            errors.push(expressions::refused(&at, expression, why));
+        } else if let Err(why) = compile(environment, expression, &[Type::Bool]) {
+            errors.push(refused(&at, expression, why));
         }
         let name = condition.str_at(&["name"]);
         let at = path.child("name");
@@ -173,8 +167,11 @@ mod tests {
     use async_trait::async_trait;
 
     use super::*;
-    use crate::ports::{Attributes, Decision, Operation};
-    use crate::testing::{ContextParts, OneForm};
+    use crate::admission::expressions::evaluation::OUT_OF_BUDGET;
+    use crate::admission::expressions::inputs::Inputs;
+    use crate::admission::rule::Invocation;
+    use crate::ports::{Admission, Attributes, Authorizer, Decision, Operation};
+    use crate::testing::{ContextParts, OneForm, block_on};
 
     /// Everybody may get secrets.
     struct Readers;
@@ -219,15 +216,13 @@ mod tests {
             dry_run: true,
             context: &parts.context(&forms),
         };
-        let told = Value::from([
-            ("operation", Value::from("CREATE")),
-            ("dryRun", true.into()),
-            ("userInfo", Value::from([("username", "ann")])),
-        ]);
         let object =
             Value::from([("metadata", Value::from([("name", "a")])), ("data", Value::from([("k", "dg==")]))]);
         let authorizer: Arc<dyn Authorizer> = Arc::new(Readers);
-        conditions.verdict(&request, &told, [Some(&object), None], &authorizer)
+        let invocation = Invocation { resource: Default::default(), kind: Default::default() };
+        let view =
+            block_on(Inputs::new(&request, &authorizer).view(&invocation, Some(&object))).expect("a view");
+        conditions.map_or(Verdict::Asked, |conditions| conditions.verdict(&view.seen_by_conditions(None)))
     }
 
     /// After upstream's TestMatch of match conditions.
@@ -291,7 +286,7 @@ mod tests {
                 .iter()
                 .map(|(name, expression)| Value::from([("name", *name), ("expression", *expression)]))
                 .collect();
-            check(&conditions, &Path::new("m"), expressions::environment(false, true))
+            check(&conditions, &Path::new("m"), environment(false, Purpose::Deciding))
                 .iter()
                 .map(ToString::to_string)
                 .collect()

@@ -1,6 +1,6 @@
 //! Expressions of webhooks and policies, compiled.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, OnceLock};
 
 use coffer_lang::cel::admission::{self, Declarations};
 use coffer_lang::cel::declared::{DeclaredType, Field, Fields, Shape};
@@ -10,28 +10,31 @@ use coffer_lang::cel::types::Type;
 use coffer_types::validation::field::{FieldError, Path};
 
 /// The name of the type of `variables`.
-pub(super) const VARIABLES: &str = "kubernetes.variables";
+pub(crate) const VARIABLES: &str = "kubernetes.variables";
 
-/// What webhooks and policies without parameters can use.
-static PLAIN: LazyLock<[Environment; 2]> = LazyLock::new(|| environments(false));
-/// What policies with parameters can use.
-static WITH_PARAMS: LazyLock<[Environment; 2]> = LazyLock::new(|| environments(true));
-
-fn environments(params: bool) -> [Environment; 2] {
-    [false, true].map(|authorizer| {
-        admission::environment(Declarations { params, authorizer, ..Declarations::default() }).0
-    })
+/// What an expression is for, which decides what it can use.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// A message: it has nobody to ask.
+    Telling,
+    /// A condition, variable, validation or annotation.
+    Deciding,
+    /// A mutation: it can make patches, too.
+    Mutating,
 }
 
-/// What an expression can use that has, or has not, parameters and whom to ask.
-pub(super) fn environment(params: bool, authorizer: bool) -> &'static Environment {
-    let environments: &'static [Environment; 2] = if params { &WITH_PARAMS } else { &PLAIN };
-    &environments[usize::from(authorizer)]
+/// What an expression can use, with or without parameters. Each is made when it is first needed.
+pub(crate) fn environment(params: bool, purpose: Purpose) -> &'static Environment {
+    static MADE: [[OnceLock<Environment>; 3]; 2] = [const { [const { OnceLock::new() }; 3] }; 2];
+    MADE[usize::from(params)][purpose as usize].get_or_init(|| {
+        let (authorizer, patches) = (purpose != Purpose::Telling, purpose == Purpose::Mutating);
+        admission::environment(Declarations { params, authorizer, patches }).0
+    })
 }
 
 /// `environment` with `variables`, of the types that their expressions have: all of them in the first place that
 /// it has left, and each in one behind that.
-pub(super) fn with_variables(environment: &Environment, variables: &[(String, Type)]) -> Environment {
+pub(crate) fn with_variables(environment: &Environment, variables: &[(String, Type)]) -> Environment {
     let mut fields = Fields::default();
     for (name, cel) in variables {
         let declared = Arc::new(DeclaredType { cel: cel.clone(), ..DeclaredType::DYN });
@@ -48,7 +51,7 @@ pub(super) fn with_variables(environment: &Environment, variables: &[(String, Ty
 }
 
 /// Takes over a variable. One of a name that there is already stands for it from then on.
-pub(super) fn take_over(known: &mut Vec<(String, Type)>, name: &str, cel: Type) -> usize {
+pub(crate) fn take_over(known: &mut Vec<(String, Type)>, name: &str, cel: Type) -> usize {
     match known.iter().position(|(other, _)| other == name) {
         Some(place) => {
             known[place].1 = cel;
@@ -62,7 +65,7 @@ pub(super) fn take_over(known: &mut Vec<(String, Type)>, name: &str, cel: Type) 
 }
 
 /// The type that a variable has for those that use it.
-pub(super) fn variable_type(result: &Type) -> Type {
+pub(crate) fn variable_type(result: &Type) -> Type {
     match result {
         Type::Bool
         | Type::Bytes
@@ -83,7 +86,7 @@ pub(super) fn variable_type(result: &Type) -> Type {
 const INSTANTIATION: &str = "program instantiation failed";
 
 /// The error of an expression that does not compile. Upstream takes what has no program for a fault of its own.
-pub(super) fn refused(path: &Path, expression: &str, why: String) -> FieldError {
+pub(crate) fn refused(path: &Path, expression: &str, why: String) -> FieldError {
     if why.starts_with(INSTANTIATION) {
         FieldError::internal(path, why)
     } else {
@@ -93,7 +96,7 @@ pub(super) fn refused(path: &Path, expression: &str, why: String) -> FieldError 
 
 /// Compiles an expression, which has to have one of the types `accepted`, or any where that says none. The error
 /// is upstream's text.
-pub(super) fn compile(
+pub(crate) fn compile(
     environment: &Environment,
     expression: &str,
     accepted: &[Type],

@@ -8,8 +8,12 @@ use coffer_types::meta::Meta as _;
 use coffer_types::names;
 use coffer_types::validation::field::{FieldError, FieldErrors, Path};
 
-use super::expressions::{compile, environment, refused, take_over, variable_type, with_variables};
-use super::webhooks::conditions;
+use super::mutator::PatchType;
+use super::policy::param_kind;
+use crate::admission::expressions::compile::{
+    Purpose, compile, environment, refused, take_over, variable_type, with_variables,
+};
+use crate::admission::expressions::conditions;
 
 /// Most audit annotations of one policy.
 const MAX_AUDIT_ANNOTATIONS: usize = 20;
@@ -17,16 +21,14 @@ const MAX_AUDIT_ANNOTATIONS: usize = 20;
 const MAX_ANNOTATION_EXPRESSION: usize = 5 * 1024;
 /// Reasons that a validation can give.
 const REASONS: [&str; 3] = ["Forbidden", "Invalid", "RequestEntityTooLarge"];
+
 /// Checks a ValidatingAdmissionPolicy, in upstream's order.
 pub(crate) fn check_validating(policy: &Value) -> FieldErrors {
     let spec = Path::new("spec");
-    let has_params = policy.at(&["spec", "paramKind"]).is_some_and(|kind| !kind.is_null());
     let mut errors = FieldErrors::new();
-    let plain = environment(has_params, true);
-    errors.extend(conditions::check(list(policy, "matchConditions"), &spec.child("matchConditions"), plain));
-    let known = variables(list(policy, "variables"), plain, &spec.child("variables"), &mut errors);
-    let [asking, telling] = [true, false].map(|authorizer| {
-        let environment = environment(has_params, authorizer);
+    let known = conditions_and_variables(policy, &mut errors);
+    let [asking, telling] = [Purpose::Deciding, Purpose::Telling].map(|purpose| {
+        let environment = environment(param_kind(policy).is_some(), purpose);
         if known.is_empty() { environment.clone() } else { with_variables(environment, &known) }
     });
     let (validations, annotations) = (list(policy, "validations"), list(policy, "auditAnnotations"));
@@ -52,6 +54,61 @@ pub(crate) fn check_validating(policy: &Value) -> FieldErrors {
         }
     }
     errors
+}
+
+/// Checks a MutatingAdmissionPolicy, in upstream's order.
+pub(crate) fn check_mutating(policy: &Value) -> FieldErrors {
+    let mut errors = FieldErrors::new();
+    let known = conditions_and_variables(policy, &mut errors);
+    let environment = with_variables(environment(param_kind(policy).is_some(), Purpose::Mutating), &known);
+    let (mutations, path) = (list(policy, "mutations"), Path::of(&["spec", "mutations"]));
+    if mutations.is_empty() {
+        errors.push(FieldError::required(&path, "mutations must contain at least one item"));
+    }
+    for (index, one) in mutations.iter().enumerate() {
+        mutation(one, &environment, &path.index(index), &mut errors);
+    }
+    let field = ["spec", "reinvocationPolicy"];
+    errors.extend(one_of(policy.str_at(&field), &["IfNeeded", "Never"], &Path::of(&field)));
+    errors
+}
+
+fn one_of(word: &str, known: &[&str], path: &Path) -> Option<FieldError> {
+    match word {
+        "" => Some(FieldError::required(path, "")),
+        _ => (!known.contains(&word)).then(|| FieldError::not_supported(path, word, known)),
+    }
+}
+
+fn mutation(mutation: &Value, environment: &Environment, path: &Path, errors: &mut FieldErrors) {
+    let names = PatchType::ALL.map(PatchType::name);
+    errors.extend(one_of(mutation.str_at(&["patchType"]), &names, &path.child("patchType")));
+    let Some(kind) = PatchType::of(mutation) else { return };
+    let (at, when) = (path.child(kind.field()), format!("be specified when patchType is {}", kind.name()));
+    match mutation.present(kind.field()).map(|own| own.str_at(&["expression"]).trim()) {
+        None => errors.push(FieldError::required(&at, format!("must {when}"))),
+        Some("") => errors.push(FieldError::required(&at.child("expression"), "")),
+        Some(expression) => {
+            let fault = compile(environment, expression, &[kind.result()]).err();
+            errors.extend(fault.map(|why| refused(&at.child("expression"), expression, why)));
+        }
+    }
+    for other in PatchType::ALL.map(PatchType::field) {
+        if other != kind.field() && mutation.present(other).is_some() {
+            errors.push(FieldError::invalid(
+                &path.child(other),
+                &format!("{{{other}}}"),
+                format!("must not {when}"),
+            ));
+        }
+    }
+}
+
+/// What both kinds have; gives the names and types of the variables.
+fn conditions_and_variables(policy: &Value, errors: &mut FieldErrors) -> Vec<(String, Type)> {
+    let (spec, plain) = (Path::new("spec"), environment(param_kind(policy).is_some(), Purpose::Deciding));
+    errors.extend(conditions::check(list(policy, "matchConditions"), &spec.child("matchConditions"), plain));
+    variables(list(policy, "variables"), plain, &spec.child("variables"), errors)
 }
 
 fn list<'p>(policy: &'p Value, field: &str) -> &'p [Value] {
@@ -309,7 +366,7 @@ mod tests {
     #[test]
     fn a_policy_is_checked_when_it_is_created_and_changed_but_not_for_its_status() {
         let text = "{metadata: {name: config, resourceVersion: '1'}, spec: {failurePolicy: Fail,
-            matchConstraints: {resourceRules: [{}]}, validations: [{expression: '1'}]}}";
+            matchConstraints: {resourceRules: [{apiGroups: [''], apiVersions: [v1], resources: [pods], operations: [CREATE]}]}, validations: [{expression: '1'}]}}";
         let policy = yaml::decode_untyped(text.as_bytes()).expect("YAML").object;
         let strategy =
             crate::resources::strategy::of("admissionregistration.k8s.io", "v1", "ValidatingAdmissionPolicy");

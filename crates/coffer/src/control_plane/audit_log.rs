@@ -1,0 +1,36 @@
+//! The two files of the audit log.
+
+use std::fs::OpenOptions;
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+
+use coffer_config::audit::Policy;
+use coffer_server::audit_log::Sink;
+
+use super::store;
+use crate::exit::Failure;
+use crate::say;
+
+/// Reads `--audit-policy-file` and opens `--audit-log-path`.
+pub(crate) fn open(policy: &Path, log: &Path) -> Result<(Policy, Sink), Failure> {
+    let policy = Policy::parse(&store::read("--audit-policy-file", policy)?).map_err(|why| {
+        Failure::problem(format!("loading audit policy file: {why}: from file {}", policy.display()))
+            .next("the least is: {apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata}]}")
+    })?;
+    if policy.asks_for_bodies() {
+        say(
+            "coffer: the audit log holds no bodies: the levels Request and RequestResponse are logged as Metadata",
+        );
+    }
+    if log == Path::new("-") {
+        return Ok((policy, Box::new(|line| io::stdout().lock().write_all(line))));
+    }
+    let file = OpenOptions::new().append(true).create(true).mode(0o600).open(log).map_err(|error| {
+        Failure::unreachable(format!("--audit-log-path {}: {error}", log.display()))
+            .next("name a file in a directory that exists and can be written")
+    })?;
+    // A pipe mixes long lines that are written together.
+    let file = parking_lot::Mutex::new(file);
+    Ok((policy, Box::new(move |line| file.lock().write_all(line))))
+}

@@ -1,0 +1,47 @@
+//! Policies, bindings and webhook configurations that are refused when they are written, by both servers alike.
+
+use coffer_sim::peers::{Kubectl, until};
+use serde_json::{Value, json};
+
+use super::{REGISTRATION, cases};
+use crate::requests::both;
+
+/// Who may write all of these, and read ConfigMaps but no Secrets.
+const AUTHOR: &str = "--as=author";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_is_wrong_with_a_configuration_is_told_as_by_kube_apiserver() {
+    let (coffer, stock, _etcd) = both().await;
+    let (theirs, ours) = (answers(&stock.kubectl()), answers(&coffer.kubectl()));
+    let differing = theirs.iter().zip(&ours).filter(|(theirs, ours)| theirs != ours);
+    let differing: String =
+        differing.map(|(theirs, ours)| format!("\nkube-apiserver {theirs}\ncoffer         {ours}")).collect();
+    assert!(differing.is_empty(), "{differing}");
+}
+
+fn answers(kubectl: &Kubectl) -> Vec<String> {
+    let rules = json!([
+        {"apiGroups": ["admissionregistration.k8s.io"], "resources": ["*"], "verbs": ["*"]},
+        {"apiGroups": [""], "resources": ["configmaps"], "verbs": ["get"]},
+    ]);
+    let role = json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": {"name": "author"}, "rules": rules});
+    kubectl.apply(&role.to_string());
+    kubectl.ok(&["create", "clusterrolebinding", "author", "--clusterrole=author", "--user=author"]);
+    until("the rights", || {
+        (kubectl.run(&["auth", "can-i", "get", "configmaps", AUTHOR]).code == 0).then_some(())
+    });
+    let mut answers = Vec::new();
+    for (plural, objects) in cases(include_str!("written.yaml")) {
+        for (name, content) in objects.as_object().expect("objects by name") {
+            let field = if matches!(content, Value::Array(_)) { "webhooks" } else { "spec" };
+            let (path, body) =
+                (format!("{REGISTRATION}/{plural}"), json!({"metadata": {"name": name}, field: content}));
+            let user = if name.ends_with("admin") { "--as=" } else { AUTHOR };
+            let told =
+                kubectl.run_with_input(&["create", "--raw", &path, "-f", "-", user], &body.to_string());
+            assert_eq!(told.code == 0, name.starts_with("good"), "{plural} {name}: {}", told.stderr);
+            answers.push(told.stderr);
+        }
+    }
+    answers
+}

@@ -1,0 +1,92 @@
+//! Has the types of each new generation of a ValidatingAdmissionPolicy checked.
+
+use coffer_types::Value;
+
+use super::{Action, Controller, Event, Mirror, Target};
+use crate::ports::{Change, GroupResource, ServedResource};
+
+/// Keeps `status.typeChecking` up to date.
+#[derive(Default)]
+pub(super) struct PolicyStatus {
+    /// Those whose status is behind.
+    unchecked: Mirror,
+}
+
+fn policies() -> GroupResource {
+    GroupResource::new("admissionregistration.k8s.io", "validatingadmissionpolicies")
+}
+
+fn is_behind(policy: &Value) -> bool {
+    let number = |path: &[&str]| policy.at(path).and_then(Value::as_i64).unwrap_or_default();
+    number(&["status", "observedGeneration"]) < number(&["metadata", "generation"])
+}
+
+impl Controller for PolicyStatus {
+    fn name(&self) -> &'static str {
+        "validatingadmissionpolicy-status"
+    }
+
+    fn watches(&self, _served: &[ServedResource]) -> Vec<GroupResource> {
+        vec![policies()]
+    }
+
+    fn step(&mut self, event: Event) -> Vec<Action> {
+        let check = |policy: &Value| Action::CheckTypes(Target::of(&policies(), policy), policy.clone());
+        match event {
+            Event::Changed(_, Change::Applied(policy)) if is_behind(&policy) => {
+                let action = check(&policy);
+                self.unchecked.apply(Change::Applied(policy));
+                vec![action]
+            }
+            Event::Changed(_, Change::Applied(policy) | Change::Deleted(policy)) => {
+                self.unchecked.apply(Change::Deleted(policy));
+                Vec::new()
+            }
+            Event::Changed(_, Change::Reset(all)) => {
+                self.unchecked.apply(Change::Reset(all.into_iter().filter(is_behind).collect()));
+                self.step(Event::Resync)
+            }
+            _ => self.unchecked.iter().map(check).collect(),
+        }
+    }
+}
+
+/// The policy with the status that says what was found.
+pub(super) fn checked(mut policy: Value, warnings: Vec<Value>) -> Value {
+    let generation = policy.at(&["metadata", "generation"]).cloned().unwrap_or_default();
+    policy.set(&["status", "observedGeneration"], generation);
+    policy.set(&["status", "typeChecking"], Value::object());
+    if !warnings.is_empty() {
+        policy.set(&["status", "typeChecking", "expressionWarnings"], warnings);
+    }
+    policy
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_generation_is_checked_until_its_status_is_stored() {
+        let new = Value::from([("metadata", Value::from([("generation", 1)]))]);
+        let done = checked(new.clone(), Vec::new());
+        let changed = |change| Event::Changed(policies(), change);
+        let mut controller = PolicyStatus::default();
+        for (step, (event, checks)) in [
+            (changed(Change::Reset(vec![new.clone()])), 1),
+            (Event::Resync, 1),
+            (changed(Change::Applied(done.clone().into())), 0),
+            (Event::Resync, 0),
+            (changed(Change::Applied(new.clone().into())), 1),
+            (Event::Resync, 1),
+            (changed(Change::Deleted(new.into())), 0),
+            (Event::Resync, 0),
+            (changed(Change::Reset(vec![done])), 0),
+        ]
+        .into_iter()
+        .enumerate()
+        {
+            assert_eq!(controller.step(event).len(), checks, "step {step}");
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Admission policies over HTTP: limits and status. What both servers do alike is compared beside kube-apiserver.
+
+use serde_json::{Value, json};
+
+use crate::support::{Client, eventually, secured};
+
+const REGISTRATION: &str = "/apis/admissionregistration.k8s.io/v1";
+const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+
+/// Writes a `mutating` or `validating` policy and its binding.
+pub(crate) async fn enforce(client: &Client, phase: &str, name: &str, spec: Value) {
+    let binding = json!({"policyName": name, "validationActions": ["Deny"]});
+    for (plural, spec) in [("policies", spec), ("policybindings", binding)] {
+        let body = json!({"metadata": {"name": name}, "spec": spec}).to_string();
+        let made = client.post(&format!("{REGISTRATION}/{phase}admission{plural}"), &body).await;
+        assert_eq!(made.code, 201, "{}", made.text);
+    }
+}
+
+/// A policy of JSON patches for the ConfigMap `map`.
+fn patching(map: &str, reinvocation: &str, expressions: &[&str]) -> Value {
+    let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"], "operations": ["*"], "resourceNames": [map]});
+    let each =
+        expressions.iter().map(|one| json!({"patchType": "JSONPatch", "jsonPatch": {"expression": one}}));
+    json!({"matchConstraints": {"resourceRules": [rule]}, "reinvocationPolicy": reinvocation, "mutations": each.collect::<Vec<_>>()})
+}
+
+fn setting(value: &str) -> String {
+    format!("[JSONPatch{{op: 'add', path: '/data/k', value: {value}}}]")
+}
+
+fn map(name: &str) -> String {
+    json!({"metadata": {"name": name}, "data": {"k": "."}}).to_string()
+}
+
+#[tokio::test]
+async fn policies_mutate_in_the_order_of_their_names() {
+    let client = Client::in_groups(&secured().await, "admin", &["system:masters"]);
+    for (name, reinvocation) in [("c", "IfNeeded"), ("a", "IfNeeded"), ("b", "Never")] {
+        let spec = patching("m", reinvocation, &[&setting(&format!("object.data.k + '{name}'"))]);
+        enforce(&client, "mutating", name, spec).await;
+    }
+    assert_eq!(client.post(MAPS, &map("m")).await.json()["data"]["k"], ".abcac");
+}
+
+#[tokio::test]
+async fn no_object_is_stored_under_the_name_of_another() {
+    let client = Client::in_groups(&secured().await, "admin", &["system:masters"]);
+    for field in ["name", "namespace"] {
+        let moves = format!("[JSONPatch{{op: 'add', path: '/metadata/{field}', value: 'kube-system'}}]");
+        enforce(&client, "mutating", field, patching(field, "Never", &[&moves])).await;
+        let body = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": field}}).to_string();
+        let answer = client.patch(&format!("{MAPS}/{field}?fieldManager=m"), "apply", &body).await;
+        assert!(answer.code == 400 && answer.text.contains("does not match"), "{}", answer.text);
+    }
+}
+
+#[tokio::test]
+async fn mutations_do_not_run_away() {
+    let client = Client::in_groups(&secured().await, "admin", &["system:masters"]);
+    let shared = setting(&format!("[dyn(1)]{}", ".map(x, dyn([x, x, x, x, x, x, x, x]))".repeat(12)));
+    let doubled = setting("object.data.k + object.data.k");
+    let copied = "[JSONPatch{op: 'copy', from: '/data/k', path: '/data/' + string(object.data.size())}]";
+    for (name, mutations, expected) in [
+        ("shared", vec![&*shared], "the mutation is larger than"),
+        ("doubled", vec![&*doubled; 23], "the mutation is larger than"),
+        ("copied", [vec![&*doubled; 20], vec![copied; 4]].concat(), "the mutated object is larger than"),
+    ] {
+        enforce(&client, "mutating", name, patching(name, "Never", &mutations)).await;
+        let answer = client.post(MAPS, &map(name)).await;
+        assert!(answer.code == 403 && answer.text.contains(expected), "{name}: {}", answer.code);
+    }
+}
+
+/// On one thread: the deadline is only seen if the evaluation lets go of it.
+#[tokio::test]
+async fn evaluation_ends_with_the_time_of_its_request() {
+    let client = Client::in_groups(&secured().await, "admin", &["system:masters"]);
+    let dear = setting("lists.range(200).all(a, lists.range(200).all(b, a + b >= 0)) ? object.nothing : ''");
+    enforce(&client, "mutating", "dear", patching("m", "Never", &[&*dear; 500])).await;
+    assert_eq!(client.post(&format!("{MAPS}?timeout=50ms"), &map("m")).await.code, 504);
+}
+
+/// Policies after upstream's TestTypeCheck, with the status that kube-controller-manager 1.37.2 gave them.
+#[tokio::test]
+async fn types_are_checked_as_by_kube_controller_manager() {
+    let client = Client::in_groups(&secured().await, "admin", &["system:masters"]);
+    let recorded: Value = serde_json::from_str(include_str!("type_checking.json")).expect("JSON");
+    crate::support::define(&client, &recorded["definition"], "/apis/example.com/v1/gears").await;
+    for (name, policy) in recorded["policies"].as_object().expect("policies") {
+        enforce(&client, "validating", name, policy["spec"].clone()).await;
+        let url = format!("{REGISTRATION}/validatingadmissionpolicies/{name}");
+        let checked =
+            eventually(&client, &url, |answer| answer.json()["status"]["observedGeneration"] == 1).await;
+        assert_eq!(checked.json()["status"], policy["status"], "{name}");
+    }
+}

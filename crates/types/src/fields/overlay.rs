@@ -1,0 +1,56 @@
+//! An apply configuration that nobody owns: what a MutatingAdmissionPolicy merges into an object.
+
+use super::merge::merge;
+use super::shape::{Handled, Items, Node, Schema};
+use super::typed::{Duplicates, TypeErrors, validate};
+use crate::Value;
+
+/// Why a configuration was not merged, in upstream's words.
+#[derive(Debug, thiserror::Error)]
+pub enum OverlayError {
+    /// The configuration does not fit the schema.
+    #[error("failed to convert patch object to typed object: {0}")]
+    Configuration(TypeErrors),
+    /// It has values at these paths, which would replace as a whole what the client wrote there.
+    #[error("invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: {}", .0.join(", "))]
+    Atomic(Vec<String>),
+    /// The object does not fit the schema.
+    #[error("failed to convert original object to typed object: {0}")]
+    Object(TypeErrors),
+    /// Their lists do not merge.
+    #[error("failed to merge patch: {0}")]
+    Merge(TypeErrors),
+}
+
+/// Merges `configuration` into `object`, both in JSON form. Nothing is removed, and no owner changes.
+pub fn overlay(schema: Schema<'_>, object: Value, configuration: &Value) -> Result<Value, OverlayError> {
+    validate(schema, configuration, Duplicates::Refused).map_err(OverlayError::Configuration)?;
+    let mut atomic = Vec::new();
+    find_atomic(Node::root(schema), configuration, "", &mut atomic);
+    if !atomic.is_empty() {
+        return Err(OverlayError::Atomic(atomic));
+    }
+    validate(schema, &object, Duplicates::Allowed).map_err(OverlayError::Object)?;
+    merge(schema, object, configuration).map_err(OverlayError::Merge)
+}
+
+/// As upstream, only declared fields are entered.
+fn find_atomic(node: Node<'_>, value: &Value, path: &str, found: &mut Vec<String>) {
+    match (node.atom().deduced(Some(value)).handled(), value) {
+        (Handled::Map(map), Value::Object(members)) => {
+            found.extend(map.atomic.then(|| path.to_owned()));
+            for (name, member) in members {
+                if let Some(field) = map.field(name) {
+                    find_atomic(field, member, &format!("{path}.{name}"), found);
+                }
+            }
+        }
+        (Handled::List(list), Value::Array(items)) => {
+            found.extend(matches!(list.items, Items::Atomic).then(|| path.to_owned()));
+            for (index, item) in items.iter().enumerate() {
+                find_atomic(list.item, item, &format!("{path}[{index}]"), found);
+            }
+        }
+        _ => {}
+    }
+}

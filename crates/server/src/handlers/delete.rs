@@ -22,6 +22,9 @@ use crate::respond;
 use crate::service_addresses;
 use crate::wire;
 
+/// How often a deletion is decided anew before the client is told of a conflict.
+const ATTEMPTS: usize = 8;
+
 pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Response<Body>, Status> {
     let mut accepted = accept_object(call, &resource.info)?;
     let options = read_options(call).await?;
@@ -130,6 +133,18 @@ pub(crate) struct Deleted {
 
 /// Deletes one object.
 pub(crate) async fn run(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<Deleted, Status> {
+    for _ in 0..ATTEMPTS {
+        match attempt(scope, options).await {
+            // It has changed between the decision and the deletion, in a way that counts.
+            Err(status) if status.code == INTERRUPTED => {}
+            outcome => return outcome,
+        }
+    }
+    let info = &scope.resource.info;
+    Err(Status::conflict(&info.group, &info.plural, &scope.name, super::update::MODIFIED))
+}
+
+async fn attempt(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<Deleted, Status> {
     let resource = scope.resource;
     let registry = resource.registry()?;
     let stored = registry.get(&scope.namespace, &scope.name, ReadAt::Latest).await?;
@@ -139,6 +154,7 @@ pub(crate) async fn run(scope: &mut Scope<'_>, options: &DeleteOptions) -> Resul
     let (name, uid) = (scope.name.clone(), object.uid().to_owned());
     let waits = |output: Output| Deleted { output, gone: false, name: name.clone(), uid: uid.clone() };
     let plan = plan(resource, options, &object, scope.server.clock.now());
+    let mut version = options.resource_version.as_deref();
     match plan {
         Plan::Pending => {
             // A graceful deletion that is under way already asks nobody.
@@ -164,7 +180,8 @@ pub(crate) async fn run(scope: &mut Scope<'_>, options: &DeleteOptions) -> Resul
             };
             match (result, marker.end) {
                 (Ok(output), End::Marked) => return Ok(waits(output)),
-                (Ok(_), End::DeleteNow) => {}
+                // The mark was made on that version, and has moved it on.
+                (Ok(_), End::DeleteNow) => version = None,
                 (Err(status), End::Pending(existing)) if status.code == INTERRUPTED => {
                     return Ok(waits(Output::Value(*existing)));
                 }
@@ -180,7 +197,7 @@ pub(crate) async fn run(scope: &mut Scope<'_>, options: &DeleteOptions) -> Resul
         return Ok(Deleted { output: Output::Value(object), gone: true, name, uid });
     }
     let (namespace, key) = (scope.namespace.clone(), scope.name.clone());
-    let mut check = Check { scope, options, uid: uid.clone() };
+    let mut check = Check { scope, options, version };
     let stored = registry.delete(&namespace, &key, &preconditions(options), &mut check).await?;
     if service_addresses::is_service(scope) {
         service_addresses::release(scope.server, &object, None).await;
@@ -189,7 +206,7 @@ pub(crate) async fn run(scope: &mut Scope<'_>, options: &DeleteOptions) -> Resul
 }
 
 fn preconditions(options: &DeleteOptions) -> Preconditions {
-    // The version is compared once, at the start: marking the object moves it on.
+    // The version is compared by the steps, in the words that a deletion has for it.
     Preconditions { uid: options.uid.clone(), resource_version: None }
 }
 
@@ -397,37 +414,18 @@ impl Updater for Marker<'_, '_> {
 struct Check<'s, 'a> {
     scope: &'s mut Scope<'a>,
     options: &'s DeleteOptions,
-    uid: String,
+    /// The `resourceVersion` that it must still have.
+    version: Option<&'s str>,
 }
 
 #[async_trait]
 impl DeleteCheck for Check<'_, '_> {
     async fn check(&mut self, object: &Value) -> Result<(), Status> {
-        let info = &self.scope.resource.info;
-        if let Some(uid) = &self.options.uid
-            && uid != object.uid()
-        {
-            return Err(Status::conflict(
-                &info.group,
-                &info.plural,
-                &self.scope.name,
-                format!(
-                    "the UID in the precondition ({uid}) does not match the UID in record ({}). The object might have been deleted and then recreated",
-                    object.uid()
-                ),
-            ));
-        }
         let existing = object.finalizers();
         let held =
             finalizers::wanted(&existing, self.options).map_or(!existing.is_empty(), |left| !left.is_empty());
-        if object.uid() == self.uid && held {
-            // A finalizer came in between: the client sees a conflict and tries again.
-            return Err(Status::conflict(
-                &info.group,
-                &info.plural,
-                &self.scope.name,
-                super::update::MODIFIED,
-            ));
+        if held || self.version.is_some_and(|version| version != object.resource_version()) {
+            return Err(Status::new(INTERRUPTED, "", ""));
         }
         self.scope.admit_deletion(object).await
     }

@@ -18,6 +18,7 @@ mod limits;
 mod namespace_limits;
 mod network;
 mod objects;
+mod overtaken;
 mod panics;
 mod policies;
 mod records;

@@ -153,6 +153,21 @@ pub(crate) struct Up {
     /// Name of the one node
     #[arg(long, value_name = "NAME", default_value = "coffer")]
     pub(crate) node_name: String,
+
+    #[command(flatten)]
+    pub(crate) audit_log: AuditLogFlags,
+}
+
+/// Which requests are recorded, and where.
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct AuditLogFlags {
+    /// Policy (audit.k8s.io/v1) that says which requests are logged; bodies never are
+    #[arg(long, value_name = "FILE", requires = "audit_log_path")]
+    pub(crate) audit_policy_file: Option<PathBuf>,
+
+    /// File that audit events are appended to, one a line; - is standard output
+    #[arg(long, value_name = "FILE", requires = "audit_policy_file")]
+    pub(crate) audit_log_path: Option<PathBuf>,
 }
 
 /// Where etcd is.
@@ -283,13 +298,8 @@ pub(crate) struct Apiserver {
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     pub(crate) enable_admission_plugins: Vec<String>,
 
-    /// Policy (audit.k8s.io/v1) that says which requests are logged; bodies never are
-    #[arg(long, value_name = "FILE", requires = "audit_log_path")]
-    pub(crate) audit_policy_file: Option<PathBuf>,
-
-    /// File that audit events are appended to, one a line; - is standard output
-    #[arg(long, value_name = "FILE", requires = "audit_policy_file")]
-    pub(crate) audit_log_path: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) audit_log: AuditLogFlags,
 }
 
 /// `coffer watch`.
@@ -661,7 +671,7 @@ pub(crate) struct ConfigCommand {
 pub(crate) enum ConfigSubcommand {
     /// Check files, with the original's exact errors
     Check {
-        /// EncryptionConfiguration files
+        /// Files with an EncryptionConfiguration or an audit Policy
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
     },

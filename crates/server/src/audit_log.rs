@@ -10,7 +10,7 @@ use std::sync::Arc;
 use coffer_config::audit::{Policy, Request, Stage, Stages};
 use coffer_runtime::metrics::{Family, Registry};
 use coffer_types::codec::json;
-use coffer_types::time::Clock;
+use coffer_types::time::{Clock, rfc3339_micro};
 use coffer_types::{Status, Value};
 use http::{HeaderMap, Uri, header};
 
@@ -78,7 +78,7 @@ impl AuditLog {
     }
 
     fn now(&self) -> String {
-        format!("{:.6}", self.clock.now())
+        rfc3339_micro(self.clock.now())
     }
 }
 

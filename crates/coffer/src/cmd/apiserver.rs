@@ -39,6 +39,7 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
         )
         .next("name the file to reload with --encryption-provider-config"));
     }
+    flags.data_dir.as_deref().map_or(Ok(()), refuse_directory_of_up)?;
     let security = security(flags)?;
     let certificate = certificate::from_pem(
         &format!(
@@ -49,8 +50,7 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
         &store::read("--tls-cert-file", &flags.tls_cert_file)?,
         &SecretBytes::new(store::read("--tls-private-key-file", &flags.tls_private_key_file)?),
     )?;
-    let audit_files = flags.audit_policy_file.as_ref().zip(flags.audit_log_path.as_ref());
-    let audit_log = audit_files.map(|(policy, log)| audit_log::open(policy, log)).transpose()?;
+    let audit_log = audit_log::open(&flags.audit_log)?;
     let gates = FeatureGates::parse(&flags.feature_gates)?;
     let reload =
         if flags.encryption_provider_config_automatic_reload { Reload::Automatic } else { Reload::Never };
@@ -99,6 +99,17 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
         Ok(Err(error)) => Err(Failure::problem(error)),
         Err(_) => Err(Failure::problem("the server stopped")),
     }
+}
+
+/// A new, empty store beside that of `coffer up` would look as if everything was lost.
+fn refuse_directory_of_up(directory: &Path) -> Result<(), Failure> {
+    let (store, keys) = (directory.join("store"), directory.join("encryption.yaml"));
+    if !(store.is_dir() && keys.is_file()) {
+        return Ok(());
+    }
+    let (store, keys) = (store.display(), keys.display());
+    Err(Failure::usage(format!("{} is the data directory of `coffer up`", directory.display()))
+        .next(format!("serve its objects with: --data-dir {store} --encryption-provider-config {keys}")))
 }
 
 /// Names the file that is refused, and what it must hold.

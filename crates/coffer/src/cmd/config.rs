@@ -3,9 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use coffer_config::audit::Policy;
 use coffer_config::encryption::{Reload, Transformers, parse};
 use coffer_runtime::random::SystemRandom;
 use coffer_types::SecretBytes;
+use coffer_types::codec::yaml;
+use coffer_types::meta::Meta as _;
 
 use crate::cli::ConfigSubcommand;
 use crate::exit::{Exit, Failure};
@@ -34,6 +37,9 @@ fn check(file: &Path) -> Result<(), Failure> {
         Failure::unreachable(format!("cannot read it: {error}")).next("check the name and its permissions")
     })?;
     let (name, text) = (file.display().to_string(), SecretBytes::new(text));
+    if yaml::decode_untyped(text.expose()).is_ok_and(|tree| tree.object.kind() == "Policy") {
+        return Policy::parse(text.expose()).map(drop).map_err(Failure::problem);
+    }
     let config = parse(&name, text.expose(), Reload::Never).map_err(Failure::problem)?;
     // Some rules only show when the parts are put together.
     Transformers::build(&name, &config, Arc::new(SystemRandom::new())).map(drop).map_err(Failure::problem)

@@ -45,6 +45,7 @@ pub(crate) async fn run(global: &Global, flags: &Demo) -> Result<Exit, Failure> 
     let mut show = Show { paint: Paint::new(global.color), step: 0 };
     show.step("Everything starts in one process: API server, operator, node, keys")?;
     let options = ChainOptions {
+        audit_log: Default::default(),
         data_dir: fresh.path.clone(),
         listen: "127.0.0.1:0".parse().map_err(Failure::problem)?,
         etcd: EtcdFlags { etcd_prefix: "/registry".to_owned(), ..EtcdFlags::default() },

@@ -16,12 +16,12 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::{node, operator};
-use crate::cli::{EtcdFlags, Up};
+use crate::cli::{AuditLogFlags, EtcdFlags, Up};
 use crate::control_plane::data_dir::DataDir;
 use crate::control_plane::encryption::{Configured, FeatureGates};
 use crate::control_plane::listen::bind;
 use crate::control_plane::policy::CheckTimeouts;
-use crate::control_plane::{ControlPlane, ServerOptions, StartError, certificate, store};
+use crate::control_plane::{ControlPlane, ServerOptions, StartError, audit_log, certificate, store};
 use crate::exit::{Exit, Failure};
 use crate::signals::{self, Signals};
 use crate::{put, say};
@@ -36,6 +36,7 @@ pub(crate) async fn run(flags: &Up) -> Result<Exit, Failure> {
         data_dir: flags.data_dir.clone(),
         listen: flags.listen,
         etcd: flags.etcd.clone(),
+        audit_log: flags.audit_log.clone(),
         node_name: flags.node_name.clone(),
     };
     let Some(mut chain) = Chain::start_unless_asked_to_end(options, &mut signals).await? else {
@@ -62,6 +63,7 @@ pub(crate) struct ChainOptions {
     pub(crate) data_dir: PathBuf,
     pub(crate) listen: SocketAddr,
     pub(crate) etcd: EtcdFlags,
+    pub(crate) audit_log: AuditLogFlags,
     pub(crate) node_name: String,
 }
 
@@ -84,6 +86,7 @@ impl Chain {
     pub(crate) async fn start(options: ChainOptions) -> Result<Self, Failure> {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
         let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
+        let audit_log = audit_log::open(&options.audit_log)?;
         let data = DataDir::open(&options.data_dir)?;
         let listener = bind(options.listen, "--listen").await?;
         let address = listener.local_addr().map_err(Failure::problem)?;
@@ -126,7 +129,7 @@ impl Chain {
             random: random.clone(),
             timeouts: CheckTimeouts::default(),
             kubelets: None,
-audit_log: None,
+            audit_log,
         })
         .map_err(|error| match error {
             StartError::Prefix(error) => Failure::usage(format!("--etcd-prefix: {error}")),

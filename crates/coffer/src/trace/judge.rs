@@ -8,7 +8,10 @@ pub(crate) fn broken(life: &Life) -> Vec<String> {
     if let Some(source) = &life.source {
         if !source.ready {
             let why = if source.message.is_empty() { &source.reason } else { &source.message };
-            found.push(format!("{} is not ready: {why}", source.external_secret));
+            let (external, namespace) = (&source.external_secret, &life.namespace);
+            found.push(format!(
+                "{external} is not ready: {why}; see: kubectl describe -n {namespace} {external}"
+            ));
         } else if source.outdated {
             found.push(format!("{} was changed after its last sync", source.external_secret));
         }
@@ -206,7 +209,9 @@ mod tests {
                 let source = life.source.as_mut().expect("a source");
                 (source.ready, source.message) = (false, "could not get secret data from provider".into());
             },
-            &["ExternalSecret/db is not ready: could not get secret data from provider"],
+            &[
+                "ExternalSecret/db is not ready: could not get secret data from provider; see: kubectl describe -n ns ExternalSecret/db",
+            ],
         );
         check(
             |life| life.source.as_mut().expect("a source").outdated = true,

@@ -48,6 +48,7 @@ impl Fixture {
             ("token", "root\n"),
             ("full/file", "text\n"),
             ("bad.kubeconfig", "{\n"),
+            ("audit.yaml", "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{level: Metadata}]\n"),
             ("tokens.csv", "t,u\n"),
         ] {
             let path = at.join(name);

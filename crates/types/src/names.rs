@@ -5,6 +5,9 @@
 
 use std::fmt;
 
+/// What is said of a text that is no IP address.
+pub(crate) const BAD_ADDRESS: &str = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
+
 /// Longest DNS label, in bytes.
 pub const DNS_LABEL_LIMIT: usize = 63;
 /// Longest DNS subdomain, and longest key of a Secret or ConfigMap, in bytes.

@@ -1,5 +1,6 @@
 //! What a patch makes of an object. Server-side apply is in [`super::applying`].
 
+use coffer_types::codec::limits::MAX_STRICT_ERRORS;
 use coffer_types::fields::numbers;
 use coffer_types::meta::Meta as _;
 use coffer_types::patch::json::JsonPatchError;
@@ -64,7 +65,7 @@ impl Patch {
         if kind == Kind::Apply {
             return Self::parse_applied(bytes);
         }
-        let decoded = match wire::decode_untyped(bytes) {
+        let mut decoded = match wire::decode_untyped(bytes) {
             Ok(decoded) => decoded,
             Err(error) => {
                 return Err(match kind {
@@ -80,14 +81,8 @@ impl Patch {
                 decoded.object.json_kind()
             )));
         }
-        if let (Kind::Json, Value::Array(operations)) = (kind, &decoded.object)
-            && let Some(other) =
-                operations.iter().find(|operation| operation.as_object().is_none() && !operation.is_null())
-        {
-            return Err(Status::bad_request(format!(
-                "error decoding patch: json: cannot unmarshal {} into Go value of type handlers.jsonPatchOp",
-                other.json_kind()
-            )));
+        if let (Kind::Json, Value::Array(operations)) = (kind, &mut decoded.object) {
+            decoded.strict_errors.extend(unknown_members(operations)?);
         }
         if kind == Kind::Merge && decoded.object.is_null() {
             return Err(Status::bad_request("Invalid JSON Patch"));
@@ -124,6 +119,12 @@ impl Patch {
         let decoded = wire::decode_yaml(bytes)
             .map_err(|error| Status::bad_request(format!("error encoding patch: {error}")))?;
         let mut body = decoded.object;
+        if !matches!(body, Value::Object(_) | Value::Null) {
+            return Err(Status::bad_request(format!(
+                "error decoding patch: error unmarshaling JSON: while decoding JSON: json: cannot unmarshal {} into Go value of type map[string]interface {{}}",
+                body.json_kind()
+            )));
+        }
         numbers::read_numbers(&mut body);
         Ok(Self { kind: Kind::Apply, body, strict: decoded.strict_errors })
     }
@@ -232,6 +233,37 @@ fn strategic_failure(error: StrategicError) -> Status {
         StrategicError::Unprocessable(text) => Status::new(422, "Invalid", text),
         StrategicError::Internal(text) => Status::plain(text),
     }
+}
+
+/// Reads the operations of a JSON patch as Go reads structs: null is an empty one, a wrong type is an error, and
+/// what no operation has is given back.
+fn unknown_members(operations: &mut [Value]) -> Result<Vec<String>, Status> {
+    let mistyped = |found: &Value, into: &str| {
+        Status::bad_request(format!(
+            "error decoding patch: json: cannot unmarshal {} into Go {into}",
+            found.json_kind()
+        ))
+    };
+    let mut unknown = Vec::new();
+    for (index, operation) in operations.iter_mut().enumerate() {
+        if operation.is_null() {
+            *operation = Value::object();
+        }
+        let members =
+            operation.as_object().ok_or_else(|| mistyped(operation, "value of type handlers.jsonPatchOp"))?;
+        for (name, member) in members {
+            match (name.as_str(), member) {
+                ("value", _) | ("op" | "path" | "from", Value::String(_) | Value::Null) => {}
+                ("op" | "path" | "from", _) => {
+                    return Err(mistyped(member, &format!("struct field jsonPatchOp.{name} of type string")));
+                }
+                _ if unknown.len() == MAX_STRICT_ERRORS => {}
+                _ => unknown
+                    .push(format!("json patch unknown field {}", crate::quote(&format!("[{index}].{name}")))),
+            }
+        }
+    }
+    Ok(unknown)
 }
 
 #[cfg(test)]

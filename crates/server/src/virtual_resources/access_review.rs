@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use coffer_lang::field_selector::FieldSelector;
+use coffer_lang::label_selector::LabelSelector;
 use coffer_types::meta::Meta as _;
 use coffer_types::validation::field::{FieldError, Path, Shown, to_status};
 use coffer_types::{Map, Status, Value};
@@ -132,7 +134,8 @@ async fn answer(
         object.set(&["status", "denied"], true);
     }
     object.set_str(&["status", "reason"], &reason);
-    object.set_str(&["status", "evaluationError"], &error.unwrap_or_default());
+    let errors: Vec<String> = error.into_iter().chain(selectors(&object).filter_map(unreadable)).collect();
+    object.set_str(&["status", "evaluationError"], &errors.join("; "));
     Ok(object)
 }
 
@@ -186,11 +189,50 @@ fn spec_causes(object: &Value) -> Vec<FieldError> {
     let resource = given(object, "resourceAttributes");
     let path = given(object, "nonResourceAttributes");
     if resource.is_some() != path.is_some() {
-        return Vec::new();
+        return selectors(object).filter_map(selector_cause).collect();
     }
     let shown = path.map_or_else(|| Shown::from(&Value::Null), shown_path);
     let detail = "exactly one of nonResourceAttributes or resourceAttributes must be specified";
     vec![FieldError::invalid(&Path::new("spec"), shown, detail)]
+}
+
+/// The selectors that are given, each with its field's name.
+fn selectors(object: &Value) -> impl Iterator<Item = (&'static str, &Value)> {
+    let selector = |field| Some((field, given(object, "resourceAttributes")?.present(field)?));
+    ["fieldSelector", "labelSelector"].into_iter().filter_map(selector)
+}
+
+/// A selector has one of its two forms.
+fn selector_cause((field, selector): (&str, &Value)) -> Option<FieldError> {
+    let path = Path::of(&["spec", "resourceAttributes", field]);
+    match (selector.str_at(&["rawSelector"]), selector.items_at(&["requirements"])) {
+        ("", []) => {
+            let detail = format!("when {path} is specified, requirements or rawSelector is required");
+            Some(FieldError::required(&path.child("requirements"), detail))
+        }
+        ("", _) | (_, []) => None,
+        (raw, _) => {
+            let detail = "may not specified at the same time as requirements";
+            Some(FieldError::invalid(&path.child("rawSelector"), raw, detail))
+        }
+    }
+}
+
+/// What is said of a selector that cannot be read, or only in part.
+fn unreadable((field, selector): (&str, &Value)) -> Option<String> {
+    let of_labels = field == "labelSelector";
+    let readable = |requirement: &&Value| match requirement.str_at(&["operator"]) {
+        "In" | "NotIn" => of_labels || requirement.items_at(&["values"]).len() == 1,
+        "Exists" | "DoesNotExist" => of_labels,
+        _ => false,
+    };
+    let (raw, requirements) = (selector.str_at(&["rawSelector"]), selector.items_at(&["requirements"]));
+    let parses =
+        if of_labels { LabelSelector::parse(raw).is_ok() } else { FieldSelector::parse(raw).is_ok() };
+    let read = requirements.iter().filter(readable).count();
+    let how = if read == 0 { "ignored" } else { "partially ignored" };
+    (!parses || read < requirements.len())
+        .then(|| format!("spec.resourceAttributes.{field} {how} due to parse error"))
 }
 
 fn subject_causes(object: &Value) -> Option<FieldError> {

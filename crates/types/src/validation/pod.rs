@@ -114,6 +114,9 @@ pub(crate) fn count_generation(new: &mut Value, old: &Value) {
 pub fn validate(pod: &Value, rules: MetaRules) -> FieldErrors {
     let mut errors = validate_any(pod, rules);
     let spec = Path::new("spec");
+    for field in ["containers", "initContainers"] {
+        errors.extend(padded_images(list(pod, &["spec", field]), &spec.child(field)));
+    }
     if !list(pod, &["spec", "ephemeralContainers"]).is_empty() {
         errors.push(FieldError::forbidden(&spec.child("ephemeralContainers"), "cannot be set on create"));
     }
@@ -122,6 +125,14 @@ pub fn validate(pod: &Value, rules: MetaRules) -> FieldErrors {
         errors.push(FieldError::forbidden(&spec.child("nodeName"), detail));
     }
     errors
+}
+
+fn padded_images(containers: &[Value], path: &Path) -> impl Iterator<Item = FieldError> {
+    let images = containers.iter().map(|container| container.str_at(&["image"])).enumerate();
+    images.filter(|(_, image)| image.trim() != *image).map(move |(index, image)| {
+        let detail = "must not have leading or trailing whitespace";
+        FieldError::invalid(&path.index(index).child("image"), image, detail)
+    })
 }
 
 /// The check at update: of the spec, little may change.
@@ -136,13 +147,7 @@ pub fn validate_update(new: &Value, old: &Value, rules: MetaRules) -> FieldError
             errors.push(FieldError::forbidden(&path, "pod updates may not add or remove containers"));
             return errors;
         }
-        for (index, container) in new_list.iter().enumerate() {
-            let (image, path) = (container.str_at(&["image"]), path.index(index).child("image"));
-            if image.trim() != image {
-                let detail = "must not have leading or trailing whitespace";
-                errors.push(FieldError::invalid(&path, image, detail));
-            }
-        }
+        errors.extend(padded_images(new_list, &path));
     }
     match active_deadline(new, old) {
         Ok(()) => {}
@@ -174,6 +179,17 @@ pub fn validate_status_update(new: &Value, old: &Value, rules: MetaRules) -> Fie
     if new_node != old_node {
         let detail = "may not be changed directly";
         errors.push(FieldError::forbidden(&Path::of(&["status", "nodeName"]), detail));
+    }
+    let field = ["status", "podIPs"];
+    for (index, entry) in list(new, &field).iter().enumerate() {
+        let address = entry.str_at(&["ip"]);
+        if address.parse::<core::net::IpAddr>().is_err() && !list(old, &field).contains(entry) {
+            errors.push(FieldError::invalid(
+                &Path::of(&field).index(index),
+                address,
+                crate::names::BAD_ADDRESS,
+            ));
+        }
     }
     errors
 }

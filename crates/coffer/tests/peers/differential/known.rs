@@ -126,14 +126,7 @@ pub(super) const KNOWN: &[Known] = &[
         ours: ANY,
     },
     Known {
-        row: "malformed JSON patches",
-        requests: "patch: .*json-patch.*",
-        fields: "/code|/body/(message|details|code|reason)|/headers/warning",
-        theirs: ANY,
-        ours: ANY,
-    },
-    Known {
-        row: "selectors and metadata of access reviews",
+        row: "metadata and paths of access reviews",
         requests: "access: POST /apis/authorization.k8s.io/.*",
         fields: "/code|/body/.*",
         theirs: ANY,

@@ -2,7 +2,9 @@
 //! certificates, and the answers compared in status, headers and bodies.
 //!
 //! The set is stated in [`themes`]. What differs on purpose is in [`known`], a row of COMPATIBILITY.md each; a
-//! row whose answers no longer differ fails the test. Both transcripts are left below the target directory, in
+//! row whose answers no longer differ fails the test, and so does a request that differs and is not named in
+//! `differences/differential.txt` with the same codes and fields (written with `COFFER_TRANSCRIPTS=write`).
+//! Both transcripts are left below the target directory, in
 //! `tmp/differential`.
 
 mod answer;
@@ -224,6 +226,8 @@ struct Report {
     known: Vec<Matcher>,
     /// How often each known difference was met.
     met: Vec<usize>,
+    /// The requests that differ, a line each.
+    differing: Vec<String>,
     failures: Vec<String>,
 }
 
@@ -234,6 +238,7 @@ impl Report {
             transcripts: Default::default(),
             known: KNOWN.iter().map(Matcher::new).collect(),
             met: vec![0; KNOWN.len()],
+            differing: Vec::new(),
             failures: Vec::new(),
         }
     }
@@ -271,6 +276,14 @@ impl Report {
             writeln!(transcript, "{title}\n    {answer}").expect("written");
         }
         let mut fields = differing(&theirs, &ours);
+        if !fields.is_empty() {
+            self.differing.push(format!(
+                "{title} => {} {} {}",
+                theirs["code"],
+                ours["code"],
+                fields.join(" ")
+            ));
+        }
         for (known, met) in self.known.iter().zip(&mut self.met) {
             let before = fields.len();
             fields.retain(|field| !known.explains(&title, field, &theirs, &ours));
@@ -287,6 +300,14 @@ impl Report {
         std::fs::create_dir_all(&directory).expect("a directory");
         for (name, transcript) in ["kube-apiserver.txt", "coffer.txt"].iter().zip(&self.transcripts) {
             std::fs::write(directory.join(name), transcript).expect("written");
+        }
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/peers/differences/differential.txt");
+        if std::env::var("COFFER_TRANSCRIPTS").is_ok_and(|value| value == "write") {
+            std::fs::write(&file, self.differing.join("\n") + "\n").expect("written");
+        }
+        let named = std::fs::read_to_string(file).expect("the requests that differ");
+        for line in self.differing.iter().filter(|line| named.lines().all(|named| named != *line)) {
+            self.failures.push(format!("{line}\n    is not in differential.txt"));
         }
         for (known, met) in KNOWN.iter().zip(&self.met) {
             if *met == 0 {

@@ -46,6 +46,20 @@ const BODY: &str =
 
 /// In the order in which they are sent.
 pub(super) const REQUESTS: &[Request] = &[
+    (
+        "POST",
+        "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews?fieldManager=m",
+        JSON,
+        r#"{"spec":{"resourceAttributes":{"labelSelector":{}}}}"#,
+    ),
+    (
+        "POST",
+        "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews?fieldManager=m",
+        JSON,
+        r#"{"spec":{"resourceAttributes":{"labelSelector":{"rawSelector":"a in"},"fieldSelector":{"requirements":[{"key":"a","operator":"In","values":["b"]},{"key":"a","operator":"Exists"}]}}}}"#,
+    ),
+    // A deprecated kind.
+    ("GET", "/api/v1/namespaces/default/endpoints/none", "", ""),
     ("POST", "/api/v1/namespaces", JSON, r#"{"metadata":{"name":"requests"}}"#),
     // Creation.
     ("POST", "", JSON, r#"{"metadata":{"name":"a"},"data":{"k":"dg=="},"stringData":{"s":"t"}}"#),

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use super::check::{is_set, list, number, one_of};
 use super::same;
 use crate::names;
+pub(super) use crate::names::BAD_ADDRESS;
 use crate::validation::field::{FieldError, FieldErrors, Path, go_json};
 use crate::validation::meta::invalid_each;
 use crate::{Map, Value};
 
-pub(super) const BAD_ADDRESS: &str = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
 const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 
 /// Whether a Service has no address of its own: the client chooses one of its endpoints.

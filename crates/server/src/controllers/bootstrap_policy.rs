@@ -91,7 +91,7 @@ impl Controller for BootstrapPolicy {
         let actions = if asks_for_all { self.actions() } else { Vec::new() };
         if actions.is_empty() && (asks_for_all || self.is_done()) {
             self.done.store(true, Ordering::Release);
-            self.stored = Default::default();
+            (self.expected, self.stored) = Default::default();
         }
         actions
     }

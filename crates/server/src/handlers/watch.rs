@@ -9,11 +9,12 @@ use bytes::{Bytes, BytesMut};
 use coffer_store::registry::{Event, EventStream, EventType, WatchOptions};
 use coffer_types::Status;
 use coffer_types::time::Sleep;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use http::Response;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http_body::Frame;
 use http_body_util::BodyExt as _;
-use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::call::Call;
 use super::options::{ListOptions, revision};
@@ -73,8 +74,9 @@ pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<
             columns_sent: false,
             clock: Arc::clone(&call.server.clock),
         },
-        ends: call.server.clock.sleep(timeout),
-        stopped: Box::pin(call.server.stop.clone().cancelled_owned()),
+        ends: [call.server.clock.sleep(timeout), Box::pin(call.server.stop.clone().cancelled_owned())]
+            .into_iter()
+            .collect(),
         closed: false,
         _gauge: call.server.metrics.watcher(&resource.info),
     };
@@ -220,8 +222,9 @@ fn event_name(event_type: EventType) -> &'static str {
 struct WatchBody {
     stream: EventStream,
     encoder: Encoder,
-    ends: Sleep,
-    stopped: Pin<Box<WaitForCancellationFutureOwned>>,
+    /// Its time and the server's end. In this set they are polled when they are due and not after every event,
+    /// for which all watches would take the same two locks.
+    ends: FuturesUnordered<Sleep>,
     closed: bool,
     /// Counts this watch as long as it is open.
     _gauge: crate::metrics::WatcherGauge,
@@ -287,10 +290,7 @@ impl http_body::Body for WatchBody {
         if let Some(frame) = first {
             return Poll::Ready(Some(Ok(Frame::data(frame))));
         }
-        if self.closed
-            || self.ends.as_mut().poll(context).is_ready()
-            || self.stopped.as_mut().poll(context).is_ready()
-        {
+        if self.closed || self.ends.poll_next_unpin(context).is_ready() {
             self.closed = true;
             return Poll::Ready(None);
         }

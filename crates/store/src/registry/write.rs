@@ -12,7 +12,7 @@ use super::range::read_key;
 use super::store::Store;
 use super::{Current, DeleteCheck, Preconditions, Stored, Updater};
 use crate::key::ObjectKey;
-use crate::kv::{Compare, KeyValue, Op, OpResponse, RangeRequest, Revision, Txn, TxnResponse};
+use crate::kv::{Compare, KeyValue, KvError, Op, OpResponse, RangeRequest, Revision, Txn, TxnResponse};
 use crate::statistics::Operation;
 
 /// What an operation believes to be stored.
@@ -76,6 +76,7 @@ impl Store {
         let key = self.key(namespace, name)?;
         let mut state = match self.suggestion(&key) {
             Some(state) => state,
+            None if create_missing && self.is_absent(&key).await? => self.state_of(None)?,
             None => self.read(&key).await?,
         };
         loop {
@@ -200,6 +201,16 @@ impl Store {
     fn suggestion(&self, key: &ObjectKey) -> Option<State> {
         let stored = self.cache.peek(key.tail())?;
         Some(State { stored: Some(stored), stale: false, confirmed: false })
+    }
+
+    /// Asks in one round trip with all who ask at the moment: many applies of new objects come together.
+    async fn is_absent(&self, key: &ObjectKey) -> Result<bool, Status> {
+        match self.request(Operation::Get, self.shared.round_trips.last_change(key.bytes())).await {
+            Ok(revision) => Ok(revision == 0),
+            // A store that takes no such question may still answer for one key.
+            Err(KvError::Other(_)) => Ok(false),
+            Err(error) => Err(from_kv(error)),
+        }
     }
 
     async fn read(&self, key: &ObjectKey) -> Result<State, Status> {

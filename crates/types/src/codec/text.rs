@@ -143,6 +143,11 @@ pub fn base64(out: &mut Vec<u8>, bytes: &[u8]) {
 /// JSON text in Go's compact form: no white space, HTML characters escaped.
 /// `json` must be well formed.
 pub fn compact(out: &mut Vec<u8>, json: &[u8]) {
+    // What a server has stored is compact already. Without an early end this loop becomes vector code.
+    let suspect = |byte: u8| (byte <= b' ') | (byte | 2 == b'>') | (byte == b'&') | (byte == 0xe2);
+    if !json.iter().fold(false, |found, byte| found | suspect(*byte)) {
+        return out.extend_from_slice(json);
+    }
     let mut start = 0;
     let mut in_string = false;
     let mut at = 0;

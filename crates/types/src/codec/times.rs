@@ -62,8 +62,7 @@ fn put_date_time(out: &mut Vec<u8>, seconds: i64) {
         (b':', second / 60 % 60),
         (b':', second % 60),
     ] {
-        out.push(separator);
-        put_padded(out, number, 2);
+        out.extend_from_slice(&[separator, b'0' + (number / 10) as u8, b'0' + (number % 10) as u8]);
     }
 }
 
@@ -77,7 +76,7 @@ fn put_padded(out: &mut Vec<u8>, number: i64, width: usize) {
 
 /// Days since 1970 to year, month and day of the Gregorian calendar.
 fn civil(days: i64) -> (i64, u32, u32) {
-    let shifted = i128::from(days) + 719_468;
+    let shifted = days + 719_468;
     let era = shifted.div_euclid(146_097);
     let of_era = shifted.rem_euclid(146_097);
     let year_of_era = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
@@ -85,8 +84,8 @@ fn civil(days: i64) -> (i64, u32, u32) {
     let shifted_month = (5 * of_year + 2) / 153;
     let day = of_year - (153 * shifted_month + 2) / 5 + 1;
     let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
-    let year = era * 400 + year_of_era + i128::from(month <= 2);
-    (i64::try_from(year).unwrap_or(0), u32::try_from(month).unwrap_or(0), u32::try_from(day).unwrap_or(0))
+    let year = era * 400 + year_of_era + i64::from(month <= 2);
+    (year, u32::try_from(month).unwrap_or(0), u32::try_from(day).unwrap_or(0))
 }
 
 fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {

@@ -66,8 +66,28 @@ impl<'a> Reader<'a> {
     }
 
     /// The next field; groups are skipped.
-    #[inline]
+    #[inline(always)]
     pub(super) fn next(&mut self) -> Result<Option<Entry<'a>>, DecodeError> {
+        // Nearly every field has a tag of one byte, and a length or a number of one or two.
+        let (tag, value, rest) = match self.rest {
+            [] => return Ok(None),
+            [tag @ 8..0x80, low @ ..0x80, rest @ ..] => (*tag, u16::from(*low), rest),
+            [tag @ 8..0x80, low, high @ ..0x80, rest @ ..] => {
+                (*tag, u16::from(low & 0x7f) | u16::from(*high) << 7, rest)
+            }
+            _ => return self.next_of_any_size(),
+        };
+        let (wire_type, payload, rest) = match (tag & 7, rest.split_at_checked(value.into())) {
+            (0, _) => (WireType::Varint, Payload::Number(value.into()), rest),
+            (2, Some((bytes, rest))) => (WireType::Bytes, Payload::Bytes(bytes), rest),
+            _ => return self.next_of_any_size(),
+        };
+        self.rest = rest;
+        Ok(Some(Entry { number: u32::from(tag >> 3), wire_type, payload }))
+    }
+
+    #[inline(never)]
+    fn next_of_any_size(&mut self) -> Result<Option<Entry<'a>>, DecodeError> {
         loop {
             if self.rest.is_empty() {
                 return Ok(None);

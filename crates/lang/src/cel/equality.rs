@@ -1,37 +1,58 @@
 //! Equality and order of values, and how upstream's messages print a value.
 
 use std::cmp::Ordering;
-
-use coffer_types::Value as Tree;
+use std::collections::VecDeque;
 
 use super::declared::{DeclaredType, ListIdentity, Shape};
 use super::error::Error;
 use super::times;
 use super::value::{List, Map, Object, Value};
+use super::visits::Visits;
+
+/// Bytes of text that count as one part when they are compared.
+const TEXT_PART: usize = 256;
+/// Bytes of a message after which it shows no more elements of a value.
+const LONGEST_SHOWN: usize = 1024;
+
+/// Whether two values are equal; what cannot be compared is not. Fails only where the evaluation ends.
+pub(crate) fn same(visits: &mut Visits, one: &Value<'_>, other: &Value<'_>) -> Result<bool, Error> {
+    equal(visits, one, other).or_else(|error| if error.ends_evaluation() { Err(error) } else { Ok(false) })
+}
+
+/// Whether one of `items` is the [`same`] as `wanted`.
+pub(crate) fn among(visits: &mut Visits, items: &[Value<'_>], wanted: &Value<'_>) -> Result<bool, Error> {
+    for item in items {
+        if same(visits, wanted, item)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
 
 /// Whether two values are equal.
-pub(crate) fn equal(one: &Value<'_>, other: &Value<'_>) -> Result<bool, Error> {
+pub(crate) fn equal(visits: &mut Visits, one: &Value<'_>, other: &Value<'_>) -> Result<bool, Error> {
+    visits.count(1)?;
     match (one, other) {
         (Value::Null, Value::Null) => Ok(true),
         (Value::Null, _) | (_, Value::Null) => Ok(false),
         (Value::Bool(one), Value::Bool(other)) => Ok(one == other),
-        (Value::String(one), Value::String(other)) => Ok(**one == **other),
-        (Value::Bytes(one), Value::Bytes(other)) => Ok(**one == **other),
+        (Value::String(one), Value::String(other)) => equal_bytes(visits, one.as_bytes(), other.as_bytes()),
+        (Value::Bytes(one), Value::Bytes(other)) => equal_bytes(visits, one, other),
         (Value::Timestamp(one), Value::Timestamp(other)) => Ok(one.cmp_instant(other) == Ordering::Equal),
         (Value::Duration(one), Value::Duration(other)) => Ok(one == other),
         (Value::Type(one), Value::Type(other)) => Ok(one.name() == other.name()),
-        (Value::List(one), Value::List(other)) => equal_lists(one, other),
+        (Value::List(one), Value::List(other)) => equal_lists(visits, one, other),
         (Value::List(List::Tree { schema, .. }), _) if !matches!(schema.shape, Shape::Dyn) => {
             Err(Error::no_such_overload())
         }
-        (Value::Map(one), Value::Map(other)) => equal_maps(one, other),
-        (Value::Object(one), Value::Object(other)) => equal_objects(one, other),
+        (Value::Map(one), Value::Map(other)) => equal_maps(visits, one, other),
+        (Value::Object(one), Value::Object(other)) => equal_objects(visits, one, other),
         (Value::Map(map), Value::Object(object)) | (Value::Object(object), Value::Map(map)) => {
-            equal_object_and_map(object, map)
+            equal_object_and_map(visits, object, map)
         }
         (Value::Optional(one), Value::Optional(other)) => match (one, other) {
             (None, None) => Ok(true),
-            (Some(one), Some(other)) => equal(one, other),
+            (Some(one), Some(other)) => equal(visits, one, other),
             _ => Ok(false),
         },
         (Value::Opaque(one), Value::Opaque(other)) => one.equals(&**other),
@@ -57,19 +78,23 @@ pub(crate) fn compare(one: &Value<'_>, other: &Value<'_>) -> Result<Ordering, Er
     }
 }
 
-fn equal_lists(one: &List<'_>, other: &List<'_>) -> Result<bool, Error> {
+fn equal_bytes(visits: &mut Visits, one: &[u8], other: &[u8]) -> Result<bool, Error> {
+    visits.count(one.len().min(other.len()) / TEXT_PART).map(|()| one == other)
+}
+
+fn equal_lists(visits: &mut Visits, one: &List<'_>, other: &List<'_>) -> Result<bool, Error> {
     if one.len() != other.len() {
         return Ok(false);
     }
     match one.schema().map(|schema| &schema.shape) {
-        Some(Shape::List { identity: ListIdentity::Set, .. }) => return equal_sets(one, other),
+        Some(Shape::List { identity: ListIdentity::Set, .. }) => return equal_sets(visits, one, other),
         Some(Shape::List { identity: ListIdentity::Map(keys), .. }) => {
-            return equal_keyed(one, other, keys);
+            return equal_keyed(visits, one, other, keys);
         }
         _ => {}
     }
     for index in 0..one.len() {
-        if !equal(&one.get(index)?, &other.get(index)?)? {
+        if !equal(visits, &one.get(index)?, &other.get(index)?)? {
             return Ok(false);
         }
     }
@@ -77,44 +102,59 @@ fn equal_lists(one: &List<'_>, other: &List<'_>) -> Result<bool, Error> {
 }
 
 /// Whether two lists of unique scalars have the same elements.
-fn equal_sets(one: &List<'_>, other: &List<'_>) -> Result<bool, Error> {
-    let mut items = one.iter().collect::<Result<Vec<_>, _>>()?;
+fn equal_sets(visits: &mut Visits, one: &List<'_>, other: &List<'_>) -> Result<bool, Error> {
+    visits.count(one.len())?;
+    let mut items = one.iter().collect::<Result<VecDeque<_>, _>>()?;
     for item in other.iter() {
         let item = item?;
         let mut found = None;
         for (position, candidate) in items.iter().enumerate() {
-            if equal(candidate, &item)? {
+            if equal(visits, candidate, &item)? {
                 found = Some(position);
                 break;
             }
         }
         let Some(position) = found else { return Ok(false) };
-        items.swap_remove(position);
+        // The rest keeps its order: lists in the same order are compared in one pass.
+        items.remove(position);
     }
     Ok(true)
 }
 
 /// Whether two lists of objects with keys have equal objects for equal keys.
-fn equal_keyed(one: &List<'_>, other: &List<'_>, keys: &[String]) -> Result<bool, Error> {
-    for item in other.iter() {
+fn equal_keyed(
+    visits: &mut Visits,
+    one: &List<'_>,
+    other: &List<'_>,
+    keys: &[String],
+) -> Result<bool, Error> {
+    visits.count(one.len())?;
+    let items = one.iter().collect::<Result<Vec<_>, _>>()?;
+    for (index, item) in other.iter().enumerate() {
         let item = item?;
-        let Some(position) = find_keyed(one, &item, keys)? else { return Ok(false) };
-        if !equal(&one.get(position)?, &item)? {
+        let Some(position) = find_keyed(visits, &items, index, &item, keys)? else { return Ok(false) };
+        if !equal(visits, &items[position], &item)? {
             return Ok(false);
         }
     }
     Ok(true)
 }
 
-/// Where in `list` is an object with the keys of `item`.
-pub(crate) fn find_keyed(list: &List<'_>, item: &Value<'_>, keys: &[String]) -> Result<Option<usize>, Error> {
-    for position in 0..list.len() {
-        let candidate = list.get(position)?;
+/// Where in `list` is an object with the keys of `item`; the search begins where it is `likely`.
+pub(crate) fn find_keyed(
+    visits: &mut Visits,
+    list: &[Value<'_>],
+    likely: usize,
+    item: &Value<'_>,
+    keys: &[String],
+) -> Result<Option<usize>, Error> {
+    for position in (likely..list.len()).chain(0..likely.min(list.len())) {
+        visits.count(1)?;
         let mut same = true;
         for key in keys {
-            same = match (member(&candidate, key)?, member(item, key)?) {
+            same = match (member(&list[position], key)?, member(item, key)?) {
                 (None, None) => true,
-                (Some(one), Some(other)) => equal(&one, &other)?,
+                (Some(one), Some(other)) => equal(visits, &one, &other)?,
                 _ => false,
             };
             if !same {
@@ -136,20 +176,21 @@ fn member<'v>(value: &Value<'v>, name: &str) -> Result<Option<Value<'v>>, Error>
     }
 }
 
-fn equal_maps(one: &Map<'_>, other: &Map<'_>) -> Result<bool, Error> {
+fn equal_maps(visits: &mut Visits, one: &Map<'_>, other: &Map<'_>) -> Result<bool, Error> {
     if one.len() != other.len() {
         return Ok(false);
     }
+    visits.count(one.len())?;
     for (key, value) in one.entries()? {
         match other.get(&key)? {
-            Some(found) if equal(&value, &found)? => {}
+            Some(found) if equal(visits, &value, &found)? => {}
             _ => return Ok(false),
         }
     }
     Ok(true)
 }
 
-fn equal_objects(one: &Object<'_>, other: &Object<'_>) -> Result<bool, Error> {
+fn equal_objects(visits: &mut Visits, one: &Object<'_>, other: &Object<'_>) -> Result<bool, Error> {
     match (one, other) {
         (Object::Tree { members, schema }, Object::Tree { members: others, schema: other_schema }) => {
             if members.len() != others.len() {
@@ -164,6 +205,7 @@ fn equal_objects(one: &Object<'_>, other: &Object<'_>) -> Result<bool, Error> {
                                 return Ok(false);
                             }
                         } else if !equal(
+                            visits,
                             &Value::view(value, declared)?,
                             &Value::view(found, other_declared)?,
                         )? {
@@ -171,7 +213,8 @@ fn equal_objects(one: &Object<'_>, other: &Object<'_>) -> Result<bool, Error> {
                         }
                     }
                     _ => {
-                        if !same_tree(value, found) {
+                        visits.read(&Value::plain(value))?;
+                        if value != found {
                             return Ok(false);
                         }
                     }
@@ -186,7 +229,7 @@ fn equal_objects(one: &Object<'_>, other: &Object<'_>) -> Result<bool, Error> {
             for (name, value) in &one.fields {
                 let found = other.fields.iter().find(|(candidate, _)| candidate == name);
                 match found {
-                    Some((_, found)) if equal(value, found)? => {}
+                    Some((_, found)) if equal(visits, value, found)? => {}
                     _ => return Ok(false),
                 }
             }
@@ -196,7 +239,7 @@ fn equal_objects(one: &Object<'_>, other: &Object<'_>) -> Result<bool, Error> {
     }
 }
 
-fn equal_object_and_map(object: &Object<'_>, map: &Map<'_>) -> Result<bool, Error> {
+fn equal_object_and_map(visits: &mut Visits, object: &Object<'_>, map: &Map<'_>) -> Result<bool, Error> {
     let Object::Tree { members, schema } = object else { return Ok(false) };
     if members.len() != map.len() {
         return Ok(false);
@@ -205,7 +248,7 @@ fn equal_object_and_map(object: &Object<'_>, map: &Map<'_>) -> Result<bool, Erro
     for field in fields.iter() {
         match (object.field(&field.name)?, map.member(&field.name)?) {
             (None, None) => {}
-            (Some(one), Some(other)) if equal(&one, &other)? => {}
+            (Some(one), Some(other)) if equal(visits, &one, &other)? => {}
             _ => return Ok(false),
         }
     }
@@ -217,12 +260,25 @@ fn property<'v>(schema: &'v DeclaredType, property: &str) -> Option<&'v Declared
     fields.by_property(property).map(|field| &*field.declared)
 }
 
-fn same_tree(one: &Tree, other: &Tree) -> bool {
-    one == other
-}
-
 /// The value as Go's `%v` prints it.
 pub(crate) fn go_text(value: &Value<'_>) -> String {
+    shown(value, LONGEST_SHOWN)
+}
+
+/// As many of `items` as there is `room` for.
+fn listed<T>(items: impl Iterator<Item = T>, room: usize, show: impl Fn(T, usize) -> String) -> String {
+    let mut text = String::new();
+    for (index, item) in items.enumerate() {
+        text += if index == 0 { "" } else { ", " };
+        if room <= text.len() {
+            return text + "...";
+        }
+        text += &show(item, room - text.len());
+    }
+    text
+}
+
+fn shown(value: &Value<'_>, room: usize) -> String {
     match value {
         Value::Null => "NULL_VALUE".to_owned(),
         Value::Bool(flag) => flag.to_string(),
@@ -237,22 +293,19 @@ pub(crate) fn go_text(value: &Value<'_>) -> String {
         Value::Timestamp(instant) => times::go_time(*instant),
         Value::Duration(nanoseconds) => times::go_duration(*nanoseconds),
         Value::List(list) => {
-            let items: Vec<String> = list.iter().flatten().map(|item| go_text(&item)).collect();
-            format!("[{}]", items.join(", "))
+            format!("[{}]", listed(list.iter().flatten(), room, |item, room| shown(&item, room)))
         }
         Value::Map(map) => {
-            let entries: Vec<String> = map
-                .entries()
-                .unwrap_or_default()
-                .iter()
-                .map(|(key, value)| format!("{}: {}", go_text(key), go_text(value)))
-                .collect();
-            format!("{{{}}}", entries.join(", "))
+            let entry = |(key, value), room| {
+                let key = shown(&key, room);
+                format!("{key}: {}", shown(&value, room.saturating_sub(key.len())))
+            };
+            format!("{{{}}}", listed(map.entries().unwrap_or_default().into_iter(), room, entry))
         }
         Value::Object(object) => object.type_of().name().to_owned(),
         Value::Type(inner) => inner.name().to_owned(),
         Value::Optional(None) => "optional.none()".to_owned(),
-        Value::Optional(Some(inner)) => format!("optional({})", go_text(inner)),
+        Value::Optional(Some(inner)) => format!("optional({})", shown(inner, room)),
         Value::Opaque(inner) => inner.type_of().name().to_owned(),
     }
 }

@@ -156,6 +156,7 @@ pub enum Literal<'a> {
 /// What a function can use while it runs.
 pub struct Context<'c> {
     pub(crate) memory: &'c mut Memory,
+    pub(crate) visits: &'c mut super::visits::Visits,
     pub(crate) prepared: Option<&'c (Arc<str>, Arc<Regex>)>,
     pub(crate) regexes: &'c mut Vec<(Arc<str>, Arc<Regex>)>,
 }

@@ -16,6 +16,10 @@ pub const MATCH_CONDITIONS: u64 = 2_500_000;
 pub const INTERRUPT_EVERY: u64 = 100;
 /// Most that one evaluation's own values hold, in bytes: more than the text in ASCII that its cost allows.
 pub const MEMORY: usize = 12 << 20;
+/// Most parts of values that one evaluation compares, reads or puts into others.
+pub const VISITS: u64 = 2 * PER_CALL;
+/// Deepest nesting of a value that expressions make, and of a type.
+pub const NESTING: usize = 512;
 /// Deepest nesting of an expression's source.
 pub const RECURSION: usize = 250;
 /// Most parts of an expression that a macro may still be expanded in: some repeat what stands before

@@ -6,6 +6,7 @@ use coffer_types::Value as Tree;
 
 use super::declared::DeclaredType;
 use super::error::Error;
+use super::limits::{MEMORY, Memory};
 use super::value::Value;
 
 /// A list.
@@ -96,8 +97,8 @@ impl<'v> List<'v> {
     /// This list and `other` behind it; nothing is copied, except when such lists nest deep.
     ///
     /// # Errors
-    /// When an element of an object does not fit its schema.
-    pub fn concatenate(self, other: List<'v>) -> Result<List<'v>, Error> {
+    /// When an element of an object does not fit its schema, or a copy does not fit `memory`.
+    pub fn concatenate(self, other: List<'v>, memory: &mut Memory) -> Result<List<'v>, Error> {
         if other.is_empty() {
             return Ok(self);
         }
@@ -105,11 +106,13 @@ impl<'v> List<'v> {
             return Ok(other);
         }
         let depth = self.depth().max(other.depth()) + 1;
-        if depth > MAXIMUM_DEPTH {
+        let length = self.len() + other.len();
+        // Each step can double a list for nothing: none gets longer than a copy of it may be.
+        if depth > MAXIMUM_DEPTH || MEMORY / size_of::<Value<'_>>() < length {
+            memory.charge(length * size_of::<Value<'_>>())?;
             let items = self.iter().chain(other.iter()).collect::<Result<Vec<_>, _>>()?;
             return Ok(Self::new(items));
         }
-        let length = self.len() + other.len();
         Ok(Self::Concatenated(Arc::new(Concatenated { first: self, second: other, length, depth })))
     }
 

@@ -30,3 +30,4 @@ mod text;
 pub mod times;
 pub mod types;
 pub mod value;
+mod visits;

@@ -261,7 +261,7 @@ impl<'v> Value<'v> {
     /// # Errors
     /// When a part of an object does not fit its schema.
     pub fn equals(&self, other: &Value<'_>) -> Result<bool, Error> {
-        super::equality::equal(self, other)
+        super::equality::equal(&mut super::visits::Visits::default(), self, other)
     }
 
     /// How the values are ordered.

@@ -68,3 +68,8 @@ fn macros_that_double_what_they_stand_behind_are_refused() {
 fn many_terms_are_no_harm() {
     stopped(Kind::Terms);
 }
+
+#[test]
+fn values_and_types_that_share_their_parts_are_bounded() {
+    stopped(Kind::Sharing);
+}

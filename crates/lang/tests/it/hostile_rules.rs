@@ -30,6 +30,7 @@ pub(crate) enum Kind {
     Depth,
     Macros,
     Terms,
+    Sharing,
 }
 
 impl Hostile {
@@ -51,7 +52,28 @@ pub(crate) fn hostile() -> Vec<Hostile> {
         let each: Vec<String> = (0..1_500).map(|index| format!("text.{open}{index}{close}")).collect();
         each.join(" || ")
     };
+    let shared = |first: &str, step: &str, count: usize, last: &str| {
+        format!("[{first}]{}.all(x, {last})", format!(".map(x, {step})").repeat(count))
+    };
+    let four = "dyn([x, x, x, x])";
+    let unknown: String = (0..40).map(|at| format!("[].all(a{at}, ")).collect();
+    let found_later: Vec<String> = (1..40).map(|at| format!("a{} == {{a{at}: a{at}}}", at - 1)).collect();
     let rows = [
+        (Kind::Sharing, shared("dyn(1)", four, 25, "x == x"), COST),
+        (Kind::Sharing, shared("dyn(1)", four, 8, "items.all(i, x == x)"), COST),
+        (Kind::Sharing, shared("dyn(1)", four, 8, "items.exists(i, x != x)"), COST),
+        (Kind::Sharing, shared("dyn(1)", four, 8, "items.all(i, x[0] in x)"), COST),
+        (Kind::Sharing, shared("dyn(text)", four, 8, "'%s'.format([x]) == ''"), COST),
+        (Kind::Sharing, shared("dyn(text)", four, 8, "[?x] == []"), "cannot initialize"),
+        (Kind::Sharing, shared("items", "x + x", 40, "x == x"), MEMORY),
+        (
+            Kind::Sharing,
+            shared("dyn(1)", &format!("dyn({})", nested("[", "]", 50).replace('1', "x")), 50, "x == x"),
+            MEMORY,
+        ),
+        (Kind::Sharing, shared("1", "{x: x}", 40, "true"), "have too many parts"),
+        (Kind::Sharing, unknown + &found_later.join(" && ") + &")".repeat(40), "have too many parts"),
+        (Kind::Sharing, "sets.contains(items + items, items + items)".to_owned(), COST),
         (Kind::Loops, "items.all(a, items.all(b, items.all(c, a + b + c >= 0)))".to_owned(), COST),
         (Kind::Loops, "items.map(a, items.map(b, a * b)).size() > 0".to_owned(), COST),
         (Kind::Loops, "items.exists(a, items.exists(b, items.exists(c, a + b + c < 0)))".to_owned(), COST),

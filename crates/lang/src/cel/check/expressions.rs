@@ -45,6 +45,9 @@ impl<'e> Checker<'e> {
         for found in self.types.iter_mut().flatten() {
             *found = self.mapping.substitute(found, true);
         }
+        if self.mapping.overgrown() {
+            self.reports = vec![(Id::MAX, "the types of the expression have too many parts".to_owned())];
+        }
         Found { types: self.types, references: self.references, reports: self.reports }
     }
 
@@ -88,7 +91,7 @@ impl<'e> Checker<'e> {
             }
             Kind::Comprehension(comprehension) => self.comprehension(comprehension),
         };
-        self.set(id, declared)
+        self.set(id, if self.mapping.admits(&declared, 0) { declared } else { Type::Error })
     }
 
     fn local(&self, name: &str) -> Option<&Type> {

@@ -1,7 +1,13 @@
 //! Whether one type can be used as another, and what types that are still to be
 //! found become by it.
 
+use std::cell::Cell;
+
+use crate::cel::limits::NESTING;
 use crate::cel::types::Type;
+
+/// Most parts of types that the check of one expression visits. Types share their parts: `{x: x}` doubles one.
+const VISITS: u32 = 400_000;
 
 /// What the types that were to be found are, so far.
 #[derive(Default)]
@@ -9,9 +15,27 @@ pub(crate) struct Mapping {
     found: Vec<Option<Type>>,
     /// What was changed since the last decision, to take it back.
     changed: Vec<(u32, Option<Type>)>,
+    visits: Cell<u32>,
 }
 
 impl Mapping {
+    /// Whether types have grown beyond the limits; nothing that was found since counts.
+    pub(crate) fn overgrown(&self) -> bool {
+        VISITS < self.visits.get()
+    }
+
+    /// Counts a visit `depth` levels within a type, and tells whether to go on.
+    fn visit(&self, depth: usize) -> bool {
+        let weight = if NESTING < depth { VISITS } else { u32::from(1 < depth) };
+        self.visits.set(self.visits.get().saturating_add(weight));
+        !self.overgrown()
+    }
+
+    /// Counts the parts of an expression's type, and tells whether to go on.
+    pub(crate) fn admits(&self, declared: &Type, depth: usize) -> bool {
+        self.visit(depth) && declared.parameters().into_iter().all(|inner| self.admits(inner, depth + 1))
+    }
+
     /// A type that is still to be found.
     pub(crate) fn fresh(&mut self) -> Type {
         self.found.push(None);
@@ -34,13 +58,14 @@ impl Mapping {
 
     /// Whether `one` can be used as `other`; what was found by a failed try is forgotten.
     pub(crate) fn assignable(&mut self, one: &Type, other: &Type) -> bool {
-        self.tried(|mapping| mapping.fits(one, other))
+        self.tried(|mapping| mapping.fits(one, other, 0))
     }
 
     /// The same for lists of types.
     pub(crate) fn all_assignable(&mut self, ones: &[Type], others: &[Type]) -> bool {
         self.tried(|mapping| {
-            ones.len() == others.len() && ones.iter().zip(others).all(|(one, other)| mapping.fits(one, other))
+            ones.len() == others.len()
+                && ones.iter().zip(others).all(|(one, other)| mapping.fits(one, other, 0))
         })
     }
 
@@ -55,15 +80,18 @@ impl Mapping {
         fits
     }
 
-    fn fits(&mut self, one: &Type, other: &Type) -> bool {
+    fn fits(&mut self, one: &Type, other: &Type, depth: usize) -> bool {
+        if !self.visit(depth) {
+            return false;
+        }
         if matches!(other, Type::Variable(_)) {
-            let (valid, known) = self.substitutes(one, other);
+            let (valid, known) = self.substitutes(one, other, depth);
             if valid || known {
                 return valid;
             }
         }
         if matches!(one, Type::Variable(_)) {
-            return self.substitutes(other, one).0;
+            return self.substitutes(other, one, depth).0;
         }
         if one.is_dyn_or_error() || other.is_dyn_or_error() {
             return true;
@@ -74,19 +102,21 @@ impl Mapping {
             (Type::Wrapper(inner), _) => other == one || **inner == *other,
             (_, Type::Wrapper(inner)) => **inner == *one,
             (Type::Type(_), Type::Type(_)) => true,
-            (Type::List(one), Type::List(other)) => self.fits(one, other),
-            (Type::Map(one), Type::Map(other)) => self.fits(&one.0, &other.0) && self.fits(&one.1, &other.1),
+            (Type::List(one), Type::List(other)) => self.fits(one, other, depth + 1),
+            (Type::Map(one), Type::Map(other)) => {
+                self.fits(&one.0, &other.0, depth + 1) && self.fits(&one.1, &other.1, depth + 1)
+            }
             (Type::Opaque(one, inner), Type::Opaque(other, others)) => {
                 one == other
                     && inner.len() == others.len()
-                    && inner.iter().zip(others.iter()).all(|(one, other)| self.fits(one, other))
+                    && inner.iter().zip(others.iter()).all(|(one, other)| self.fits(one, other, depth + 1))
             }
             _ => one == other,
         }
     }
 
     /// Whether `variable` can be `declared`, and whether it was found before.
-    fn substitutes(&mut self, declared: &Type, variable: &Type) -> (bool, bool) {
+    fn substitutes(&mut self, declared: &Type, variable: &Type, depth: usize) -> (bool, bool) {
         if declared == variable {
             return (true, true);
         }
@@ -94,16 +124,16 @@ impl Mapping {
             if *declared == found {
                 return (true, true);
             }
-            if self.fits(declared, &found) {
+            if self.fits(declared, &found, depth + 1) {
                 let general = most_general(declared, &found);
-                if self.free_of(variable, &general) {
+                if self.free_of(variable, &general, depth + 1) {
                     self.set(variable, general);
                 }
                 return (true, true);
             }
             return (false, true);
         }
-        if self.free_of(variable, declared) {
+        if self.free_of(variable, declared, depth + 1) {
             self.set(variable, declared.clone());
             return (true, false);
         }
@@ -111,31 +141,44 @@ impl Mapping {
     }
 
     /// Whether `variable` does not occur within `declared`.
-    fn free_of(&self, variable: &Type, declared: &Type) -> bool {
+    fn free_of(&self, variable: &Type, declared: &Type, depth: usize) -> bool {
+        if !self.visit(depth) {
+            return false;
+        }
         if variable == declared {
             return false;
         }
         match declared {
-            Type::Variable(_) => self.find(declared).is_none_or(|found| self.free_of(variable, found)),
-            _ => declared.parameters().into_iter().all(|inner| self.free_of(variable, inner)),
+            Type::Variable(_) => {
+                self.find(declared).is_none_or(|found| self.free_of(variable, found, depth + 1))
+            }
+            _ => declared.parameters().into_iter().all(|inner| self.free_of(variable, inner, depth + 1)),
         }
     }
 
     /// `declared` with what was found put in; the rest becomes `dyn` if `to_dyn`.
     pub(crate) fn substitute(&self, declared: &Type, to_dyn: bool) -> Type {
+        self.put_in(declared, to_dyn, 0)
+    }
+
+    fn put_in(&self, declared: &Type, to_dyn: bool, depth: usize) -> Type {
+        if !self.visit(depth) {
+            return Type::Error;
+        }
         if let Some(found) = self.find(declared) {
-            return self.substitute(found, to_dyn);
+            return self.put_in(found, to_dyn, depth + 1);
         }
         match declared {
             Type::Variable(_) if to_dyn => Type::Dyn,
-            Type::List(element) => Type::list(self.substitute(element, to_dyn)),
+            Type::List(element) => Type::list(self.put_in(element, to_dyn, depth + 1)),
             Type::Map(entry) => {
-                Type::map(self.substitute(&entry.0, to_dyn), self.substitute(&entry.1, to_dyn))
+                Type::map(self.put_in(&entry.0, to_dyn, depth + 1), self.put_in(&entry.1, to_dyn, depth + 1))
             }
-            Type::Opaque(name, inner) if !inner.is_empty() => {
-                Type::Opaque(name.clone(), inner.iter().map(|inner| self.substitute(inner, to_dyn)).collect())
-            }
-            Type::Type(Some(inner)) => Type::type_of(self.substitute(inner, to_dyn)),
+            Type::Opaque(name, inner) if !inner.is_empty() => Type::Opaque(
+                name.clone(),
+                inner.iter().map(|inner| self.put_in(inner, to_dyn, depth + 1)).collect(),
+            ),
+            Type::Type(Some(inner)) => Type::type_of(self.put_in(inner, to_dyn, depth + 1)),
             _ => declared.clone(),
         }
     }

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use super::{COMPARABLE, is_comparable, made_list};
-use crate::cel::equality::compare;
+use crate::cel::equality::{among, compare};
 use crate::cel::error::Error;
 use crate::cel::estimate::{CallEstimate, CallSite, CostNode, LIST_CREATE, Range, STRING_TRAVERSAL};
 use crate::cel::functions::{Context, Function, Library, Overload};
@@ -237,7 +237,7 @@ fn distinct<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Va
     let mut items: Vec<Value<'v>> = Vec::new();
     for item in arguments[0].as_list()?.iter() {
         let item = item?;
-        if !items.iter().any(|known| item.equals(known).unwrap_or(false)) {
+        if !among(context.visits, &items, &item)? {
             items.push(item);
         }
     }

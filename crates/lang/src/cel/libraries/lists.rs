@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use super::{COMPARABLE, is_comparable};
-use crate::cel::equality::compare;
+use crate::cel::equality::{compare, same};
 use crate::cel::error::Error;
 use crate::cel::functions::{Context, Function, Library, Overload};
 use crate::cel::types::Type;
@@ -126,32 +126,32 @@ fn extreme<'v>(list: &Value<'v>, name: &str, replaced_when: Ordering) -> Result<
     found.ok_or_else(|| Error::new(format!("{name} called on empty list")))
 }
 
-fn index_of<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
+fn index_of<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
     let list = arguments[0].as_list()?;
     for (index, item) in list.iter().enumerate() {
-        if item?.equals(&arguments[1]).unwrap_or(false) {
+        if same(context.visits, &item?, &arguments[1])? {
             return Ok(Value::Int(index as i64));
         }
     }
     Ok(Value::Int(-1))
 }
 
-fn last_index_of<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
+fn last_index_of<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
     let list = arguments[0].as_list()?;
     for index in (0..list.len()).rev() {
-        if list.get(index)?.equals(&arguments[1]).unwrap_or(false) {
+        if same(context.visits, &list.get(index)?, &arguments[1])? {
             return Ok(Value::Int(index as i64));
         }
     }
     Ok(Value::Int(-1))
 }
 
-fn includes<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
+fn includes<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
     let Value::List(list) = &arguments[0] else {
-        return Ok(Value::Bool(arguments[0].equals(&arguments[1]).unwrap_or(false)));
+        return Ok(Value::Bool(same(context.visits, &arguments[0], &arguments[1])?));
     };
     for item in list.iter() {
-        if item?.equals(&arguments[1]).unwrap_or(false) {
+        if same(context.visits, &item?, &arguments[1])? {
             return Ok(Value::Bool(true));
         }
     }

@@ -1,5 +1,6 @@
 //! Sets: lists of which only the different elements count.
 
+use crate::cel::equality::same;
 use crate::cel::error::Error;
 use crate::cel::estimate::{CallEstimate, CallSite, Range};
 use crate::cel::functions::{Context, Function, Library, Overload};
@@ -51,38 +52,37 @@ fn cost(arguments: &[Value<'_>], factor: u64) -> u64 {
     pairs.saturating_mul(factor).saturating_add(1)
 }
 
-fn contains<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
-    has_all(arguments[0].as_list()?, arguments[1].as_list()?).map(Value::Bool)
+fn contains<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
+    has_all(context, arguments[0].as_list()?, arguments[1].as_list()?).map(Value::Bool)
 }
 
-fn equivalent<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
+fn equivalent<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
     let (one, other) = (arguments[0].as_list()?, arguments[1].as_list()?);
-    Ok(Value::Bool(has_all(one, other)? && has_all(other, one)?))
+    Ok(Value::Bool(has_all(context, one, other)? && has_all(context, other, one)?))
 }
 
-fn intersects<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
+fn intersects<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
     let (one, other) = (arguments[0].as_list()?, arguments[1].as_list()?);
     for item in one.iter() {
-        if has(other, &item?)? {
+        if has(context, other, &item?)? {
             return Ok(Value::Bool(true));
         }
     }
     Ok(Value::Bool(false))
 }
 
-fn has_all(list: &List<'_>, wanted: &List<'_>) -> Result<bool, Error> {
+fn has_all(context: &mut Context<'_>, list: &List<'_>, wanted: &List<'_>) -> Result<bool, Error> {
     for item in wanted.iter() {
-        if !has(list, &item?)? {
+        if !has(context, list, &item?)? {
             return Ok(false);
         }
     }
     Ok(true)
 }
 
-fn has(list: &List<'_>, wanted: &Value<'_>) -> Result<bool, Error> {
+fn has(context: &mut Context<'_>, list: &List<'_>, wanted: &Value<'_>) -> Result<bool, Error> {
     for item in list.iter() {
-        // What cannot be compared is not the same.
-        if item?.equals(wanted).unwrap_or(false) {
+        if same(context.visits, &item?, wanted)? {
             return Ok(true);
         }
     }

@@ -6,6 +6,7 @@ use regex::Regex;
 
 use super::node::{Call, MapEntry, Node, Set, StandardCost};
 use super::{Budget, Variables};
+use crate::cel::equality::{equal, same};
 use crate::cel::error::Error;
 use crate::cel::estimate::{
     LIST_CREATE, MAP_CREATE, REGEX_LENGTH, STRING_TRAVERSAL, STRUCT_CREATE, multiply_by,
@@ -14,6 +15,7 @@ use crate::cel::functions::{Context, NamedCost, Overload};
 use crate::cel::limits::{INTERRUPT_EVERY, Memory};
 use crate::cel::types::Type;
 use crate::cel::value::{Entries, MadeObject, Map, Object, Value};
+use crate::cel::visits::Visits;
 
 /// A variable of a comprehension.
 pub(crate) enum Slot<'v> {
@@ -29,11 +31,16 @@ pub(crate) struct Evaluator<'v, 'a, 'b> {
     pub(crate) variables: &'a dyn Variables<'v>,
     pub(crate) locals: Vec<Slot<'v>>,
     pub(crate) memory: Memory,
+    visits: Visits,
     budget: Budget<'b>,
     cost: u64,
     iterations: u64,
     regexes: Vec<(Arc<str>, Arc<Regex>)>,
 }
+
+/// Functions that go through all of a list, or whose cost does, before anything is charged.
+const READ_ALL: [&str; 10] =
+    ["flatten", "format", "includes", "indexOf", "isSorted", "join", "lastIndexOf", "max", "min", "sum"];
 
 /// The size of a value in a list or a map, for the memory limit.
 pub(crate) const VALUE_SIZE: usize = size_of::<Value<'static>>();
@@ -46,11 +53,20 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
         budget: Budget<'b>,
     ) -> Self {
         let locals = std::iter::repeat_with(|| Slot::Empty).take(locals).collect();
-        Self { variables, locals, memory, budget, cost: 0, iterations: 0, regexes: Vec::new() }
+        Self {
+            variables,
+            locals,
+            memory,
+            visits: Visits::default(),
+            budget,
+            cost: 0,
+            iterations: 0,
+            regexes: Vec::new(),
+        }
     }
 
     pub(crate) fn cost(&self) -> u64 {
-        self.cost
+        self.cost.max(self.visits.cost())
     }
 
     /// Takes `cost`.
@@ -126,6 +142,12 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
         }
     }
 
+    /// The value of a node that becomes part of another.
+    pub(crate) fn part(&mut self, node: &'v Node) -> Result<Value<'v>, Error> {
+        let value = self.evaluate(node)?;
+        self.visits.nest(value)
+    }
+
     /// `&&` and `||`: the side that decides absorbs the other one's error.
     fn logic(&mut self, left: &'v Node, right: &'v Node, decisive: bool) -> Result<Value<'v>, Error> {
         let mut error = None;
@@ -153,19 +175,19 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
             _ => multiply_by(size(&left).min(size(&right)), STRING_TRAVERSAL),
         };
         self.spend(own)?;
-        let equal = left?.equals(&right?);
+        let (left, right) = (left?, right?);
         if negated {
             // As upstream: what cannot be compared is not equal.
-            return Ok(Value::Bool(!equal.unwrap_or(false)));
+            return Ok(Value::Bool(!same(&mut self.visits, &left, &right)?));
         }
-        equal.map(Value::Bool)
+        equal(&mut self.visits, &left, &right).map(Value::Bool)
     }
 
     fn list(&mut self, elements: &'v [Node], optional: &[usize]) -> Result<Value<'v>, Error> {
         self.memory.charge(elements.len() * VALUE_SIZE)?;
         let mut items = Vec::with_capacity(elements.len());
         for (position, element) in elements.iter().enumerate() {
-            let value = self.evaluate(element)?;
+            let value = self.part(element)?;
             if !optional.contains(&position) {
                 items.push(value);
                 continue;
@@ -188,8 +210,8 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
         self.memory.charge(nodes.len() * 2 * VALUE_SIZE)?;
         let mut entries = Entries::default();
         for entry in nodes {
-            let key = self.evaluate(&entry.key)?;
-            let value = self.evaluate(&entry.value)?;
+            let key = self.part(&entry.key)?;
+            let value = self.part(&entry.value)?;
             let value = if entry.optional {
                 match value {
                     Value::Optional(Some(inner)) => (*inner).clone(),
@@ -220,7 +242,7 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
     ) -> Result<Value<'v>, Error> {
         let mut fields = Vec::with_capacity(nodes.len());
         for (name, node, optional) in nodes {
-            let value = self.evaluate(node)?;
+            let value = self.part(node)?;
             match value {
                 Value::Optional(Some(inner)) if *optional => fields.push((name.clone(), (*inner).clone())),
                 Value::Optional(None) if *optional => {}
@@ -285,14 +307,26 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
     }
 
     fn finish(&mut self, call: &'v Call, values: &[Value<'v>]) -> Result<Value<'v>, Error> {
-        let mut context =
-            Context { memory: &mut self.memory, prepared: call.regex.as_ref(), regexes: &mut self.regexes };
+        for list in values.iter().filter(|value| matches!(value, Value::List(_))) {
+            if READ_ALL.contains(&&*call.function.name) {
+                self.visits.read(list)?;
+            }
+        }
+        let mut context = Context {
+            memory: &mut self.memory,
+            visits: &mut self.visits,
+            prepared: call.regex.as_ref(),
+            regexes: &mut self.regexes,
+        };
         let result = absorb(invoke(call, &mut context, values))?;
         let placeholder = Value::Null;
         let told = result.as_ref().unwrap_or(&placeholder);
         let cost = told_cost(call, values, told);
         self.spend(cost)?;
-        result
+        match result {
+            Ok(optional @ Value::Optional(Some(_))) => self.visits.nest(optional),
+            other => other,
+        }
     }
 }
 

@@ -172,7 +172,7 @@ impl<'v> Evaluator<'v, '_, '_> {
                 return Ok(Next::Go);
             }
             evaluator.spend(1)?;
-            let value = absorb(evaluator.evaluate(element))?;
+            let value = absorb(evaluator.part(element))?;
             evaluator.spend(if constant { 0 } else { LIST_CREATE })?;
             evaluator.spend(1)?;
             if let Ok(items) = &mut gathered {
@@ -218,7 +218,7 @@ impl<'v> Evaluator<'v, '_, '_> {
             }
             let mut values = Vec::with_capacity(2);
             for (index, argument) in arguments.iter().enumerate() {
-                match absorb(evaluator.evaluate(argument))? {
+                match absorb(evaluator.part(argument))? {
                     Ok(value) => values.push(value),
                     Err(error) => {
                         gathered = Err(error);

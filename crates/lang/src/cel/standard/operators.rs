@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use crate::cel::declared::{ListIdentity, Shape};
-use crate::cel::equality::find_keyed;
+use crate::cel::equality::{among, equal, find_keyed};
 use crate::cel::error::Error;
 use crate::cel::functions::{Context, Function, Overload};
 use crate::cel::syntax::ast::operators;
@@ -245,7 +245,7 @@ fn add<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'
         }
         [Value::List(left), Value::List(right)] => {
             context.charge(64)?;
-            add_lists(left, right).map(Value::List)
+            add_lists(context, left, right).map(Value::List)
         }
         [Value::Duration(left), Value::Duration(right)] => {
             left.checked_add(*right).map(Value::Duration).ok_or_else(Error::integer_overflow)
@@ -270,19 +270,18 @@ fn add<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'
 }
 
 /// Two lists behind each other; a list of a schema that is a set or has keys is joined with the other.
-fn add_lists<'v>(left: &List<'v>, right: &List<'v>) -> Result<List<'v>, Error> {
+fn add_lists<'v>(context: &mut Context<'_>, left: &List<'v>, right: &List<'v>) -> Result<List<'v>, Error> {
     let identity = match left.schema().map(|schema| &schema.shape) {
         Some(Shape::List { identity, .. }) => identity,
         _ => &ListIdentity::Atomic,
     };
     match identity {
-        ListIdentity::Atomic => left.clone().concatenate(right.clone()),
+        ListIdentity::Atomic => left.clone().concatenate(right.clone(), context.memory),
         ListIdentity::Set => {
             let mut items = left.iter().collect::<Result<Vec<_>, _>>()?;
             for item in right.iter() {
                 let item = item?;
-                let known = items.iter().any(|candidate| candidate.equals(&item).unwrap_or(false));
-                if !known {
+                if !among(context.visits, &items, &item)? {
                     items.push(item);
                 }
             }
@@ -292,7 +291,7 @@ fn add_lists<'v>(left: &List<'v>, right: &List<'v>) -> Result<List<'v>, Error> {
             let mut items = left.iter().collect::<Result<Vec<_>, _>>()?;
             for item in right.iter() {
                 let item = item?;
-                match find_keyed(&List::new(items.clone()), &item, keys)? {
+                match find_keyed(context.visits, &items, 0, &item, keys)? {
                     Some(position) => items[position] = item,
                     None => items.push(item),
                 }
@@ -417,15 +416,16 @@ fn greater_equals<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Va
     order(operators::GREATER_EQUALS, arguments, Ordering::is_ge)
 }
 
-fn contains<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
+fn contains<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
     match arguments {
         [element, Value::List(list)] => {
             let strict = list.schema().is_some_and(|schema| !matches!(schema.shape, Shape::Dyn));
             let mut error = None;
             for item in list.iter() {
-                match item.and_then(|item| element.equals(&item)) {
+                match item.and_then(|item| equal(context.visits, element, &item)) {
                     Ok(true) => return Ok(Value::Bool(true)),
                     Ok(false) => {}
+                    Err(found) if found.ends_evaluation() => return Err(found),
                     Err(found) => error = error.or(Some(found)),
                 }
             }

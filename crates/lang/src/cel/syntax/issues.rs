@@ -26,6 +26,8 @@ pub struct Issues {
 const MAXIMUM: usize = 100;
 /// Longest line that is quoted.
 const SNIPPET: usize = 16_384;
+/// Most bytes that are quoted for all issues together.
+const QUOTED: usize = 2 * SNIPPET;
 
 /// A source text and its lines.
 pub(crate) struct Source<'s> {
@@ -79,12 +81,14 @@ impl Issues {
 
 impl fmt::Display for Issues {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut quoted = 0;
         for (index, issue) in self.issues.iter().enumerate() {
             if index > 0 {
                 formatter.write_str("\n")?;
             }
             write!(formatter, "ERROR: <input>:{}:{}: {}", issue.line, issue.column + 1, issue.message)?;
-            let Some(snippet) = self.snippet(issue.line) else { continue };
+            let Some(snippet) = self.snippet(issue.line).filter(|_| quoted < QUOTED) else { continue };
+            quoted += snippet.len();
             write!(formatter, "\n | {snippet}\n | ")?;
             let mut characters = snippet.chars();
             for character in characters.by_ref().take(usize::try_from(issue.column).unwrap_or(0)) {

@@ -157,7 +157,8 @@ fn event(received: &Received<'_>) -> Value {
     event.set(&["user"], received.user.map_or_else(Value::object, UserInfo::to_value));
     let text =
         |name: &str| received.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let agent = text(header::USER_AGENT.as_str());
+    let agent = received.headers.get(header::USER_AGENT);
+    let agent = agent.map(|agent| String::from_utf8_lossy(agent.as_bytes())).unwrap_or_default();
     event.set_str(&["userAgent"], &agent[..agent.floor_char_boundary(LONGEST_AGENT)]);
     // A client can claim any but the last.
     let claimed = text("x-forwarded-for").split(',').chain([text("x-real-ip")]);

@@ -121,6 +121,16 @@ fn requests_are_logged_as_by_kube_apiserver() {
 }
 
 #[test]
+fn a_request_that_is_refused_before_authentication_is_logged() {
+    let both = Audited::start("[{level: Metadata, nonResourceURLs: [/livez/ping]}]");
+    for (name, kubectl) in [("stock", both.stock.kubectl()), ("coffer", both.coffer.kubectl())] {
+        assert_eq!(kubectl.run(&["get", "--raw", "/livez/ping?timeout=x"]).code, 1);
+        let log = || std::fs::read_to_string(both.directory.path().join(name)).ok();
+        until(name, || log().filter(|log| log.contains(r#""code":400"#)));
+    }
+}
+
+#[test]
 fn s27_s35_the_log_tells_who_vouched_and_no_level_puts_a_body_into_it() {
     let both = Audited::start("[{level: RequestResponse, users: [admin], verbs: [create, patch]}]");
     for kubectl in [both.stock.kubectl(), both.coffer.kubectl()] {

@@ -209,11 +209,12 @@ impl Pipeline {
         record: &mut Record,
     ) -> Result<Response<Body>, Status> {
         // Cheap and before authentication: a client that announces too much is not even asked who it is.
-        if content_length(parts).is_some_and(|length| length > body::MAX_BODY as u64) {
-            return Err(body::too_large());
-        }
-        let deadline =
-            if is_long_running(info) { None } else { Some(request_deadline(&parts.method, query)?) };
+        let deadline = if content_length(parts).is_some_and(|length| length > body::MAX_BODY as u64) {
+            Err(body::too_large())
+        } else {
+            (!is_long_running(info)).then(|| request_deadline(&parts.method, query)).transpose()
+        };
+        let deadline = deadline.inspect_err(|_| record.entry = self.entry(parts, info, peer, None))?;
         let must_end = deadline.map(|(limit, _)| self.server.clock.monotonic() + limit);
         let run = async {
             let authenticated = self.authenticate(parts, peer).await;

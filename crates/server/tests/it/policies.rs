@@ -58,7 +58,7 @@ async fn no_object_is_stored_under_the_name_of_another() {
 #[tokio::test]
 async fn mutations_do_not_run_away() {
     let client = Client::in_groups(&secured().await, "admin", &["system:masters"]);
-    let shared = setting(&format!("[dyn(1)]{}", ".map(x, dyn([x, x, x, x, x, x, x, x]))".repeat(12)));
+    let shared = setting(&format!("[dyn(object)]{}", ".map(x, dyn([x, x, x, x, x, x, x, x]))".repeat(6)));
     let doubled = setting("object.data.k + object.data.k");
     let copied = "[JSONPatch{op: 'copy', from: '/data/k', path: '/data/' + string(object.data.size())}]";
     for (name, mutations, expected) in [
@@ -69,6 +69,78 @@ async fn mutations_do_not_run_away() {
         enforce(&client, "mutating", name, patching(name, "Never", &mutations)).await;
         let answer = client.post(MAPS, &map(name)).await;
         assert!(answer.code == 403 && answer.text.contains(expected), "{name}: {}", answer.code);
+    }
+}
+
+/// A validating policy for what is created of one resource; its variables are `v0`, `v1` and so on.
+fn validating(group: &str, resource: &str, variables: &[String], expressions: &[&str]) -> Value {
+    let rule = json!({"apiGroups": [group], "apiVersions": ["v1"], "resources": [resource], "operations": ["CREATE"]});
+    let variables: Vec<_> = variables
+        .iter()
+        .enumerate()
+        .map(|(at, one)| json!({"name": format!("v{at}"), "expression": one}))
+        .collect();
+    let validations: Vec<_> = expressions.iter().map(|one| json!({"expression": one})).collect();
+    json!({"matchConstraints": {"resourceRules": [rule]}, "variables": variables, "validations": validations})
+}
+
+#[tokio::test]
+async fn variables_made_of_each_other_do_not_run_away() {
+    let chain = |step: &str, length: usize| -> Vec<String> {
+        let rest = (0..length).map(|at| step.replace('@', &format!("variables.v{at}")));
+        std::iter::once("1".to_owned()).chain(rest).collect()
+    };
+    let client = Client::in_groups(&secured().await, "admin", &["system:masters"]);
+    let doubled = validating("", "configmaps", &chain("{@: @}", 30), &["variables.v30 == variables.v30"]);
+    enforce(&client, "validating", "doubled", doubled).await;
+    assert!(client.post(MAPS, &map("m")).await.text.contains("cost limit exceeded"));
+    let many =
+        json!({"metadata": {"name": "many"}, "spec": validating("", "pods", &chain("1", 500), &["true"])});
+    let refused =
+        client.post(&format!("{REGISTRATION}/validatingadmissionpolicies"), &many.to_string()).await;
+    assert!(refused.text.contains("spec.variables: Too many: 501: must have at most 500 items"));
+}
+
+#[tokio::test]
+async fn warnings_about_types_fit_into_the_status() {
+    let client = Client::in_groups(&secured().await, "admin", &["system:masters"]);
+    let wrong = format!("'{}' == '' || [{}].size() == 1", "a".repeat(14_000), ["object.zz"; 100].join(","));
+    enforce(&client, "validating", "long", validating("", "pods", &[], &[&*wrong; 60])).await;
+    let path = format!("{REGISTRATION}/validatingadmissionpolicies/long");
+    eventually(&client, &path, |answer| answer.text.contains("undefined field 'zz'")).await;
+    assert!(client.get(&path).await.json()["status"].to_string().len() < 256 << 10);
+}
+
+/// As on kube-apiserver 1.37.2.
+#[tokio::test]
+async fn what_is_created_has_an_empty_status() {
+    let client = Client::in_groups(&secured().await, "admin", &["system:masters"]);
+    enforce(
+        &client,
+        "validating",
+        "s",
+        validating("", "services", &[], &["!has(object.status.loadBalancer.ingress)"]),
+    )
+    .await;
+    let service = json!({"metadata": {"name": "a"}, "spec": {"clusterIP": "None"}});
+    let made = client.post("/api/v1/namespaces/default/services", &service.to_string()).await;
+    assert_eq!(made.code, 201, "{}", made.text);
+}
+
+#[tokio::test]
+async fn a_patch_that_fails_on_a_secret_shows_none_of_it() {
+    let client = Client::in_groups(&secured().await, "admin", &["system:masters"]);
+    for (name, operation) in [
+        ("path", "op: 'remove', path: '/data/' + object.data.k"),
+        ("field", "op: 'add', path: '/' + object.data.k, value: 1"),
+        ("kind", "op: 'copy', from: '/data/k', path: '/kind'"),
+    ] {
+        let mut spec = patching(name, "Never", &[&format!("[JSONPatch{{{operation}}}]")]);
+        spec["matchConstraints"]["resourceRules"][0]["resources"] = json!(["secrets"]);
+        enforce(&client, "mutating", name, spec).await;
+        let secret = json!({"metadata": {"name": name}, "data": {"k": "bWFya2Vk"}});
+        let answer = client.post("/api/v1/namespaces/default/secrets", &secret.to_string()).await;
+        assert!(answer.text.contains("content redacted") && !answer.text.contains("bWFya2Vk"), "{name}");
     }
 }
 

@@ -64,9 +64,15 @@ pub(crate) fn take_over(known: &mut Vec<(String, Type)>, name: &str, cel: Type) 
     }
 }
 
-/// The type that a variable has for those that use it.
+/// The type that a variable has for those that use it. Below six levels it is `dyn`: each variable can double it.
 pub(crate) fn variable_type(result: &Type) -> Type {
+    outermost(result, 6)
+}
+
+fn outermost(result: &Type, levels: u8) -> Type {
+    let inner = |inner| outermost(inner, levels - 1);
     match result {
+        _ if levels == 0 => Type::Dyn,
         Type::Bool
         | Type::Bytes
         | Type::Double
@@ -76,8 +82,8 @@ pub(crate) fn variable_type(result: &Type) -> Type {
         | Type::String
         | Type::Timestamp
         | Type::Uint => result.clone(),
-        Type::List(element) => Type::list(variable_type(element)),
-        Type::Map(entry) => Type::map(variable_type(&entry.0), variable_type(&entry.1)),
+        Type::List(element) => Type::list(inner(element)),
+        Type::Map(entry) => Type::map(inner(&entry.0), inner(&entry.1)),
         _ => Type::Dyn,
     }
 }

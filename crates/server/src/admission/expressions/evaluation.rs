@@ -140,7 +140,7 @@ impl Set {
             return Ok((self.expressions.iter().map(|_| None).collect(), budget));
         }
         let activation = scope.activation(seen, asks, budget);
-        let view = View { activation: &activation, asks: self.asks };
+        let view = View { activation: &activation, asks: self.asks, variables: scope.variables.len() };
         let mut left = budget;
         let mut outcomes = Vec::with_capacity(self.expressions.len());
         for compiled in &self.expressions {
@@ -206,7 +206,7 @@ impl<'v> Activation<'v> {
         // One that is asked for while it is evaluated has no value; this is seen by then.
         let _without = self.keep(place, Err(named("evaluate", "it needs itself")));
         self.depth.set(self.depth.get() + 1);
-        let view = View { activation: self, asks: true };
+        let view = View { activation: self, asks: true, variables: place };
         let before = self.held.get();
         let evaluation = view.evaluate(program, memory.left());
         self.depth.set(self.depth.get() - 1);
@@ -227,6 +227,8 @@ impl<'v> Activation<'v> {
 struct View<'a, 'v> {
     activation: &'a Activation<'v>,
     asks: bool,
+    /// How many of the variables stand before them.
+    variables: usize,
 }
 
 impl<'v> View<'_, 'v> {
@@ -260,8 +262,14 @@ impl<'v> Variables<'v> for View<'_, 'v> {
         let place = if self.asks || slot + ASKING < inputs.len() { slot } else { slot + ASKING };
         match place.checked_sub(inputs.len()) {
             None => Ok(inputs[place].clone()),
+            // Taken as a whole, they are all evaluated; one that fails is missing.
             Some(0) => {
-                let all = MadeObject { type_name: VARIABLES.into(), fields: Vec::new() };
+                memory.charge(self.variables * size_of::<(Arc<str>, CelValue<'_>)>())?;
+                let known = self.activation.scope.variables.iter().take(self.variables).enumerate();
+                let fields = known.filter_map(|(place, variable)| {
+                    Some((variable.name.as_str().into(), self.activation.variable(place, memory).ok()?))
+                });
+                let all = MadeObject { type_name: VARIABLES.into(), fields: fields.collect() };
                 Ok(Some(CelValue::Object(Object::Made(Arc::new(all)))))
             }
             Some(behind) => self.activation.variable(behind - 1, memory).map(Some),
@@ -389,6 +397,11 @@ mod tests {
             (
                 "[{name: a, expression: '1'}, {name: b, expression: variables.a + 1}]",
                 "variables.b == 2 && variables.a == 1",
+                Ok(true),
+            ),
+            (
+                "[{name: a, expression: '7'}]",
+                "dyn(variables).a == 7 && [variables].all(v, v.a == 7)",
                 Ok(true),
             ),
             // The last of one name stands for all of them.

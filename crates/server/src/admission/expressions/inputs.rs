@@ -6,7 +6,7 @@ use std::time::Duration;
 use coffer_lang::cel::libraries::authorizer;
 use coffer_lang::cel::value::Value as CelValue;
 use coffer_types::Value;
-use coffer_types::meta::Meta as _;
+use coffer_types::meta::{GroupVersionKind, Meta as _};
 use coffer_types::patch::to_json_form;
 
 use super::asker::{Asker, resource_of, user_of};
@@ -63,7 +63,10 @@ impl<'a> Inputs<'a> {
                 None => None,
             };
         }
-        let [object, old] = objects;
+        let [mut object, old] = objects;
+        if let Some(object) = &mut object {
+            restore_status(object, request, kind);
+        }
         let own = [&attributes.group, &attributes.version, &attributes.resource];
         let (asker, user) = (Arc::new(Asker::new(self.authorizer, attributes)), user_of(attributes));
         let view = Arc::new(View {
@@ -95,6 +98,18 @@ impl<'a> Inputs<'a> {
         if TURN < self.busy {
             self.busy = Duration::ZERO;
             tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// A status that was reset is gone from our tree, and is an empty struct of Go's.
+fn restore_status(object: &mut Value, request: &Admission<'_>, kind: &GroupVersionKind) {
+    if object.get("status").is_none() {
+        let mut empty = Value::object();
+        empty.set_type(&kind.api_version(), &kind.kind);
+        let zero = request.context.forms.decode(&empty, kind).ok();
+        if let Some(status) = zero.and_then(|(mut zero, _)| zero.remove(&["status"])) {
+            object.set(&["status"], status);
         }
     }
 }

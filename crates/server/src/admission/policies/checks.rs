@@ -15,6 +15,10 @@ use crate::admission::expressions::compile::{
 };
 use crate::admission::expressions::conditions;
 
+/// Most variables of one policy, each of which is compiled with all before it. Upstream has no limit.
+const MAX_VARIABLES: usize = 500;
+/// Errors after which no more validations or mutations are compiled: each can be far longer than its expression.
+const MAX_ERRORS: usize = 100;
 /// Most audit annotations of one policy.
 const MAX_AUDIT_ANNOTATIONS: usize = 20;
 /// Longest expression of an audit annotation, in bytes.
@@ -39,6 +43,9 @@ pub(crate) fn check_validating(policy: &Value) -> FieldErrors {
         return errors;
     }
     for (index, one) in validations.iter().enumerate() {
+        if MAX_ERRORS < errors.len() {
+            break;
+        }
         validation(one, [&asking, &telling], &spec.child("validations").index(index), &mut errors);
     }
     let path = spec.child("auditAnnotations");
@@ -66,6 +73,9 @@ pub(crate) fn check_mutating(policy: &Value) -> FieldErrors {
         errors.push(FieldError::required(&path, "mutations must contain at least one item"));
     }
     for (index, one) in mutations.iter().enumerate() {
+        if MAX_ERRORS < errors.len() {
+            break;
+        }
         mutation(one, &environment, &path.index(index), &mut errors);
     }
     let field = ["spec", "reinvocationPolicy"];
@@ -123,7 +133,10 @@ fn variables(
     errors: &mut FieldErrors,
 ) -> Vec<(String, Type)> {
     let mut known: Vec<(String, Type)> = Vec::new();
-    for (index, variable) in variables.iter().enumerate() {
+    if MAX_VARIABLES < variables.len() {
+        errors.push(FieldError::too_many(path, variables.len(), MAX_VARIABLES));
+    }
+    for (index, variable) in variables.iter().enumerate().take(MAX_VARIABLES) {
         let (name, expression) = (variable.str_at(&["name"]), variable.str_at(&["expression"]));
         let path = path.index(index);
         if name.trim().is_empty() {

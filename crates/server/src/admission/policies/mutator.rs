@@ -107,25 +107,29 @@ impl Mutator {
         kind: &GroupVersionKind,
     ) -> Result<Value, Failure> {
         let mut change = self.evaluate(mutation, seen)?;
+        let told = |why| told(seen, why);
         let unchanged = || seen.object.cloned().unwrap_or_default();
         let mut mutated = match mutation.0 {
             PatchType::ApplyConfiguration => {
                 change.set_type(&kind.api_version(), &kind.kind);
                 let merged = fields::overlay(forms.schema(kind), unchanged(), &change);
-                forms.decode(&merged.map_err(|why| format!("error applying patch: {why}"))?, kind)?.0
+                let merged =
+                    merged.map_err(|why| format!("error applying patch: {}", told(why.to_string())))?;
+                forms.decode(&merged, kind).map_err(told)?.0
             }
             PatchType::JsonPatch => {
                 let mut patched = unchanged();
                 match patch::json::apply(&mut patched, &change) {
                     Ok(()) => {}
                     Err(error) if error.is_failed_test() => patched = unchanged(),
-                    Err(error) => return Err(format!("JSON Patch: {error}").into()),
+                    Err(error) => return Err(format!("JSON Patch: {}", told(error.to_string())).into()),
                 }
-                let (object, unknown) = forms.decode(&patched, kind).map_err(Failure::Undecodable)?;
+                let (object, unknown) =
+                    forms.decode(&patched, kind).map_err(told).map_err(Failure::Undecodable)?;
                 if !unknown.is_empty() {
                     return Err(Failure::Undecodable(format!(
                         "strict decoding error: {}",
-                        unknown.join(", ")
+                        told(unknown.join(", "))
                     )));
                 }
                 object
@@ -145,7 +149,13 @@ impl Mutator {
             PatchType::ApplyConfiguration => mutation::apply_configuration(&value),
             PatchType::JsonPatch => mutation::json_patch(&value),
         }
+        .map_err(|why| told(seen, why))
     }
+}
+
+/// What the client may know of a fault of a patch, whose paths and names can be made of what it has read.
+fn told(seen: &Seen<'_>, why: String) -> String {
+    if seen.secret { "<content redacted>".to_owned() } else { why }
 }
 
 /// Bytes of a tree as JSON, near enough for a limit.

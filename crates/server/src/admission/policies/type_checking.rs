@@ -16,6 +16,8 @@ use crate::ports::{Objects, ServedResource};
 
 /// Most kinds that one policy is checked against, as upstream.
 const MOST_KINDS: usize = 10;
+/// Bytes after which the warnings of one policy are cut off: they have to be stored with it.
+const LONGEST: usize = 128 << 10;
 
 /// The `expressionWarnings` of a ValidatingAdmissionPolicy, by what is served now.
 pub(crate) fn warnings(policy: &Value, objects: &dyn Objects) -> Vec<Value> {
@@ -24,15 +26,20 @@ pub(crate) fn warnings(policy: &Value, objects: &dyn Objects) -> Vec<Value> {
     let named = served.iter().filter(|resource| rules.iter().any(|rule| names(rule, resource)));
     let mut kinds: Vec<_> = named.take(MOST_KINDS).map(|one| (one, typed(policy, one, objects))).collect();
     kinds.sort_by_key(|(one, _)| (&one.name.group, &one.version, &one.kind));
-    let mut warnings = Vec::new();
+    let (mut warnings, mut room) = (Vec::new(), LONGEST);
     for (index, validation) in policy.items_at(&["spec", "validations"]).iter().enumerate() {
         for field in ["expression", "messageExpression"] {
             let expression = validation.str_at(&[field]);
-            let faults = kinds.iter().filter(|_| !expression.is_empty()).filter_map(|(one, environment)| {
-                let issues = environment.check(expression).err()?;
-                Some(format!("{}/{}, Kind={}: {issues}\n", one.name.group, one.version, one.kind))
-            });
-            let warning = faults.collect::<Vec<_>>().join("\n");
+            let faults = kinds.iter().filter(|_| 0 < room && !expression.is_empty()).filter_map(
+                |(one, environment)| {
+                    let issues = environment.check(expression).err()?;
+                    Some(format!("{}/{}, Kind={}: {issues}\n", one.name.group, one.version, one.kind))
+                },
+            );
+            let mut warning = faults.collect::<Vec<_>>().join("\n");
+            let kept = warning.floor_char_boundary(room);
+            room = room.saturating_sub(warning.len());
+            warning.truncate(kept);
             if !warning.is_empty() {
                 let place = format!("spec.validations[{index}].{field}");
                 warnings.push(Value::from([("fieldRef", place), ("warning", warning)]));

@@ -29,8 +29,8 @@ impl Visits {
     }
 
     /// For a value that becomes part of another: counts what expressions have made of it.
-    pub(crate) fn nest<'v>(&mut self, value: Value<'v>) -> Result<Value<'v>, Error> {
-        self.walk(&value, false, 0).map(|()| value)
+    pub(crate) fn nest(&mut self, value: &Value<'_>) -> Result<(), Error> {
+        self.walk(value, false, 0)
     }
 
     /// For a value that a function reads to its end: counts all of it, with texts and parts of objects.

@@ -13,7 +13,8 @@ fn admission() {
     let cases = Case::read(include_str!("../golden/cel/admission.jsonl"));
     assert!(150 <= cases.len(), "{} cases", cases.len());
     let mut failures = Failures::default();
-    for case in &cases {
+    let asking = Case::read(include_str!("../golden/cel/authorizer.jsonl"));
+    for case in cases.iter().chain(asking.iter().filter(|case| case.environment().is_some())) {
         failures.compare(case, &answer(case));
     }
     failures.report();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use regex::Regex;
 
-use super::node::{Call, MapEntry, Node, Set, StandardCost};
+use super::node::{Attribute, Base, Call, MapEntry, Node, Set, StandardCost};
 use super::{Budget, Variables};
 use crate::cel::equality::{equal, same};
 use crate::cel::error::Error;
@@ -92,6 +92,28 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
         Ok(())
     }
 
+    /// The value of an operand. Most are constants or variables of loops, which need no call: much of the time of an
+    /// evaluation goes into handing results on.
+    #[inline]
+    fn operand(&mut self, node: &'v Node) -> Result<Value<'v>, Error> {
+        let at_hand = match node {
+            Node::Constant(value) => value,
+            Node::Attribute(Attribute { base: Base::Local(place), qualifiers })
+                if qualifiers.is_empty() && self.cost < self.budget.cost =>
+            {
+                let Slot::Value(value) = &self.locals[*place] else { return self.evaluate(node) };
+                self.cost += 1;
+                value
+            }
+            Node::Call(call) => return self.call(call),
+            _ => return self.evaluate(node),
+        };
+        match at_hand {
+            Value::Int(number) => Ok(Value::Int(*number)),
+            other => Ok(other.clone()),
+        }
+    }
+
     pub(crate) fn evaluate(&mut self, node: &'v Node) -> Result<Value<'v>, Error> {
         match node {
             Node::Constant(value) => Ok(value.clone()),
@@ -145,7 +167,8 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
     /// The value of a node that becomes part of another.
     pub(crate) fn part(&mut self, node: &'v Node) -> Result<Value<'v>, Error> {
         let value = self.evaluate(node)?;
-        self.visits.nest(value)
+        self.visits.nest(&value)?;
+        Ok(value)
     }
 
     /// `&&` and `||`: the side that decides absorbs the other one's error.
@@ -167,8 +190,8 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
     }
 
     fn equal(&mut self, left: &'v Node, right: &'v Node, negated: bool) -> Result<Value<'v>, Error> {
-        let left = absorb(self.evaluate(left))?;
-        let right = absorb(self.evaluate(right))?;
+        let left = absorb(self.operand(left))?;
+        let right = absorb(self.operand(right))?;
         let size = |side: &Result<Value<'v>, Error>| side.as_ref().map_or(1, Value::cost_size);
         let own = match &left {
             Ok(Value::Opaque(_)) if !negated => 1,
@@ -263,16 +286,25 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
         match call.arguments.as_slice() {
             [] => self.finish(call, &[]),
             [one] => {
-                let value = absorb(self.evaluate(one))?;
+                let value = absorb(self.operand(one))?;
                 match value {
                     Ok(value) => self.finish(call, &[value]),
                     Err(error) => self.failed(call, &[Value::Null], error),
                 }
             }
             [left, right] if !call.in_turn => {
-                let left = absorb(self.evaluate(left))?;
-                let right = absorb(self.evaluate(right))?;
-                match (left, right) {
+                let left = self.operand(left);
+                if left.as_ref().is_err_and(Error::ends_evaluation) {
+                    return left;
+                }
+                let right = self.operand(right);
+                if let (Some(operator), Ok(Value::Int(one)), Ok(Value::Int(other))) =
+                    (call.of_integers, &left, &right)
+                {
+                    self.spend(1)?;
+                    return operator(*one, *other);
+                }
+                match (left, absorb(right)?) {
                     (Ok(left), Ok(right)) => self.finish(call, &[left, right]),
                     (Err(error), right) => {
                         self.failed(call, &[Value::Null, right.unwrap_or(Value::Null)], error)
@@ -318,15 +350,17 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
             prepared: call.regex.as_ref(),
             regexes: &mut self.regexes,
         };
-        let result = absorb(invoke(call, &mut context, values))?;
-        let placeholder = Value::Null;
-        let told = result.as_ref().unwrap_or(&placeholder);
-        let cost = told_cost(call, values, told);
+        let result = invoke(call, &mut context, values);
+        let cost = match &result {
+            Ok(told) => told_cost(call, values, told),
+            Err(error) if error.ends_evaluation() => return result,
+            Err(_) => told_cost(call, values, &Value::Null),
+        };
         self.spend(cost)?;
-        match result {
-            Ok(optional @ Value::Optional(Some(_))) => self.visits.nest(optional),
-            other => other,
+        if let Ok(optional @ Value::Optional(Some(_))) = &result {
+            self.visits.nest(optional)?;
         }
+        result
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use regex::Regex;
 
 use crate::cel::functions::{ActualCost, Function, NamedCost};
+use crate::cel::standard::OfIntegers;
 use crate::cel::value::Value;
 
 /// A step of a program.
@@ -88,6 +89,8 @@ pub(crate) struct Call {
     pub(crate) arguments: Vec<Node>,
     /// Whether an argument without a value keeps the ones behind it from being evaluated.
     pub(crate) in_turn: bool,
+    /// What the call comes to, at the cost of 1, when both its arguments are integers.
+    pub(crate) of_integers: Option<OfIntegers>,
     pub(crate) overload_cost: Option<ActualCost>,
     pub(crate) named_cost: Option<NamedCost>,
     pub(crate) standard_cost: StandardCost,

@@ -252,6 +252,7 @@ impl Planner<'_> {
                 || regex.is_some()
                 || chosen.is_some_and(|chosen| chosen.id == "string_format"),
             arguments,
+            of_integers: crate::cel::standard::of_integers(&function.name),
             overload_cost: chosen.and_then(|chosen| chosen.cost),
             named_cost: (self.environment.costs().cost)(&function.name),
             standard_cost: chosen.map_or(StandardCost::One, |chosen| standard_cost(&chosen.id)),

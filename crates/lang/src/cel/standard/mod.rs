@@ -6,6 +6,8 @@ mod optional;
 mod text;
 mod times;
 
+pub(crate) use operators::{OfIntegers, of_integers};
+
 pub(crate) use self::conversions::seconds;
 use super::functions::Library;
 use super::types::{OPTIONAL, Type};

@@ -82,6 +82,26 @@ pub(crate) fn functions() -> Vec<Function> {
     functions
 }
 
+/// An operator on two integers.
+pub(crate) type OfIntegers = fn(i64, i64) -> Result<Value<'static>, Error>;
+
+/// The short way of the operators that loops use most.
+pub(crate) fn of_integers(function: &str) -> Option<OfIntegers> {
+    fn fitting(number: Option<i64>) -> Result<Value<'static>, Error> {
+        number.map(Value::Int).ok_or_else(Error::integer_overflow)
+    }
+    Some(match function {
+        operators::ADD => |left, right| fitting(left.checked_add(right)),
+        operators::SUBTRACT => |left, right| fitting(left.checked_sub(right)),
+        operators::MULTIPLY => |left, right| fitting(left.checked_mul(right)),
+        operators::LESS => |left, right| Ok(Value::Bool(left < right)),
+        operators::LESS_EQUALS => |left, right| Ok(Value::Bool(left <= right)),
+        operators::GREATER => |left, right| Ok(Value::Bool(left > right)),
+        operators::GREATER_EQUALS => |left, right| Ok(Value::Bool(left >= right)),
+        _ => return None,
+    })
+}
+
 /// The planner makes something else of these calls.
 fn planned<'v>(_: &mut Context<'_>, _: &[Value<'v>]) -> Result<Value<'v>, Error> {
     Err(Error::no_such_overload())

@@ -9,6 +9,7 @@
 pub(crate) mod disks;
 pub(crate) mod embedded;
 pub(crate) mod killed;
+mod object_watches;
 pub(crate) mod objects;
 
 use std::sync::Arc;

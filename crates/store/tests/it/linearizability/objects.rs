@@ -16,11 +16,12 @@ use coffer_store::registry::{Preconditions, ReadAt, Registry, Stored};
 use coffer_types::meta::Meta;
 use coffer_types::{Status, Value};
 
+use super::object_watches::{self, LAST};
 use super::{CLIENTS, seed, verify};
 use crate::registry::world::{World, list, pod, with};
 
 const NAMES: u64 = 4;
-const NAMESPACE: &str = "ns";
+pub(super) const NAMESPACE: &str = "ns";
 
 struct Clients {
     world: Arc<World>,
@@ -53,6 +54,7 @@ pub(crate) async fn run<F: Future>(world: World, what: &str, disturb: impl FnOnc
             })
         })
         .collect();
+    let watcher = tokio::spawn(object_watches::follow(world.clone(), start, SeededRandom::new(seed)));
     // What it gives must live while the last reads are made.
     let _server = disturb(counter).await;
     clients.stop.store(true, Ordering::SeqCst);
@@ -60,19 +62,20 @@ pub(crate) async fn run<F: Future>(world: World, what: &str, disturb: impl FnOnc
         task.await.expect("the client");
     }
     let made = clients.calls.load(Ordering::SeqCst);
-    while !clients.list(CLIENTS).await {
+    while !(clients.create(CLIENTS, LAST).await && clients.list(CLIENTS).await) {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let log = verify(what, seed, start, &clients.recorder.calls(), &[]);
+    object_watches::check(what, start, &clients.recorder.calls(), &watcher.await.expect("the watcher"));
     assert!(made / 10 < log.changes.len(), "too little happened: {}", log.changes.len());
 }
 
-fn key(name: &str) -> Bytes {
+pub(super) fn key(name: &str) -> Bytes {
     Bytes::from(format!("/registry/pods/{NAMESPACE}/{name}"))
 }
 
 /// What tells one write from another: the label that every object has.
-fn value(stored: &Stored) -> Bytes {
+pub(super) fn value(stored: &Stored) -> Bytes {
     let label = stored.attributes.labels.iter().find(|(key, _)| key == "app");
     Bytes::from(label.expect("every object is labelled").1.clone())
 }

@@ -21,13 +21,16 @@ pub(crate) fn measure() {
         ("deep nesting", format!("{}true{}", "(".repeat(2000), ")".repeat(2000))),
     ];
     println!("\nhostile rules, at most {MILLISECONDS} ms and {MEBIBYTES} MiB");
+    let mut missed = 0;
     for (name, rule) in rules {
         for (path, objects) in paths(&rule) {
             let (when, (time, memory)) = meet(&objects);
             let verdict = if time <= MILLISECONDS && memory <= MEBIBYTES { "holds" } else { "MISSING" };
             println!("{name:<14}{path:<22}{when:<22}{time:>6.1} ms{memory:>6.1} MiB  {verdict}");
+            missed += usize::from(verdict != "holds");
         }
     }
+    assert_eq!(missed, 0, "hostile rules beyond their limits");
 }
 
 /// What puts a rule on each path.

@@ -56,12 +56,28 @@ impl Audited {
     }
 
     /// Both have counted the same in a metric, in so many series at least; those of some policies are passed over.
-    pub(crate) fn compare_metric(&self, name: &str, at_least: usize, but: &[&str]) {
+    pub(crate) fn compare_metric(
+        &self,
+        name: &str,
+        asked: &[crate::requests::Request],
+        at_least: usize,
+        but: &[&str],
+    ) {
+        // A change is admitted again when a cache was behind: numbers are certain only where nothing is changed.
+        let certain = |line: &str| {
+            let policy =
+                line.split("policy=\"").nth(1).and_then(|rest| rest.split('"').next()).unwrap_or_default();
+            let mut own =
+                asked.iter().filter(|(_, path, ..)| path.split(['/', '?']).any(|part| part == policy));
+            own.clone().next().is_some() && own.all(|(method, ..)| matches!(*method, "GET" | "POST"))
+        };
         let series = |kubectl: Kubectl| {
             let text = kubectl.ok(&["get", "--raw", "/metrics"]);
             let lines = text.lines().filter(|line| {
                 line.starts_with(name) && but.iter().chain(&["marked"]).all(|policy| !line.contains(policy))
             });
+            let lines =
+                lines.map(|line| if certain(line) { line } else { line.trim_end_matches(char::is_numeric) });
             lines.map(|line| format!("{:?}", line.split(['{', ',', '}']).collect::<BTreeSet<_>>())).collect()
         };
         compare(&series(self.stock.kubectl()), &series(self.coffer.kubectl()), at_least);

@@ -20,6 +20,7 @@ mod migrate;
 mod openapi;
 mod policies;
 mod python;
+mod readiness;
 mod reload;
 mod requests;
 mod story;

@@ -34,7 +34,7 @@ async fn policies_are_evaluated_as_by_kube_apiserver() {
     let requests: Vec<Request> = SITUATIONS.iter().flat_map(Situation::requests).collect();
     compare("policies.json", &requests, DIFFERENCES, &from_stock, &from_coffer);
     both.compare_events(100, &[]);
-    both.compare_metric("apiserver_validating_admission_policy_check_total", 30, &[]);
+    both.compare_metric("apiserver_validating_admission_policy_check_total", &requests, 30, &[]);
 }
 
 async fn ask_all(kubeconfig: &Path) -> Vec<Value> {

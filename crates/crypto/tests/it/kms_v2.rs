@@ -616,3 +616,69 @@ fn no_bytes_make_a_reader_panic() {
     }
     assert_eq!(Provider::KmsV2.prefix().len() + "prov:".len(), HEAD);
 }
+
+/// Upstream's TestKMSv2InvalidKeyID: a status whose key cannot be called so is counted, with the reason.
+#[test]
+fn test_kmsv2_invalid_key_id() {
+    for (length, expected) in [(0, Some("empty")), (1024, None), (1025, Some("too_long"))] {
+        let server = Server::new(&Plugin::new(&"k".repeat(length)), &Arc::new(Still::default()), 1);
+        // Whether a seed can be had under such a name is another matter.
+        let _ = server.probe();
+        let told = server.told.take();
+        assert_eq!(told.iter().find_map(|line| line.strip_prefix("refused prov ")), expected, "{length}");
+    }
+}
+
+/// Upstream's TestGenerateTransformer and TestTransformToStorageError: a seed that comes back from the
+/// plugin against the rules never writes.
+#[test]
+fn test_generate_transformer() {
+    let annotation = |name: &str, size: usize| (name.to_owned(), vec![b'x'; size]);
+    for (key_length, annotations, wrong) in [
+        (0, vec![], "key id"),
+        // This plugin's ciphertext holds the key's name, and is too large with it.
+        (1000, vec![], "encrypted DEK source"),
+        (1, vec![annotation("a.example.com/path", 1)], "annotations"),
+        (1, vec![annotation("a.example.com", 32 << 10)], "annotations"),
+        (
+            1,
+            vec![annotation("a.example.com", 16 << 10), annotation("b.example.com", 16 << 10)],
+            "annotations",
+        ),
+    ] {
+        let plugin = Plugin::new("k");
+        plugin.set(|settings| {
+            settings.encrypts_under = "k".repeat(key_length);
+            settings.annotations = annotations.into_iter().collect();
+        });
+        let server = Server::new(&plugin, &Arc::new(Still::default()), 1);
+        let error = server.probe().expect_err(wrong);
+        assert!(error.contains(&format!("errGen=failed to validate {wrong}: ")), "{error}");
+        assert_eq!(write(&server, b"x"), Err(NOT_YET.to_owned()));
+    }
+}
+
+/// Upstream's TestGenerateCacheKey: sources that differ in a field, or only in where one ends, cost a call each.
+#[test]
+fn test_generate_cache_key() {
+    let changes: [fn(&mut wire::EncryptedObject); 6] = [
+        |object| object.key_id.push('1'),
+        |object| object.encrypted_dek_source.insert(0, b'1'),
+        |object| object.encrypted_dek_source_type = SourceType::AesGcmKey.number(),
+        |object| object.annotations.extend([("a.example.com".to_owned(), b"1".to_vec())]),
+        |object| object.annotations.extend([("a.example.co".to_owned(), b"m1".to_vec())]),
+        |object| object.annotations.extend([("b.example.com".to_owned(), b"1".to_vec())]),
+    ];
+    let plugin = Plugin::new("1");
+    let server = Server::started(&plugin);
+    let value = write(&server, b"value").expect("can be written");
+    for (number, change) in changes.into_iter().enumerate() {
+        let mut other = object(&value);
+        change(&mut other);
+        for _ in 0..2 {
+            let opens = other.encrypted_dek_source_type == SourceType::Seed.number();
+            assert_eq!(read(&server, &stored(&other)).is_ok(), opens, "change {number}");
+            assert_eq!(plugin.calls().1, number + 1, "change {number}");
+        }
+    }
+}

@@ -372,7 +372,7 @@ fn the_chain_is_in_order() {
         .map(|status| status.code)
         .collect();
     // Of policies and webhooks nothing is known before the server is put together.
-    assert_eq!(refusals, [404, 403, 403, 403, 403]);
+    assert_eq!(refusals, [404, 403, 403, 403, 403, 403]);
     assert_eq!(pod(&[]).name(), "p");
 }
 

@@ -1,5 +1,6 @@
 //! Plugins over real sockets: the client of both versions, its waiting, its health checks.
 
+use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -7,7 +8,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_config::encryption::{Reload, Transformers, parse};
-use coffer_crypto::kms::{Annotations, EncryptedObject, KmsEncrypted};
+use coffer_crypto::kms::wire::v1::{VersionRequest, VersionResponse};
+use coffer_crypto::kms::{Annotations, EncryptedObject, KmsEncrypted, key_id_hash};
 use coffer_keys::kms_plugin::{Backend, BackendError, Socket, serve};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::metrics::Registry;
@@ -17,6 +19,7 @@ use coffer_sim::SimClock;
 use coffer_sim::peers::until;
 use coffer_types::SecretBytes;
 use coffer_types::time::{Clock, Timestamp};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -83,6 +86,7 @@ pub(crate) struct Fixture {
     directory: tempfile::TempDir,
     pub(crate) backend: Arc<Mirror>,
     metrics: Arc<Registry>,
+    allow_v1: bool,
 }
 
 impl Fixture {
@@ -92,6 +96,7 @@ impl Fixture {
             directory: tempfile::tempdir().expect("a directory"),
             backend: Arc::new(backend),
             metrics: Arc::default(),
+            allow_v1: true,
         }
     }
 
@@ -116,7 +121,7 @@ impl Fixture {
             metrics: PluginMetrics::new(&self.metrics, clock.clone()),
             clock,
             random: Arc::new(SystemRandom::new()),
-            allow_v1: true,
+            allow_v1: self.allow_v1,
         })
         .expect("a thread can be started");
         let random = Arc::new(SystemRandom::new());
@@ -126,6 +131,7 @@ impl Fixture {
     }
 }
 
+const V1: &str = r#""apiVersion":"v1","name":"old","endpoint":"SOCKET","timeout":"60s""#;
 const V2: &str = r#""apiVersion":"v2","name":"prov","endpoint":"SOCKET","timeout":"60s""#;
 
 async fn ask_once(plugins: &Arc<Plugins>) {
@@ -308,8 +314,7 @@ async fn a_rotation_is_noticed_by_polling() {
 async fn names_and_versions() {
     let fixture = Fixture::new();
     let running = Running::start(&fixture.socket(), &fixture.backend);
-    let v1 = r#""apiVersion":"v1","name":"old","endpoint":"SOCKET","timeout":"60s""#;
-    let (transformers, plugins) = fixture.load(&[v1, V2]).expect("keeps the rules");
+    let (transformers, plugins) = fixture.load(&[V1, V2]).expect("keeps the rules");
     ask_once(&plugins).await;
     let checks = plugins.health_checks(false);
     let names: Vec<&str> = checks.iter().map(|check| check.name()).collect();
@@ -327,7 +332,7 @@ async fn names_and_versions() {
     assert!(checks[0].check().await.expect_err("speaks v2 only").contains("Unimplemented"));
     checks[1].check().await.expect("is well");
     // Upstream's TestEncryptionProviderConfigCorrect: 2 × (2 × 5 s + 3 s).
-    let grace = fixture.load(&[&v1.replace("60s", "5s"), &V2.replace("60s", "3s")]).expect("keeps the rules");
+    let grace = fixture.load(&[&V1.replace("60s", "5s"), &V2.replace("60s", "3s")]).expect("keeps the rules");
     assert_eq!(grace.1.close_grace_period(), Duration::from_secs(26));
     let refused = fixture.load(&[r#""apiVersion":"v2","name":"p","endpoint":"tcp://localhost:1""#]);
     assert!(
@@ -336,5 +341,133 @@ async fn names_and_versions() {
             .expect_err("is no socket")
             .contains("unsupported scheme \"tcp\" for KMS provider")
     );
+    running.end().await;
+}
+
+/// Upstream's TestKMSvsEnablement: without the feature gate, one plugin of version 1 spoils a configuration.
+#[tokio::test(flavor = "multi_thread")]
+async fn test_kms_vs_enablement() {
+    let fixture = Fixture { allow_v1: false, ..Fixture::new() };
+    fixture.load(&[V2]).expect("needs no gate");
+    let error = fixture.load(&[V2, V1]).map(|_| ()).expect_err("needs the gate");
+    assert!(error.contains("KMSv1 is deprecated"), "{error}");
+}
+
+/// Upstream's TestUnsupportedVersion: a plugin that names another version encrypts and decrypts nothing.
+#[tokio::test(flavor = "multi_thread")]
+async fn test_unsupported_version() {
+    async fn version(
+        _: tonic::Request<VersionRequest>,
+    ) -> Result<tonic::Response<VersionResponse>, tonic::Status> {
+        Ok(tonic::Response::new(VersionResponse { version: "v9".to_owned(), ..VersionResponse::default() }))
+    }
+    async fn answer(
+        request: http::Request<hyper::body::Incoming>,
+    ) -> Result<http::Response<tonic::body::Body>, Infallible> {
+        let codec = tonic_prost::ProstCodec::<VersionResponse, VersionRequest>::default();
+        Ok(tonic::server::Grpc::new(codec).unary(tower::service_fn(version), request).await)
+    }
+    let fixture = Fixture::new();
+    let (listener, _socket) = Socket::bind(&fixture.socket()).expect("can be bound");
+    let serving = tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+            tokio::spawn(builder.serve_connection(TokioIo::new(stream), hyper::service::service_fn(answer)));
+        }
+    });
+    let (transformers, _plugins) = fixture.load(&[V1]).expect("keeps the rules");
+    let secrets = transformers.transformer_for("", "secrets");
+    let written = secrets.to_storage(b"x", KEY).map(|_| ());
+    let read = secrets.from_storage(b"k8s:enc:kms:v1:old:\0\x03keyvalue", KEY).map(|_| ());
+    for refused in [written, read] {
+        let error = refused.expect_err("speaks another version").to_string();
+        assert!(error.contains("api version v9 is not supported, only v1beta1 is supported now"), "{error}");
+    }
+    serving.abort();
+}
+
+/// Upstream's TestGRPCServiceConcurrentAccess: calls that share a connection each get their own answer.
+#[tokio::test(flavor = "multi_thread")]
+async fn test_grpc_service_concurrent_access() {
+    let fixture = Fixture::new();
+    let running = Running::start(&fixture.socket(), &fixture.backend);
+    // Each value is of another server, so under a seed that the reader must ask for.
+    let mut values = Vec::new();
+    for number in 0..32_u8 {
+        let (writer, plugins) = fixture.load(&[V2]).expect("keeps the rules");
+        ask_once(&plugins).await;
+        let stored = writer.transformer_for("", "secrets").to_storage(&[number], KEY);
+        values.push((number, stored.expect("can be written")));
+    }
+    let (reader, plugins) = fixture.load(&[V2]).expect("keeps the rules");
+    ask_once(&plugins).await;
+    let before = fixture.backend.calls.load(Ordering::SeqCst);
+    let (secrets, start) = (&reader.transformer_for("", "secrets"), &std::sync::Barrier::new(values.len()));
+    std::thread::scope(|scope| {
+        for (number, stored) in &values {
+            scope.spawn(move || {
+                start.wait();
+                assert_eq!(secrets.from_storage(stored, KEY).expect("can be read").bytes.expose(), [*number]);
+            });
+        }
+    });
+    assert_eq!(fixture.backend.calls.load(Ordering::SeqCst), before + values.len());
+    running.end().await;
+}
+
+/// Upstream's TestKMSv2Healthz: one check for two plugins names those that are unwell, by their places.
+#[tokio::test(flavor = "multi_thread")]
+async fn test_kmsv2_healthz() {
+    let (one, two) = (Fixture::new(), Fixture::new());
+    let running = [&one, &two].map(|fixture| Running::start(&fixture.socket(), &fixture.backend));
+    let clock = SimClock::new(Timestamp::UNIX_EPOCH);
+    let other = V2.replace("prov", "other").replace("SOCKET", &format!("unix://{}", two.socket().display()));
+    let (_transformers, plugins) =
+        one.load_at(Arc::new(clock.clone()), &[V2, &other]).expect("keeps the rules");
+    let unwell = "is not healthy, error: got unexpected healthz status: away";
+    let first = format!("kms-provider-0: kmsv2 Provider prov {unwell}");
+    let second = format!("kms-provider-1: kmsv2 Provider other {unwell}");
+    for (ill, expected) in [
+        ([false, false], Ok(())),
+        ([true, true], Err(format!("[{first}, {second}]"))),
+        ([true, false], Err(first)),
+        ([false, true], Err(second)),
+        ([false, false], Ok(())),
+    ] {
+        for (fixture, ill) in [&one, &two].into_iter().zip(ill) {
+            *fixture.backend.ill.lock() = ill.then(|| BackendError::Unavailable("away".to_owned()));
+        }
+        // The last answer counts for 20 s at most.
+        clock.advance(Duration::from_secs(21));
+        assert_eq!(check(&plugins).await, expected);
+    }
+    for plugin in running {
+        plugin.end().await;
+    }
+}
+
+/// Upstream's TestRecordKeyID_Serial and TestRecordKeyIDFromStatus: the series that name a key by its hash.
+#[tokio::test(flavor = "multi_thread")]
+async fn test_record_key_id() {
+    let fixture = Fixture::new();
+    let running = Running::start(&fixture.socket(), &fixture.backend);
+    let clock = SimClock::new(Timestamp::from_second(77).expect("in range"));
+    let (transformers, plugins) = fixture.load_at(Arc::new(clock), &[V2]).expect("keeps the rules");
+    ask_once(&plugins).await;
+    let secrets = transformers.transformer_for("", "secrets");
+    let stored = secrets.to_storage(b"value", KEY).expect("can be written");
+    for _ in 0..2 {
+        secrets.from_storage(&stored, KEY).expect("can be read");
+    }
+    let key = format!(r#"provider_name="prov",key_id_hash="{}",apiserver_id_hash="""#, key_id_hash("1"));
+    let text = fixture.metrics.render();
+    for series in [
+        format!(r#"total{{transformation_type="to_storage",{key}}} 1"#),
+        format!(r#"total{{transformation_type="from_storage",{key}}} 2"#),
+        format!("status_last_timestamp_seconds{{{key}}} 77"),
+    ] {
+        let line = format!("apiserver_envelope_encryption_key_id_hash_{series}");
+        assert!(text.lines().any(|found| found == line), "{line} in {text}");
+    }
     running.end().await;
 }

@@ -50,7 +50,9 @@ async fn no_object_is_stored_under_the_name_of_another() {
         let moves = format!("[JSONPatch{{op: 'add', path: '/metadata/{field}', value: 'kube-system'}}]");
         enforce(&client, "mutating", field, patching(field, "Never", &[&moves])).await;
         let body = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": field}}).to_string();
-        let answer = client.patch(&format!("{MAPS}/{field}?fieldManager=m"), "apply", &body).await;
+        let answer = client
+            .patch(&format!("{MAPS}/{field}?fieldManager=m"), "application/apply-patch+yaml", &body)
+            .await;
         assert!(answer.code == 400 && answer.text.contains("does not match"), "{}", answer.text);
     }
 }

@@ -26,7 +26,7 @@ use serde_json::json;
 use tokio::sync::Notify;
 
 use crate::kms::{Fixture, Running};
-use crate::support::{Client, Log, secured_over};
+use crate::support::{Client, Log, define, secured_on, secured_over};
 
 const CONTEXT: &[u8] = b"/registry/secrets/default/s1";
 const RELOADS: &str = "apiserver_encryption_config_controller_automatic_reloads_total";
@@ -567,4 +567,62 @@ async fn k7_keys_are_rotated_without_a_restart() {
         }
     }
     assert_eq!((world.reloads("success"), world.reloads("failure")), (9, 0));
+}
+
+/// Upstream's TestEncryptAll, TestEncryptAllWithWildcard and TestEncryptSupportedForAllResourceTypes: all that a
+/// server stores, for itself too, is under the first rule that fits.
+#[tokio::test]
+async fn test_encrypt_all() {
+    const WIDGETS: &str = "/apis/example.com/v1/namespaces/default/widgets";
+    let rule = |name: &str, provider: &str| format!("- resources: ['{name}']\n  providers: [{provider}]\n");
+    let text = [
+        config("{identity: {}}").replace("[secrets]", "[configmaps]"),
+        rule("*.example.com", &gcm(&[("group", 1)])),
+        rule("*.*", &gcm(&[("all", 2)])),
+    ];
+    let world = World::start(Reload::Automatic, &text.concat()).await;
+    let transformers = world.encryption.current().transformers();
+    let by_resource =
+        Box::new(move |group: &str, resource: &str| transformers.transformer_for(group, resource));
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+    let embedded = Embedded::in_memory(EmbeddedOptions::new(clock.clone())).await.expect("a store");
+    let kv: Arc<dyn Kv> = Arc::new(embedded);
+    let api = secured_on(kv.clone(), by_resource, clock, Vec::new()).await;
+    let admin = Client::in_groups(&api, "admin", &["system:masters"]);
+    let definition = json!({
+        "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+        "metadata": {"name": "widgets.example.com"},
+        "spec": {
+            "group": "example.com", "scope": "Namespaced", "names": {"plural": "widgets", "kind": "Widget"},
+            "versions": [{
+                "name": "v1", "served": true, "storage": true,
+                "schema": {"openAPIV3Schema": {"type": "object"}}
+            }]
+        }
+    });
+    define(&admin, &definition, WIDGETS).await;
+    for (url, mut object) in [
+        (WIDGETS, json!({"apiVersion": "example.com/v1", "kind": "Widget"})),
+        ("/api/v1/namespaces/default/configmaps", json!({})),
+        ("/api/v1/namespaces/default/secrets", json!({})),
+        ("/api/v1/namespaces/default/pods", json!({"spec": {"containers": [{"name": "c", "image": "i"}]}})),
+    ] {
+        object["metadata"] = json!({"name": "a"});
+        let answer = admin.post(url, &object.to_string()).await;
+        assert_eq!(answer.code, 201, "{}", answer.text);
+    }
+    let (start, end) = (Bytes::from("/registry/"), Bytes::from("/registry0"));
+    let all = kv.range(RangeRequest { start, end, ..RangeRequest::default() }).await.expect("read");
+    let mut seen = std::collections::BTreeSet::new();
+    for item in &all.items {
+        let path = String::from_utf8_lossy(&item.key);
+        let prefix = match path.split('/').nth(2) {
+            Some("configmaps") => "k8s\0",
+            Some("example.com") => "k8s:enc:aesgcm:v1:group:",
+            _ => "k8s:enc:aesgcm:v1:all:",
+        };
+        assert!(item.value.starts_with(prefix.as_bytes()), "{path}");
+        seen.insert(prefix);
+    }
+    assert_eq!(seen.len(), 3);
 }

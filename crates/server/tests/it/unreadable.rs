@@ -302,3 +302,22 @@ async fn a_server_that_starts_on_unreadable_objects_says_so_and_is_ready() {
     assert!(!admin.get("/livez?verbose").await.text.contains("stored-objects"));
     drop(earlier);
 }
+
+/// Upstream's TestLogTransformErr: the reason that the client is not told is logged, with the request.
+#[tokio::test]
+async fn test_log_transform_err() {
+    let kv = store().await;
+    put(&kv, "s", b"k8s:enc:aesgcm:v1:gone:garbagegarbagegarbagegarbage").await;
+    let api = server(&kv, Provider::AesGcm).await;
+    let (admin, url) = (admin(&api), format!("{SECRETS}/s"));
+    // See `Log::start`: the place of the warning has been passed before.
+    assert_eq!(admin.get(&url).await.code, 500);
+    let log = Log::start();
+    assert_eq!(admin.get(&url).await.code, 500);
+    let lines = log.lines();
+    let mut all = lines.iter().map(|line| &line["fields"]);
+    let fields =
+        all.find(|fields| message(fields) == "request failed" && fields["path"] == url).expect("logged");
+    assert_eq!(fields["method"], "GET");
+    assert_eq!(fields["internal"], "no matching key was found for the provided AES transformer");
+}

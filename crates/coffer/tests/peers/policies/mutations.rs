@@ -24,7 +24,12 @@ async fn policies_mutate_as_on_kube_apiserver() {
         [both.stock.kubeconfig(), both.coffer.kubeconfig()].map(|config| ask_all(config, &situations, &all));
     let (theirs, ours) = tokio::join!(theirs, ours);
     compare("mutations.json", &all, &differences, &theirs, &ours);
-    both.compare_metric("apiserver_mutating_admission_policy_check_total", 40, &["nulls", "maps-in-maps"]);
+    both.compare_metric(
+        "apiserver_mutating_admission_policy_check_total",
+        &all,
+        40,
+        &["nulls", "maps-in-maps"],
+    );
 }
 
 fn requests(name: &str, situation: &Value) -> Vec<Request> {

@@ -100,3 +100,20 @@ pub(crate) async fn changes_are_timed_until_a_watch_takes_them(world: World) {
     // One for each event that a watch was given.
     assert_eq!(world.store.statistics().dispatch.count, 2);
 }
+
+/// TestStatsCache: the number and the size of the objects follow updates and deletions.
+pub(crate) async fn stats_cache(world: World) {
+    let counted = || {
+        let statistics = world.store.statistics();
+        (statistics.objects, statistics.bytes)
+    };
+    assert_eq!(counted(), (0, 0));
+    let kept = world.create(&pod("ns", "a")).await;
+    world.create(&pod("ns", "b")).await;
+    let grown = world.put(&with(pod("ns", "b"), &["spec", "nodeName"], "node")).await;
+    world.cached(grown.revision).await;
+    assert_eq!(counted(), (2, kept.bytes.len() + grown.bytes.len()));
+    let deleted = world.delete(&pod("ns", "b")).await.expect("deleted");
+    world.cached(deleted.revision).await;
+    assert_eq!(counted(), (1, kept.bytes.len()));
+}

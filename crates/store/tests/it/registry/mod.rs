@@ -30,7 +30,7 @@ macro_rules! suite {
                 guaranteed_update_with_suggestion_and_conflict, writes_that_cannot_be_encrypted_are_refused,
                 s3_hostile_names_never_reach_the_store, invalid_keys, object_versioner, leases_are_shared,
                 a_lease_serves_a_limited_number_of_objects;
-            counting: list_metrics, each_request_to_the_engine_is_counted,
+            counting: list_metrics, stats_cache, each_request_to_the_engine_is_counted,
                 objects_waits_and_failures_are_counted, changes_are_timed_until_a_watch_takes_them;
             delegation: should_delegate_list, gets_are_answered_by_the_cache_when_they_may_be_older,
                 watches_are_always_answered_by_the_cache;

@@ -33,6 +33,7 @@ pub(crate) fn among(visits: &mut Visits, items: &[Value<'_>], wanted: &Value<'_>
 pub(crate) fn equal(visits: &mut Visits, one: &Value<'_>, other: &Value<'_>) -> Result<bool, Error> {
     visits.count(1)?;
     match (one, other) {
+        (Value::Int(one), Value::Int(other)) => Ok(one == other),
         (Value::Null, Value::Null) => Ok(true),
         (Value::Null, _) | (_, Value::Null) => Ok(false),
         (Value::Bool(one), Value::Bool(other)) => Ok(one == other),
@@ -92,6 +93,15 @@ fn equal_lists(visits: &mut Visits, one: &List<'_>, other: &List<'_>) -> Result<
             return equal_keyed(visits, one, other, keys);
         }
         _ => {}
+    }
+    if let (List::Items(one), List::Items(other)) = (one, other) {
+        // In place: a copy of a shared part costs more than its comparison.
+        for (one, other) in one.iter().zip(other.iter()) {
+            if !equal(visits, one, other)? {
+                return Ok(false);
+            }
+        }
+        return Ok(true);
     }
     for index in 0..one.len() {
         if !equal(visits, &one.get(index)?, &other.get(index)?)? {

@@ -63,6 +63,7 @@ impl<'v> List<'v> {
     ///
     /// # Errors
     /// When an element of an object does not fit its schema.
+    #[inline]
     pub fn get(&self, index: usize) -> Result<Value<'v>, Error> {
         let mut list = self;
         let mut index = index;

@@ -63,8 +63,9 @@ fn equivalent<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<
 
 fn intersects<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
     let (one, other) = (arguments[0].as_list()?, arguments[1].as_list()?);
+    let other = elements(context, other)?;
     for item in one.iter() {
-        if has(context, other, &item?)? {
+        if has(context, &other, &item?)? {
             return Ok(Value::Bool(true));
         }
     }
@@ -72,17 +73,28 @@ fn intersects<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<
 }
 
 fn has_all(context: &mut Context<'_>, list: &List<'_>, wanted: &List<'_>) -> Result<bool, Error> {
+    let list = elements(context, list)?;
     for item in wanted.iter() {
-        if !has(context, list, &item?)? {
+        if !has(context, &list, &item?)? {
             return Ok(false);
         }
     }
     Ok(true)
 }
 
-fn has(context: &mut Context<'_>, list: &List<'_>, wanted: &Value<'_>) -> Result<bool, Error> {
-    for item in list.iter() {
-        if same(context.visits, &item?, wanted)? {
+/// The elements of a list that is searched many times.
+fn elements<'v>(context: &mut Context<'_>, list: &List<'v>) -> Result<Vec<Result<Value<'v>, Error>>, Error> {
+    context.visits.count(list.len())?;
+    Ok(list.iter().collect())
+}
+
+fn has(
+    context: &mut Context<'_>,
+    list: &[Result<Value<'_>, Error>],
+    wanted: &Value<'_>,
+) -> Result<bool, Error> {
+    for item in list {
+        if same(context.visits, item.as_ref().map_err(Error::clone)?, wanted)? {
             return Ok(true);
         }
     }

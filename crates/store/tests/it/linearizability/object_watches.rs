@@ -71,6 +71,7 @@ fn sightings(parts: &[Part]) -> WatchRecord {
 }
 
 /// Every revision is a change that the watches see: each event is the next one, and no bookmark is ahead of them.
+#[expect(clippy::print_stdout, reason = "long runs are quoted by this line")]
 pub(super) fn check(what: &str, start: Revision, calls: &[Call], parts: &[Part]) {
     let log = linearize(start, calls, &[sightings(parts)])
         .unwrap_or_else(|violation| panic!("{what}: {violation}"));

@@ -66,9 +66,11 @@ async fn failures_of_a_run() -> Vec<String> {
     assert!(count >= AT_LEAST, "only {count} requests");
     join_all(themes.iter().map(|theme| settle(&theirs, &ours, theme))).await;
     let both = async |theme: &Theme| tokio::join!(tell(&theirs, theme), tell(&ours, theme));
-    // Nodes before the others, lest a controller of Coffer miss their heartbeats.
-    let (early, late): (Vec<Theme>, Vec<Theme>) =
-        themes.into_iter().partition(|theme| matches!(theme.name.as_str(), "nodes" | "subresources"));
+    // Nodes before the others, lest a controller of Coffer miss their heartbeats; and what lists all groups
+    // before others define more.
+    let (early, late): (Vec<Theme>, Vec<Theme>) = themes
+        .into_iter()
+        .partition(|theme| matches!(theme.name.as_str(), "nodes" | "subresources" | "transport"));
     let mut answers = join_all(early.iter().map(&both)).await;
     answers.extend(join_all(late.iter().map(&both)).await);
     drop((coffer, stock, etcd));

@@ -147,10 +147,13 @@ pub(super) const KNOWN: &[Known] = &[
         ours: ANY,
     },
     Known {
-        row: "apply that only drops fields of no owner",
+        row: NOT_IN_EVERY_RUN,
         requests: "applywidgets: PATCH .*",
         fields: "/body/metadata/resourceVersion",
         theirs: "NEW VERSION",
         ours: "LAST VERSION",
     },
 ];
+
+/// The one row that need not be met: the same request to the same two builds differs in some runs only.
+pub(super) const NOT_IN_EVERY_RUN: &str = "apply that only drops fields of no owner";

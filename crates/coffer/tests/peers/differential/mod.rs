@@ -26,7 +26,7 @@ use regex::Regex;
 use serde_json::{Value, json};
 
 use self::answer::{Clients, Masker, Raw, common, differing};
-use self::known::{AT_MOST, KNOWN, Known};
+use self::known::{AT_MOST, KNOWN, Known, NOT_IN_EVERY_RUN};
 use self::request::{Compared, Request, Theme};
 use crate::quiet;
 
@@ -312,7 +312,7 @@ impl Report {
             self.failures.push(format!("{line}\n    is not in differential.txt"));
         }
         for (known, met) in KNOWN.iter().zip(&self.met) {
-            if *met == 0 {
+            if *met == 0 && known.row != NOT_IN_EVERY_RUN {
                 self.failures.push(format!("{}\n    no longer differs", known.row));
             }
         }

@@ -89,6 +89,7 @@ PROGRAMS = {
     "etcdctl": ("go/etcd/etcdctl", "go.etcd.io/etcd/etcdctl/v3", "-s -w"),
     "etcdutl": ("go/etcd/etcdutl", "go.etcd.io/etcd/etcdutl/v3", "-s -w"),
     "kube-apiserver": ("go/kubernetes", "k8s.io/kubernetes/cmd/kube-apiserver", KUBERNETES_FLAGS),
+    "stored": ("go/kubernetes", "./stored", KUBERNETES_FLAGS),
     "kube-controller-manager": ("go/kubernetes", "k8s.io/kubernetes/cmd/kube-controller-manager", KUBERNETES_FLAGS),
     "kube-scheduler": ("go/kubernetes", "k8s.io/kubernetes/cmd/kube-scheduler", KUBERNETES_FLAGS),
     "kubelet": ("go/kubernetes", "k8s.io/kubernetes/cmd/kubelet", KUBERNETES_FLAGS),

@@ -9,6 +9,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use coffer_server::api::Media;
+use coffer_store::clusters::Override;
+use coffer_store::registry::REUSE_DURATION;
 
 /// Carries a Kubernetes Secret through its whole life, from the external store to the process.
 #[derive(Debug, Parser)]
@@ -194,6 +197,51 @@ pub(crate) struct EtcdFlags {
     pub(crate) etcd_keyfile: Option<PathBuf>,
 }
 
+/// How an API server uses its store.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct StorageFlags {
+    /// Other etcds for built-in resources, such as /events#https://a:2379;https://b:2379
+    #[arg(long, value_name = "GROUP/RESOURCE#URL;…,…", value_delimiter = ',', conflicts_with = "data_dir")]
+    pub(crate) etcd_servers_overrides: Vec<Override>,
+
+    /// Taken for the sake of kube-apiserver's manifests
+    #[arg(long, value_name = "NAME", value_parser = ["etcd3"], conflicts_with = "data_dir")]
+    storage_backend: Option<String>,
+
+    /// What built-in kinds are written in; application/json and application/yaml are slower, and all are read
+    #[arg(long, value_name = "TYPE", default_value = "application/vnd.kubernetes.protobuf", value_parser = storage_media)]
+    pub(crate) storage_media_type: Media,
+
+    /// How often old revisions are forgotten; 0 leaves it to others
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = go_duration)]
+    pub(crate) etcd_compaction_interval: Duration,
+
+    /// How long Events are kept
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = go_duration)]
+    pub(crate) event_ttl: Duration,
+
+    /// How long one lease of etcd is given to new Events, at most
+    #[arg(long, value_name = "SECONDS", default_value_t = REUSE_DURATION.as_secs())]
+    pub(crate) lease_reuse_duration_seconds: u64,
+
+    /// How long the store may take to answer the health check etcd
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = go_duration)]
+    pub(crate) etcd_healthcheck_timeout: Duration,
+
+    /// How long the store may take to answer the health check etcd-readiness
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = go_duration)]
+    pub(crate) etcd_readycheck_timeout: Duration,
+}
+
+fn storage_media(text: &str) -> Result<Media, &'static str> {
+    match text {
+        "application/json" => Ok(Media::Json),
+        "application/vnd.kubernetes.protobuf" => Ok(Media::Protobuf),
+        "application/yaml" => Ok(Media::Yaml),
+        _ => Err("allowed values: application/json, application/vnd.kubernetes.protobuf, application/yaml"),
+    }
+}
+
 /// `coffer apiserver`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Apiserver {
@@ -204,13 +252,8 @@ pub(crate) struct Apiserver {
     #[arg(long, value_name = "DIR", conflicts_with = "etcd_servers")]
     pub(crate) data_dir: Option<PathBuf>,
 
-    /// How long the store may take to answer the health check etcd
-    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = go_duration)]
-    pub(crate) etcd_healthcheck_timeout: Duration,
-
-    /// How long the store may take to answer the health check etcd-readiness
-    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = go_duration)]
-    pub(crate) etcd_readycheck_timeout: Duration,
+    #[command(flatten)]
+    pub(crate) storage: StorageFlags,
 
     /// EncryptionConfiguration; without it nothing is encrypted, as in kube-apiserver
     #[arg(long, value_name = "FILE")]

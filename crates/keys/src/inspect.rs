@@ -9,7 +9,10 @@ use coffer_crypto::{Provider, describe};
 use coffer_store::key::{KeyError, clean_prefix};
 use coffer_store::stored_resource::{StoredResource, stored_resource};
 use coffer_types::codec::identity::identity;
-use coffer_types::codec::{json, proto, yaml};
+use coffer_types::codec::stored::{self, Encoding};
+use coffer_types::codec::yaml;
+use coffer_types::meta::split_api_version;
+use coffer_types::schema;
 use coffer_types::{SecretBytes, Value};
 use serde::{Deserialize, Serialize};
 
@@ -174,10 +177,12 @@ pub fn reveal(plain: &SecretBytes) -> Option<SecretBytes> {
 }
 
 fn whole(plain: &[u8]) -> Option<Value> {
-    if plain.starts_with(proto::MAGIC) {
-        return proto::decode_enveloped(plain, None).ok();
+    let found = identity(plain).ok()?;
+    let (group, version) = split_api_version(&found.api_version);
+    match schema::lookup(group, version, &found.kind) {
+        Some(kind) => stored::decode(kind, plain).ok(),
+        None => stored::decode_untyped(plain).ok(),
     }
-    Some(json::decode_untyped(plain).ok()?.object)
 }
 
 fn object(plain: &[u8], etcd_key: &str, resource: Option<StoredResource<'_>>) -> Option<Object> {
@@ -185,7 +190,7 @@ fn object(plain: &[u8], etcd_key: &str, resource: Option<StoredResource<'_>>) ->
     let data = whole(plain).map(|object| lengths(&object)).unwrap_or_default();
     let misplaced = !etcd_key.is_empty() && foreign(etcd_key, resource, &found).is_some();
     Some(Object {
-        encoding: if plain.starts_with(proto::MAGIC) { "protobuf" } else { "JSON" }.into(),
+        encoding: Encoding::of(plain).name().into(),
         api_version: found.api_version,
         kind: found.kind,
         namespace: found.namespace,

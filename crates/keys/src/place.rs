@@ -26,11 +26,9 @@ pub(crate) fn foreign(
         return Some(own);
     }
     let is_secret = object.kind == "Secret" && object.api_version == "v1";
-    let among_secrets = resource? == SECRETS;
+    let among_secrets = resource? == StoredResource::SECRETS;
     (is_secret != among_secrets).then(|| format!("{} {own}", object.kind))
 }
-
-const SECRETS: StoredResource<'static> = StoredResource { group: "", resource: "secrets" };
 
 #[cfg(test)]
 mod tests {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use coffer_runtime::metrics::Registry as MetricsRegistry;
 use coffer_store::Storage;
@@ -16,6 +17,7 @@ use crate::audit_log::AuditLog;
 use crate::health::HealthCheck;
 use crate::kubelet::Kubelets;
 use crate::metrics::Metrics;
+pub use crate::negotiate::Media;
 use crate::ports::{AdmissionChain, Authenticator, Authorizer, CreateOnly, Objects, Startup, UserInfo};
 use crate::resources::builtin;
 use crate::resources::custom::CustomResources;
@@ -49,6 +51,24 @@ pub struct ApiServerConfig {
     pub metrics: Arc<MetricsRegistry>,
     /// Addresses of Services.
     pub service_range: Range,
+    /// How objects of built-in kinds are written.
+    pub writing: Writing,
+}
+
+/// How objects of built-in kinds are written to the store.
+#[derive(Debug, Clone, Copy)]
+pub struct Writing {
+    /// `--storage-media-type`. Definitions, APIServices and custom resources are JSON whatever it is.
+    pub media: Media,
+    /// `--event-ttl`, in whole seconds; with none Events stay.
+    pub event_ttl: Duration,
+}
+
+impl Default for Writing {
+    /// As kube-apiserver.
+    fn default() -> Self {
+        Self { media: Media::Protobuf, event_ttl: Duration::from_secs(3600) }
+    }
 }
 
 /// The stored resources, before there is anybody to ask whether a request may reach them.
@@ -102,7 +122,9 @@ impl Foundation {
             if registries.contains_key(&(built.group.to_owned(), built.plural.to_owned())) {
                 continue;
             }
-            let Some(codec) = StorageCodec::built_in(built.group, built.version, built.kind) else {
+            let Some(codec) =
+                StorageCodec::built_in(built.group, built.version, built.kind, config.writing.media)
+            else {
                 continue;
             };
             let extension = matches!(built.group, "apiextensions.k8s.io" | "apiregistration.k8s.io");
@@ -113,7 +135,7 @@ impl Foundation {
                 origin,
                 namespaced: built.namespaced,
                 codec: Arc::new(codec),
-                ttl_seconds: built.behaviour.ttl_seconds,
+                ttl_seconds: if built.kind == "Event" { config.writing.event_ttl.as_secs() } else { 0 },
             })?;
             registries.insert((built.group.to_owned(), built.plural.to_owned()), store);
         }

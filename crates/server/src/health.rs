@@ -16,6 +16,11 @@ pub trait HealthCheck: Send + Sync + 'static {
     /// Name, such as `etcd` or `poststarthook/rbac/bootstrap-roles`.
     fn name(&self) -> &str;
 
+    /// The name under which it is excluded together with others.
+    fn group(&self) -> &str {
+        self.name()
+    }
+
     /// Whether all is well.
     async fn check(&self) -> Result<(), String>;
 
@@ -111,6 +116,12 @@ pub(crate) async fn answer(
         if excluded.contains(&name) {
             unmatched.retain(|excluded| *excluded != name);
             lines.push_str(&format!("[+]{name} excluded: ok\n"));
+            continue;
+        }
+        let group = check.group();
+        if excluded.contains(&group) {
+            unmatched.retain(|excluded| *excluded != group);
+            lines.push_str(&format!("[+]{name} excluded with {group}: ok\n"));
             continue;
         }
         match check.check().await {

@@ -6,7 +6,7 @@ use http::header::{ACCEPT, CONTENT_TYPE};
 
 /// A media type that objects are read and written in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-pub(crate) enum Media {
+pub enum Media {
     /// `application/json`.
     #[default]
     Json,

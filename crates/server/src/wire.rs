@@ -24,7 +24,7 @@ pub(crate) use self::custom::{CustomCodec, CustomState, CustomWire};
 pub(crate) use self::fields::Writer;
 pub(crate) use self::frames::{bookmark, event_frame};
 pub(crate) use self::list::Pieces;
-pub(crate) use self::storage::StorageCodec;
+pub(crate) use self::storage::{StorageCodec, decode_custom};
 use crate::negotiate::{Media, MetaVersion};
 use crate::quote;
 use crate::resources::info::ResourceInfo;
@@ -219,7 +219,7 @@ impl Wire {
 
     /// The type and the metadata of an object, which may go without `managedFields`.
     pub(crate) fn metadata(&self, stored: &Stored) -> Result<Value, Status> {
-        let Self::BuiltIn(BuiltInWire { kind, stored: Form::Same | Form::Version(_), .. }) = self else {
+        let Some(Source { kind: Some(kind), .. }) = self.source(stored, Part::Whole) else {
             return self.read(stored);
         };
         let mut object = proto::decode_metadata(&stored.bytes, kind).map_err(|error| unreadable(&error))?;
@@ -245,7 +245,11 @@ impl Wire {
                 None
             }
         };
-        Some(Source { kind, bytes: &stored.bytes, revision: stored.revision })
+        (!stored.attributes.needs_decoding).then(|| Source {
+            kind,
+            bytes: &stored.bytes,
+            revision: stored.revision,
+        })
     }
 
     /// One stored object as a whole document.

@@ -3,6 +3,7 @@
 //! Absent on purpose: knowledge of any kind's rules, HTTP, and a clock of its own.
 
 pub mod cache;
+pub mod clusters;
 pub mod compactor;
 pub mod continue_token;
 pub mod embedded;
@@ -21,4 +22,4 @@ mod storage;
 pub mod stored_resource;
 
 pub use key_writes::WRITES_PER_KEY;
-pub use storage::{Storage, Transformers};
+pub use storage::{Storage, StorageConfig, Transformers};

@@ -22,6 +22,7 @@ use futures::stream::BoxStream;
 use crate::kv::Revision;
 
 pub use self::error::MAX_UNREADABLE_NAMED;
+pub(crate) use self::lease::Reuse;
 pub use self::lease::{MAX_OBJECTS_PER_LEASE, REUSE_DURATION};
 pub use self::range::MAX_PAGE;
 pub use self::store::{ResourceConfig, Store};
@@ -40,7 +41,7 @@ pub trait ObjectCodec: Send + Sync + 'static {
     fn attributes(&self, stored: &[u8]) -> Result<Attributes, String>;
 }
 
-/// What selectors look at.
+/// What is known of an object without decoding it: above all, what selectors look at.
 #[derive(Clone, Default)]
 pub struct Attributes {
     /// `metadata.labels`.
@@ -49,6 +50,8 @@ pub struct Attributes {
     pub fields: Vec<(&'static str, String)>,
     /// Selectable fields of a custom resource, under the names that its codec gives them.
     pub custom: Box<[(Arc<str>, String)]>,
+    /// Whether the object is in an encoding or version that cannot be sent on as it is.
+    pub needs_decoding: bool,
 }
 
 /// Which objects a list or watch wants.
@@ -68,7 +71,7 @@ pub struct Stored {
     pub name: String,
     /// Revision of the last change (or of the deletion): `metadata.resourceVersion`.
     pub revision: Revision,
-    /// As stored, after decryption: a protobuf envelope or JSON. Never holds a `resourceVersion`.
+    /// As stored, after decryption: usually a protobuf envelope or JSON. Never holds a `resourceVersion`.
     pub bytes: Bytes,
     /// What selectors look at.
     pub attributes: Attributes,

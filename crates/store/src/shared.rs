@@ -12,7 +12,6 @@ use tokio::sync::Notify;
 
 use crate::kv::{Kv, Revision, contained};
 use crate::round_trips::RoundTrips;
-use crate::statistics::{Histogram, LEASE_OBJECTS};
 
 /// How often progress is asked for while a read waits for it.
 pub const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
@@ -23,8 +22,6 @@ pub(crate) struct Shared {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) round_trips: RoundTrips,
     pub(crate) progress: ProgressRequests,
-    /// How many objects shared a lease.
-    pub(crate) lease_objects: Arc<Histogram>,
     compacted: AtomicI64,
 }
 
@@ -34,7 +31,6 @@ impl Shared {
         Self {
             round_trips: RoundTrips::new(kv.clone(), probe),
             progress: ProgressRequests::new(kv.clone(), clock.clone()),
-            lease_objects: Arc::new(Histogram::new(LEASE_OBJECTS)),
             compacted: AtomicI64::new(0),
             kv,
             clock,

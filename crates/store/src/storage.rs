@@ -1,39 +1,77 @@
-//! The stores of all resources over one [`Kv`].
+//! The stores of all resources of one server.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use bytes::Bytes;
 use coffer_types::time::Clock;
+use futures::future::{join, join_all};
 use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
 
+use crate::cache::CHECK_PERIOD;
+use crate::clusters::Clusters;
+use crate::compactor::Compactor;
 use crate::key::KeyError;
-use crate::kv::{Kv, KvError, Revision};
+use crate::kv::{Kv, Revision};
 use crate::registry::sealing::InUse;
 pub use crate::registry::sealing::Transformers;
-use crate::registry::{ResourceConfig, Store};
+use crate::registry::{REUSE_DURATION, ResourceConfig, Reuse, Store};
 use crate::shared::Shared;
-use crate::statistics::{Observed, Statistics};
+use crate::statistics::{Histogram, LEASE_OBJECTS, Observed, Statistics};
+use crate::stored_resource::StoredResource;
 
 /// Opens each resource's store once and shares what they have in common.
 pub struct Storage {
-    shared: Arc<Shared>,
+    clusters: Clusters,
+    /// One for each of the clusters.
+    shared: Vec<Arc<Shared>>,
+    reuse: Arc<Reuse>,
     prefix: String,
     in_use: Arc<InUse>,
     stores: Mutex<HashMap<(String, String), Arc<Store>>>,
 }
 
+/// What a [`Storage`] is made of.
+pub struct StorageConfig<'a> {
+    /// Where resources lie.
+    pub clusters: Clusters,
+    /// Time.
+    pub clock: Arc<dyn Clock>,
+    /// `--etcd-prefix`.
+    pub prefix: &'a str,
+    /// What encrypts each resource.
+    pub transformers: Transformers,
+    /// `--lease-reuse-duration-seconds`.
+    pub lease_reuse: Duration,
+}
+
 impl Storage {
-    /// `prefix` is `--etcd-prefix`.
+    /// Over one store, with kube-apiserver's defaults. `prefix` is `--etcd-prefix`.
     pub fn new(
         kv: Arc<dyn Kv>,
         clock: Arc<dyn Clock>,
         prefix: &str,
         transformers: Transformers,
     ) -> Arc<Self> {
-        let probe = crate::health::probe_key(prefix);
+        Self::with(StorageConfig {
+            clusters: Clusters::one(kv),
+            clock,
+            prefix,
+            transformers,
+            lease_reuse: REUSE_DURATION,
+        })
+    }
+
+    /// As configured.
+    pub fn with(config: StorageConfig<'_>) -> Arc<Self> {
+        let StorageConfig { clusters, clock, prefix, transformers, lease_reuse } = config;
+        let shared =
+            |kv: &Arc<dyn Kv>| Shared::new(kv.clone(), clock.clone(), crate::health::probe_key(prefix));
         Arc::new(Self {
-            shared: Arc::new(Shared::new(kv, clock, probe)),
+            shared: clusters.all().iter().map(shared).map(Arc::new).collect(),
+            clusters,
+            reuse: Arc::new(Reuse { duration: lease_reuse, shared_by: Histogram::new(LEASE_OBJECTS) }),
             prefix: prefix.to_owned(),
             in_use: InUse::new(transformers),
             stores: Mutex::default(),
@@ -47,7 +85,9 @@ impl Storage {
         if let Some(store) = stores.get(&id) {
             return Ok(store.clone());
         }
-        let store = Store::open(config, &self.prefix, self.in_use.clone(), self.shared.clone())?;
+        let place = self.clusters.place(StoredResource::of(&config.group, &config.resource), config.origin);
+        let shared = self.shared[place].clone();
+        let store = Store::open(config, &self.prefix, self.in_use.clone(), shared, self.reuse.clone())?;
         stores.insert(id, store.clone());
         Ok(store)
     }
@@ -113,17 +153,17 @@ impl Storage {
 
     /// How many objects shared a lease, each time that one was replaced.
     pub fn lease_objects(&self) -> Observed {
-        self.shared.lease_objects.observed()
+        self.reuse.shared_by.observed()
     }
 
     /// How many round trips to the store have answered reads that share them.
     pub fn round_trips(&self) -> u64 {
-        self.shared.round_trips.made()
+        self.shared.iter().map(|shared| shared.round_trips.made()).sum()
     }
 
-    /// Bytes that the store takes on disk.
-    pub async fn size(&self) -> Result<u64, KvError> {
-        self.shared.kv.size().await
+    /// Where resources lie.
+    pub fn clusters(&self) -> &Clusters {
+        &self.clusters
     }
 
     /// How often each aesgcm key, by name, has encrypted since the start of the process.
@@ -133,16 +173,33 @@ impl Storage {
 
     /// Why the store takes no writes for now.
     pub async fn alarm(&self) -> Option<String> {
-        self.shared.kv.alarm().await
+        join_all(self.clusters.all().iter().map(|kv| kv.alarm())).await.into_iter().flatten().next()
     }
 
-    /// The history before `revision` is gone: lists as of then are refused, as the store refuses them.
+    /// The first cluster's history before `revision` is gone: lists as of then are refused, as the store refuses them.
     pub fn note_compacted(&self, revision: Revision) {
-        self.shared.note_compacted(revision);
+        self.shared[0].note_compacted(revision);
     }
 
-    /// The key that health checks and the current revision are read with; never written.
-    pub fn probe_key(&self) -> Bytes {
-        crate::health::probe_key(&self.prefix)
+    /// Until `stop`: compacts each cluster once in `compaction_interval` (never if that is 0), and checks each cache
+    /// once in [`CHECK_PERIOD`].
+    pub async fn maintain(self: Arc<Self>, compaction_interval: Duration, stop: CancellationToken) {
+        let compactors = self.shared.iter().cloned().map(|shared| {
+            let (kv, clock) = (shared.kv.clone(), shared.clock.clone());
+            let compacted = Box::new(move |revision| shared.note_compacted(revision));
+            Compactor::new(kv, clock, compaction_interval, compacted).run(stop.clone())
+        });
+        join(join_all(compactors), stop.run_until_cancelled(self.check_caches())).await;
+    }
+
+    async fn check_caches(&self) {
+        loop {
+            self.shared[0].clock.sleep(CHECK_PERIOD).await;
+            let stores: Vec<_> = self.stores.lock().values().cloned().collect();
+            // One after the other: nobody waits for them.
+            for store in stores {
+                store.check_cache().await;
+            }
+        }
     }
 }

@@ -14,7 +14,18 @@ pub struct StoredResource<'k> {
     pub resource: &'k str,
 }
 
-impl StoredResource<'_> {
+impl<'k> StoredResource<'k> {
+    /// Secrets.
+    pub const SECRETS: Self = Self { group: "", resource: "secrets" };
+
+    /// What a served resource is stored as, and so encrypted as: the Events of both groups are the same objects.
+    pub fn of(group: &'k str, resource: &'k str) -> Self {
+        match (group, resource) {
+            ("events.k8s.io", "events") => Self { group: "", resource },
+            _ => Self { group, resource },
+        }
+    }
+
     /// Whether this is how `text` is written.
     pub fn is(&self, text: &str) -> bool {
         match text.split_once('.') {

@@ -18,7 +18,6 @@ use coffer_types::time::Clock;
 use crate::cli::Apiserver;
 use crate::control_plane::encryption::{Configured, FeatureGates};
 use crate::control_plane::listen::bind;
-use crate::control_plane::policy::CheckTimeouts;
 use crate::control_plane::{ControlPlane, ServerOptions, StartError, audit_log, certificate, store};
 use crate::exit::{Exit, Failure};
 use crate::say;
@@ -62,18 +61,19 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     };
     let directory = flags.data_dir.as_deref().unwrap_or(Path::new(""));
     // Before the port: who has the directory says more than who has the port.
-    let kv = store::open(&flags.etcd, directory, &clock).await?;
+    let clusters =
+        store::open_all(&flags.etcd, &flags.storage.etcd_servers_overrides, directory, &clock).await?;
     let address = SocketAddr::new(flags.bind_address, flags.secure_port);
     let listener = bind(address, "--bind-address and --secure-port").await?;
     let address = listener.local_addr().map_err(Failure::problem)?;
     let control_plane = ControlPlane::start(ServerOptions {
-        kv,
+        clusters,
         prefix: flags.etcd.etcd_prefix.clone(),
         encryption,
         security,
         clock,
         random,
-        timeouts: CheckTimeouts::new(flags.etcd_healthcheck_timeout, flags.etcd_readycheck_timeout),
+        settings: store::Settings::from(&flags.storage),
         kubelets: kubelets(flags)?,
         audit_log,
     })

@@ -71,7 +71,7 @@ async fn of_snapshot(
 
 async fn of_store(kv: &dyn Kv, auditor: &Auditor) -> Result<Report, Failure> {
     let mut progress = Progress::items("reading");
-    live::audit(kv, auditor, &mut |done, total| progress.show(done, total))
+    live::audit(&[kv], auditor, &mut |done, total| progress.show(done, total))
         .await
         .map_err(|error| Failure::unreachable(format!("the store did not answer: {error}")))
 }

@@ -10,6 +10,7 @@ use coffer_runtime::random::SystemRandom;
 use coffer_server::authn::{service_account_groups, service_account_username};
 use coffer_server::ports::UserInfo;
 use coffer_server::security::SecurityConfig;
+use coffer_store::clusters::Clusters;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
 use tokio::task::JoinSet;
@@ -20,7 +21,6 @@ use crate::cli::{AuditLogFlags, EtcdFlags, Up};
 use crate::control_plane::data_dir::DataDir;
 use crate::control_plane::encryption::{Configured, FeatureGates};
 use crate::control_plane::listen::bind;
-use crate::control_plane::policy::CheckTimeouts;
 use crate::control_plane::{ControlPlane, ServerOptions, StartError, audit_log, certificate, store};
 use crate::exit::{Exit, Failure};
 use crate::signals::{self, Signals};
@@ -121,13 +121,13 @@ impl Chain {
         };
         let (ca, account_key) = (file("ca.crt")?, file("service-account.key")?);
         let control_plane = ControlPlane::start(ServerOptions {
-            kv,
+clusters: Clusters::one(kv),
             prefix: options.etcd.etcd_prefix.clone(),
             encryption,
             security: SecurityConfig::of(ca.expose(), account_key.expose(), ISSUER, &address.to_string()),
             clock: clock.clone(),
             random: random.clone(),
-            timeouts: CheckTimeouts::default(),
+            settings: store::Settings::default(),
             kubelets: None,
             audit_log,
         })

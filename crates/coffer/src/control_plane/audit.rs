@@ -16,6 +16,7 @@ use coffer_config::encryption::Transformers;
 use coffer_keys::audit::{Auditor, Report, live};
 use coffer_server::api::Route;
 use coffer_server::encryption::Encryption;
+use coffer_store::clusters::Clusters;
 use coffer_store::kv::{Kv, KvError};
 use coffer_types::Status;
 use coffer_types::time::Clock;
@@ -55,13 +56,13 @@ pub(crate) enum Line {
 
 /// The route.
 pub(crate) fn route(
-    kv: &Arc<dyn Kv>,
+    clusters: &Clusters,
     prefix: &str,
     encryption: &Arc<Encryption>,
     clock: &Arc<dyn Clock>,
 ) -> Route {
     let audits = Arc::new(Audits {
-        kv: kv.clone(),
+        clusters: clusters.clone(),
         prefix: prefix.to_owned(),
         encryption: encryption.clone(),
         clock: clock.clone(),
@@ -75,7 +76,7 @@ pub(crate) fn route(
 }
 
 struct Audits {
-    kv: Arc<dyn Kv>,
+    clusters: Clusters,
     prefix: String,
     encryption: Arc<Encryption>,
     clock: Arc<dyn Clock>,
@@ -90,9 +91,9 @@ impl Audits {
         let auditor = Auditor::new(&self.prefix, Some(transformers)).map_err(Status::internal)?;
         let (tell, told) = watch::channel((0, 0));
         let audit = tokio::task::spawn_blocking({
-            let (kv, runtime) = (self.kv.clone(), Handle::current());
+            let (clusters, runtime) = (self.clusters.clone(), Handle::current());
             // Opening many values takes a while, and a plugin is waited for: not on the server's workers.
-            move || runtime.block_on(read(kv, auditor, tell, place))
+            move || runtime.block_on(read(clusters, auditor, tell, place))
         });
         let running = Running { audit, told, clock: self.clock.clone(), next_line: Duration::ZERO };
         let lines = stream::unfold(Some(running), |running| async { running?.next().await });
@@ -107,7 +108,7 @@ fn busy() -> Status {
 
 /// `None` when the reader is gone.
 async fn read(
-    kv: Arc<dyn Kv>,
+    clusters: Clusters,
     auditor: Auditor,
     tell: watch::Sender<(u64, u64)>,
     _place: OwnedSemaphorePermit,
@@ -115,10 +116,11 @@ async fn read(
     let mut progress = |done, total| {
         tell.send_replace((done, total));
     };
+    let stores: Vec<&dyn Kv> = clusters.all().iter().map(|kv| &**kv).collect();
     tokio::select! {
         biased;
         () = tell.closed() => None,
-        report = live::audit(&*kv, &auditor, &mut progress) => Some(report),
+        report = live::audit(&stores, &auditor, &mut progress) => Some(report),
     }
 }
 
@@ -192,7 +194,7 @@ mod tests {
             let pages = Arc::new(SlowStore::new(pages));
             let clock = SimClock::default();
             let (kv, time): (Arc<dyn Kv>, Arc<dyn Clock>) = (pages.clone(), Arc::new(clock.clone()));
-            let route = route(&kv, "/registry", &Encryption::none(), &time);
+            let route = route(&Clusters::one(kv), "/registry", &Encryption::none(), &time);
             Self { pages, clock, route }
         }
 

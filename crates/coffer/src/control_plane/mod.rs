@@ -24,9 +24,9 @@ use coffer_server::audit_log::{AuditLog, Sink};
 use coffer_server::controllers;
 use coffer_server::kubelet::Kubelets;
 use coffer_server::security::{Security, SecurityConfig, SecurityError};
-use coffer_store::Storage;
-use coffer_store::compactor::{Compactor, DEFAULT_INTERVAL};
-use coffer_store::kv::Kv;
+use coffer_store::clusters::Clusters;
+use coffer_store::stored_resource::StoredResource;
+use coffer_store::{Storage, StorageConfig};
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
 use tokio::task::JoinSet;
@@ -40,14 +40,14 @@ const READY_LIMIT: Duration = Duration::from_secs(60);
 
 /// What an API server is started with.
 pub(crate) struct ServerOptions {
-    pub(crate) kv: Arc<dyn Kv>,
+    pub(crate) clusters: Clusters,
     /// `--etcd-prefix`.
     pub(crate) prefix: String,
     pub(crate) encryption: Configured,
     pub(crate) security: SecurityConfig,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
-    pub(crate) timeouts: policy::CheckTimeouts,
+    pub(crate) settings: store::Settings,
     /// Who asks kubelets for logs.
     pub(crate) kubelets: Option<Kubelets>,
     /// Which requests are logged, and where.
@@ -77,17 +77,33 @@ pub(crate) struct ControlPlane {
 impl ControlPlane {
     /// Opens the stored resources and starts the controllers. Serves nobody yet.
     pub(crate) fn start(options: ServerOptions) -> Result<Self, StartError> {
-        let ServerOptions { kv, prefix, encryption, security, clock, random, timeouts, kubelets, audit_log } =
-            options;
+        let ServerOptions {
+            clusters,
+            prefix,
+            encryption,
+            security,
+            clock,
+            random,
+            settings,
+            kubelets,
+            audit_log,
+        } = options;
         let Configured { encryption, watched, metrics } = encryption;
         let transformers = by_resource(encryption.current().transformers());
-        let storage = Storage::new(kv.clone(), clock.clone(), &prefix, transformers);
+        let storage = Storage::with(StorageConfig {
+            clusters: clusters.clone(),
+            clock: clock.clone(),
+            prefix: &prefix,
+            transformers,
+            lease_reuse: settings.lease_reuse,
+        });
         let foundation = Foundation::open(ApiServerConfig {
             storage: storage.clone(),
             clock: clock.clone(),
             random: random.clone(),
             metrics: metrics.clone(),
             service_range: security.service_range,
+            writing: settings.writing,
         })
         .map_err(|error| StartError::Prefix(error.to_string()))?;
         let objects = foundation.objects();
@@ -96,13 +112,17 @@ impl ControlPlane {
         let mut policy = policy::policy(&security);
         policy.kubelets = kubelets;
         policy.audit_log = audit_log.map(|(rules, sink)| AuditLog::new(rules, sink, clock.clone(), &metrics));
-        policy.routes.push(at_rest::route(kv.clone(), &prefix, encryption.clone()));
-        policy.routes.push(audit::route(&kv, &prefix, &encryption, &clock));
-        policy.routes.push(stored::route(&kv, &prefix, &encryption));
+        policy.routes.push(at_rest::route(
+            clusters.of(StoredResource::SECRETS).clone(),
+            &prefix,
+            encryption.clone(),
+        ));
+        policy.routes.push(audit::route(&clusters, &prefix, &encryption, &clock));
+        policy.routes.push(stored::route(&clusters, &prefix, &encryption));
         if let Some(watched) = &watched {
             policy.routes.push(in_use::route(encryption.clone(), watched));
         }
-        policy.health_checks.extend(policy::store_checks(&kv, &clock, &prefix, timeouts));
+        policy.health_checks.extend(policy::store_checks(&clusters, &clock, &prefix, settings.timeouts));
         policy.health_checks.extend(encryption.health_checks());
         let server = foundation.build(policy);
 
@@ -117,8 +137,7 @@ impl ControlPlane {
         for controller in security.controllers {
             tasks.spawn(controllers::run(controller, objects.clone(), clock.clone()));
         }
-        let compacted = Box::new(move |revision| storage.note_compacted(revision));
-        tasks.spawn(Compactor::new(kv, clock.clone(), DEFAULT_INTERVAL, compacted).run(stop.clone()));
+        tasks.spawn(storage.maintain(settings.compaction_interval, stop.clone()));
         Ok(Self { server, metrics, tasks, stop, policy: [policy_fed, security.policy_ready], clock })
     }
 

@@ -7,8 +7,8 @@ use coffer_server::api::{Policy, Route};
 use coffer_server::health::HealthCheck;
 use coffer_server::security::Security;
 use coffer_server::tokens::discovery::{self, Documents};
+use coffer_store::clusters::Clusters;
 use coffer_store::health::{DEFAULT_TIMEOUT, HealthCheck as StoreCheck};
-use coffer_store::kv::Kv;
 use coffer_types::time::Clock;
 
 /// The server's side of `security`.
@@ -57,22 +57,30 @@ impl Default for CheckTimeouts {
     }
 }
 
-/// The checks `etcd` and `etcd-readiness`.
+/// The checks `etcd` and `etcd-readiness`, and the same of each override under upstream's names.
 pub(crate) fn store_checks(
-    kv: &Arc<dyn Kv>,
+    clusters: &Clusters,
     clock: &Arc<dyn Clock>,
     prefix: &str,
     timeouts: CheckTimeouts,
 ) -> Vec<Arc<dyn HealthCheck>> {
-    let check = |name, ready_only, timeout| -> Arc<dyn HealthCheck> {
-        let check = StoreCheck::new(kv.clone(), clock.clone(), prefix, timeout);
-        Arc::new(StoreHealth { name, ready_only, check })
-    };
-    vec![check("etcd", false, timeouts.health), check("etcd-readiness", true, timeouts.ready)]
+    let mut checks: Vec<Arc<dyn HealthCheck>> = Vec::new();
+    for (place, kv) in clusters.all().iter().enumerate() {
+        for (group, of_override, ready_only, timeout) in [
+            ("etcd", "etcd-override", false, timeouts.health),
+            ("etcd-readiness", "etcd-override-readiness", true, timeouts.ready),
+        ] {
+            let name = if place == 0 { group.to_owned() } else { format!("{of_override}-{}", place - 1) };
+            let check = StoreCheck::new(kv.clone(), clock.clone(), prefix, timeout);
+            checks.push(Arc::new(StoreHealth { name, group, ready_only, check }));
+        }
+    }
+    checks
 }
 
 struct StoreHealth {
-    name: &'static str,
+    name: String,
+    group: &'static str,
     ready_only: bool,
     check: StoreCheck,
 }
@@ -80,7 +88,11 @@ struct StoreHealth {
 #[async_trait::async_trait]
 impl HealthCheck for StoreHealth {
     fn name(&self) -> &str {
-        self.name
+        &self.name
+    }
+
+    fn group(&self) -> &str {
+        self.group
     }
 
     fn ready_only(&self) -> bool {
@@ -95,6 +107,8 @@ impl HealthCheck for StoreHealth {
 #[cfg(test)]
 mod tests {
     use coffer_sim::SimClock;
+
+    use coffer_store::kv::Kv;
 
     use super::*;
     use crate::control_plane::slow_store::SlowStore;
@@ -112,7 +126,7 @@ mod tests {
             let clock = SimClock::default();
             let (kv, time): (Arc<dyn Kv>, Arc<dyn Clock>) =
                 (Arc::new(SlowStore::new(1)), Arc::new(clock.clone()));
-            let mut waiting = store_checks(&kv, &time, "/registry", given)
+            let mut waiting = store_checks(&Clusters::one(kv), &time, "/registry", given)
                 .into_iter()
                 .map(|check| tokio::spawn(async move { check.check().await }))
                 .collect::<Vec<_>>();

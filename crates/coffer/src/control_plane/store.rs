@@ -2,18 +2,54 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use coffer_config::encryption::Transformers;
 use coffer_keys::at_rest::{AtRestError, foreign_copy};
+use coffer_server::api::Writing;
 use coffer_server::encryption::Vet;
+use coffer_store::clusters::{Clusters, Override};
+use coffer_store::compactor::DEFAULT_INTERVAL;
 use coffer_store::embedded::{Embedded, EmbeddedOptions};
 use coffer_store::etcd::{ConnectError, EtcdConfig, EtcdKv};
 use coffer_store::kv::Kv;
+use coffer_store::registry::REUSE_DURATION;
 use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
 
-use crate::cli::EtcdFlags;
+use super::policy::CheckTimeouts;
+use crate::cli::{EtcdFlags, StorageFlags};
 use crate::exit::Failure;
+
+/// How a server uses its store.
+pub(crate) struct Settings {
+    pub(crate) writing: Writing,
+    pub(crate) compaction_interval: Duration,
+    pub(crate) lease_reuse: Duration,
+    pub(crate) timeouts: CheckTimeouts,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            writing: Writing::default(),
+            compaction_interval: DEFAULT_INTERVAL,
+            lease_reuse: REUSE_DURATION,
+            timeouts: CheckTimeouts::default(),
+        }
+    }
+}
+
+impl From<&StorageFlags> for Settings {
+    fn from(flags: &StorageFlags) -> Self {
+        Self {
+            writing: Writing { media: flags.storage_media_type, event_ttl: flags.event_ttl },
+            compaction_interval: flags.etcd_compaction_interval,
+            lease_reuse: Duration::from_secs(flags.lease_reuse_duration_seconds),
+            timeouts: CheckTimeouts::new(flags.etcd_healthcheck_timeout, flags.etcd_readycheck_timeout),
+        }
+    }
+}
 
 /// etcd, or the embedded store in `directory`.
 pub(crate) async fn open(
@@ -26,7 +62,32 @@ pub(crate) async fn open(
             Embedded::open(directory, EmbeddedOptions::new(clock.clone())).await.map_err(Failure::problem)?;
         return Ok(Arc::new(store));
     }
-    let mut config = EtcdConfig::new(etcd.etcd_servers.clone(), clock.clone());
+    connect(etcd, &etcd.etcd_servers, clock).await
+}
+
+/// The same, and the etcds of `overrides`, which are reached with the same certificates.
+pub(crate) async fn open_all(
+    etcd: &EtcdFlags,
+    overrides: &[Override],
+    directory: &Path,
+    clock: &Arc<dyn Clock>,
+) -> Result<Clusters, Failure> {
+    let mut clusters = Clusters::one(open(etcd, directory, clock).await?);
+    for wanted in overrides {
+        let added = clusters.add(wanted.clone(), async |servers| connect(etcd, servers, clock).await).await;
+        added.map_err(|failure| {
+            failure.next("start that etcd, or mend its URLs in --etcd-servers-overrides")
+        })?;
+    }
+    Ok(clusters)
+}
+
+async fn connect(
+    etcd: &EtcdFlags,
+    servers: &[String],
+    clock: &Arc<dyn Clock>,
+) -> Result<Arc<dyn Kv>, Failure> {
+    let mut config = EtcdConfig::new(servers.to_vec(), clock.clone());
     config.ca = etcd.etcd_cafile.as_deref().map(|file| read("--etcd-cafile", file)).transpose()?;
     if let (Some(certificate), Some(key)) = (&etcd.etcd_certfile, &etcd.etcd_keyfile) {
         config.identity =

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use coffer_keys::inspect::{Stored, explain};
 use coffer_server::api::Route;
 use coffer_server::encryption::Encryption;
-use coffer_store::kv::{Kv, RangeRequest};
+use coffer_store::clusters::Clusters;
+use coffer_store::kv::RangeRequest;
 use coffer_types::Status;
 use futures::future::BoxFuture;
 use serde::Serialize;
@@ -19,9 +20,12 @@ use tokio::runtime::Handle;
 pub(crate) const INSPECT: &str = "/coffer/v1/inspect";
 
 /// The route.
-pub(crate) fn route(kv: &Arc<dyn Kv>, prefix: &str, encryption: &Arc<Encryption>) -> Route {
-    let reader =
-        Arc::new(Reader { kv: kv.clone(), prefix: prefix.to_owned(), encryption: encryption.clone() });
+pub(crate) fn route(clusters: &Clusters, prefix: &str, encryption: &Arc<Encryption>) -> Route {
+    let reader = Arc::new(Reader {
+        clusters: clusters.clone(),
+        prefix: prefix.to_owned(),
+        encryption: encryption.clone(),
+    });
     let inspect = move |query: Vec<(String, String)>| -> BoxFuture<'static, _> {
         Box::pin(off_the_workers(reader.clone().inspect(query)))
     };
@@ -29,7 +33,7 @@ pub(crate) fn route(kv: &Arc<dyn Kv>, prefix: &str, encryption: &Arc<Encryption>
 }
 
 struct Reader {
-    kv: Arc<dyn Kv>,
+    clusters: Clusters,
     prefix: String,
     encryption: Arc<Encryption>,
 }
@@ -42,7 +46,8 @@ impl Reader {
         let key = key
             .ok_or_else(|| Status::bad_request("key: name one, such as /registry/secrets/NAMESPACE/NAME"))?;
         let request = RangeRequest { start: key.clone().into(), ..RangeRequest::default() };
-        let found = self.kv.range(request).await.map_err(Status::internal)?;
+        let found =
+            self.clusters.of_key(&self.prefix, &key).range(request).await.map_err(Status::internal)?;
         let Some(item) = found.items.first() else { return document(&None::<()>) };
         let transformers = self.encryption.current().transformers();
         let stored = Stored {

@@ -10,45 +10,47 @@ use super::verdict::Auditor;
 /// How many copies are read at once.
 const PAGE: i64 = 500;
 
-/// Reads and judges every copy below the prefix. All pages are of the revision of the first one, as
+/// Reads and judges every copy below the prefix, in each of the stores. All pages are of the revision of the first one, as
 /// long as the store remembers it: it is not asked to hold anything for longer. What is left to read
 /// when it has forgotten is read as it is then, so that an audit may take as long as it needs; the
-/// report tells that revision. `progress` learns how many of how many copies have been read, at
+/// report tells that revision of the first store. `progress` learns how many of how many copies have been read, at
 /// every answer of the store.
 ///
 /// # Errors
 /// When the store does not answer.
 pub async fn audit(
-    kv: &dyn Kv,
+    stores: &[&dyn Kv],
     auditor: &Auditor,
     progress: &mut (dyn FnMut(u64, u64) + Send),
 ) -> Result<Report, KvError> {
     let (mut tally, mut suspects) = (Tally::default(), Suspects::default());
-    let mut pages = Pages::new(auditor.root(), false);
-    let mut done = 0;
-    while let Some((items, left)) = pages.next(kv).await? {
-        for item in &items {
-            let key = &*String::from_utf8_lossy(&item.key);
-            let judged = auditor.describe(key, &item.value);
-            let verdict = auditor.judge(&judged, key, &item.value);
-            suspects.note(&judged, &verdict, key, &item.value);
-            let group = tally.group(&judged);
-            tally.live(group, key, judged.name, item.value.len(), verdict);
-        }
-        done += items.len() as u64;
-        progress(done, done + left);
-    }
-    let revision = pages.revision;
-    if !suspects.is_empty() {
-        let mut pages = Pages::new(auditor.root(), true);
-        while let Some((items, _)) = pages.next(kv).await? {
+    let (mut done, mut revision) = (0, None);
+    for &kv in stores {
+        let mut pages = Pages::new(auditor.root(), false);
+        while let Some((items, left)) = pages.next(kv).await? {
             for item in &items {
-                suspects.try_key(auditor, &String::from_utf8_lossy(&item.key), &mut tally);
+                let key = &*String::from_utf8_lossy(&item.key);
+                let judged = auditor.describe(key, &item.value);
+                let verdict = auditor.judge(&judged, key, &item.value);
+                suspects.note(&judged, &verdict, key, &item.value);
+                let group = tally.group(&judged);
+                tally.live(group, key, judged.name, item.value.len(), verdict);
             }
-            progress(done, done);
+            done += items.len() as u64;
+            progress(done, done + left);
+        }
+        revision.get_or_insert(pages.revision);
+        if !suspects.is_empty() {
+            let mut pages = Pages::new(auditor.root(), true);
+            while let Some((items, _)) = pages.next(kv).await? {
+                for item in &items {
+                    suspects.try_key(auditor, &String::from_utf8_lossy(&item.key), &mut tally);
+                }
+                progress(done, done);
+            }
         }
     }
-    Ok(tally.finish(revision, auditor.opens(), false))
+    Ok(tally.finish(revision.unwrap_or(0), auditor.opens(), false))
 }
 
 /// All keys below a prefix, page by page.

@@ -8,9 +8,6 @@ use coffer_types::codec::identity::identity;
 
 use crate::place::foreign;
 
-/// What a plaintext object begins with: protobuf, JSON, CBOR.
-const OBJECTS: [&[u8]; 3] = [b"k8s\0", b"{", b"\xd9\xd9\xf7"];
-
 /// Resources whose plaintext is a finding when no configuration says what should be encrypted.
 const SECRET_BY_NATURE: StoredResource<'static> = StoredResource { group: "", resource: "secrets" };
 
@@ -123,8 +120,6 @@ impl Auditor {
 
 /// What is wrong with a plaintext at this key, if anything: it is no object, or one of another key.
 fn place(key: &str, resource: StoredResource<'_>, plain: &[u8]) -> Option<Verdict> {
-    if !OBJECTS.iter().any(|start| plain.starts_with(start)) {
-        return Some(Verdict::Undecodable);
-    }
-    foreign(key, Some(resource), &identity(plain).ok()?).map(Verdict::Misplaced)
+    let Ok(object) = identity(plain) else { return Some(Verdict::Undecodable) };
+    foreign(key, Some(resource), &object).map(Verdict::Misplaced)
 }

@@ -88,7 +88,7 @@ impl World {
 
     async fn audit(&self, transformers: Option<Transformers>) -> Report {
         let auditor = Auditor::new("/registry", transformers).expect("a prefix");
-        live::audit(&self.store, &auditor, &mut |_, _| {}).await.expect("a report")
+        live::audit(&[&self.store], &auditor, &mut |_, _| {}).await.expect("a report")
     }
 }
 
@@ -280,7 +280,7 @@ async fn a_large_store_is_read_page_by_page() {
         Auditor::new("/registry", Some(transformers(&[("secrets", &format!("{gcm}, {IDENTITY}"))])))
             .expect("a prefix");
     let mut seen = Vec::new();
-    let report = live::audit(&world.store, &auditor, &mut |done, total| seen.push((done, total)))
+    let report = live::audit(&[&world.store], &auditor, &mut |done, total| seen.push((done, total)))
         .await
         .expect("a report");
     assert_eq!(report.findings.len(), 1_234);
@@ -304,7 +304,7 @@ async fn an_audit_outlives_the_revision_it_began_with() {
     };
     let auditor = Auditor::new("/registry", None).expect("a prefix");
     let mut seen = Vec::new();
-    let report = live::audit(&world.store, &auditor, &mut |done, total| {
+    let report = live::audit(&[&world.store], &auditor, &mut |done, total| {
         if seen.is_empty() {
             tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(change()));
         }

@@ -134,6 +134,7 @@ impl View {
             labels: labels.map(|(key, value)| (key.clone(), text(value))).collect(),
             fields: Vec::new(),
             custom: self.wire.selected(object).collect(),
+            needs_decoding: false,
         };
         Stored {
             namespace: stored.namespace.clone(),
@@ -387,8 +388,7 @@ impl Registry for Converted {
     }
 
     fn decode(&self, stored: &Stored) -> Result<Value, Status> {
-        let object = json::decode_untyped(&stored.bytes).map_err(|error| Status::plain(error.to_string()))?;
-        let mut object = object.object;
+        let mut object = crate::wire::decode_custom(&stored.bytes).map_err(|error| Status::plain(error.0))?;
         object.set_meta_str("resourceVersion", &stored.revision.to_string());
         Ok(object)
     }

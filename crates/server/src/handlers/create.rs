@@ -95,8 +95,7 @@ async fn store(scope: &mut Scope<'_>, mut object: Value) -> Result<Output, Statu
             Err(status) => Err(status),
         };
     }
-    let ttl = info.behaviour.ttl_seconds;
-    registry.create(&scope.namespace, &name, &object, ttl).await.map(Output::Stored)
+    registry.create(&scope.namespace, &name, &object, 0).await.map(Output::Stored)
 }
 
 /// Everything between admission's changes and the store: also how PUT and PATCH create.

@@ -19,9 +19,6 @@ const RESOURCE_VERSION_MODULUS: u64 = 1_000_000_000_000_000;
 /// How long the store is asked for its size, as upstream.
 const SIZE_PATIENCE: Duration = Duration::from_secs(1);
 
-/// The only store that there is, in upstream's numbering of several.
-const CLUSTER: &str = "etcd-0";
-
 /// Resources are found without an index, always.
 const NO_INDEX: &str = "";
 
@@ -120,14 +117,16 @@ impl StorageMetrics {
         }
         self.unreadable.replace(unreadable);
         let mut size = Counted::default();
-        // A store that does not answer has no size now.
-        tokio::select! {
-            found = storage.size() => {
-                if let Ok(bytes) = found {
-                    size.number(&[CLUSTER], bytes as f64);
+        for (number, kv) in storage.clusters().all().iter().enumerate() {
+            // A store that does not answer has no size now.
+            tokio::select! {
+                found = kv.size() => {
+                    if let Ok(bytes) = found {
+                        size.number(&[&format!("etcd-{number}")], bytes as f64);
+                    }
                 }
+                () = clock.sleep(SIZE_PATIENCE) => {}
             }
-            () = clock.sleep(SIZE_PATIENCE) => {}
         }
         self.size.replace(size);
     }
@@ -293,6 +292,18 @@ fn requests(registry: &Registry) -> Families {
                 for asked in cache.requests.iter().filter(|asked| asked.errors != 0) {
                     let labels = [asked.operation.name(), &cache.group, &cache.resource];
                     counted.number(&labels, asked.errors as f64);
+                }
+            }),
+        ),
+        (
+            registry.counter(
+                "apiserver_storage_consistency_checks_total",
+                "Comparisons of the watch cache with the store, by how they went.",
+                &["group", "resource", "status"],
+            ),
+            Show::Series(|cache, counted| {
+                for (status, count) in cache.consistency_checks.iter().filter(|(_, count)| *count != 0) {
+                    counted.number(&[&cache.group, &cache.resource, status.name()], *count as f64);
                 }
             }),
         ),

@@ -6,9 +6,6 @@
 use super::info::Behaviour;
 use super::row::{Built, PLAIN, Sub, core, status};
 
-/// An hour, upstream's default for events.
-const EVENT_TTL_SECONDS: u64 = 3600;
-
 const REVIEW: &[&str] = &["create"];
 
 const fn stream(name: &'static str, kind: &'static str) -> Sub {
@@ -53,12 +50,7 @@ const BUILT_IN: &[Built] = &[
         ..core("Endpoints", "endpoints", "endpoints", &["ep"], "core.Endpoints")
     },
     Built {
-        behaviour: Behaviour {
-            create_on_update: true,
-            go_type: "core.Event",
-            ttl_seconds: EVENT_TTL_SECONDS,
-            ..PLAIN
-        },
+        behaviour: Behaviour { create_on_update: true, go_type: "core.Event", ..PLAIN },
         ..core("Event", "events", "event", &["ev"], "core.Event")
     },
     Built {
@@ -113,12 +105,7 @@ const BUILT_IN: &[Built] = &[
     },
     Built {
         group: "events.k8s.io",
-        behaviour: Behaviour {
-            create_on_update: true,
-            go_type: "core.Event",
-            ttl_seconds: EVENT_TTL_SECONDS,
-            ..PLAIN
-        },
+        behaviour: Behaviour { create_on_update: true, go_type: "core.Event", ..PLAIN },
         ..core("Event", "events", "event", &["ev"], "core.Event")
     },
     review("authentication.k8s.io", "SelfSubjectReview", "selfsubjectreviews", "selfsubjectreview", false),

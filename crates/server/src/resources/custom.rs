@@ -279,7 +279,6 @@ impl CustomResources {
                     returns_deleted: false,
                     go_type: "",
                     offers: Offers::Custom,
-                    ttl_seconds: 0,
                 },
             };
             let wire = wires.get(info.version.as_str()).cloned().ok_or("no such version")?;

@@ -51,8 +51,6 @@ pub(crate) struct Behaviour {
     pub(crate) go_type: &'static str,
     /// What can be answered.
     pub(crate) offers: Offers,
-    /// Seconds after which stored objects end; 0 for never.
-    pub(crate) ttl_seconds: u64,
 }
 
 /// A subresource as discovery lists it.

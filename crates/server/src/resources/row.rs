@@ -39,7 +39,6 @@ pub(super) const PLAIN: Behaviour = Behaviour {
     returns_deleted: false,
     go_type: "",
     offers: Offers::BuiltIn,
-    ttl_seconds: 0,
 };
 
 pub(super) const fn status(kind: &'static str) -> Sub {

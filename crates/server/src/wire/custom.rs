@@ -216,8 +216,7 @@ impl CustomWire {
 
     /// A stored object in the served version.
     pub(super) fn read(&self, stored: &[u8]) -> Result<Value, Status> {
-        let object =
-            json::decode_untyped(stored).map_err(|error| Status::internal(error.to_string()))?.object;
+        let object = super::decode_custom(stored).map_err(Status::internal)?;
         if self.converter.is_some() {
             return Ok(object);
         }
@@ -293,7 +292,7 @@ impl CustomCodec {
 
     /// A stored object, in the version that it is stored in.
     pub(super) fn decode(&self, stored: &[u8]) -> Result<Value, String> {
-        let object = json::decode_untyped(stored).map_err(|error| error.to_string())?.object;
+        let object = super::decode_custom(stored).map_err(|error| error.0)?;
         self.0.load().stored.schemas.settle(object)
     }
 

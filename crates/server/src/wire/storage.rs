@@ -3,46 +3,38 @@
 use std::sync::Arc;
 
 use coffer_store::registry::{Attributes, ObjectCodec};
-use coffer_types::Value;
+use coffer_types::codec::stored::{self, Encoding};
 use coffer_types::codec::{DecodeError, autoscaling, definitions, json, proto, transcode};
 use coffer_types::meta::Meta as _;
 use coffer_types::schema::{self, Kind};
+use coffer_types::{SecretBytes, Value};
 
-use super::{CustomCodec, Form, events};
+use super::{CustomCodec, Form, encode, events};
+use crate::negotiate::Media;
 
 /// How the objects of one resource are stored.
 pub(crate) enum StorageCodec {
-    /// A built-in kind, as it is served.
-    BuiltIn(&'static Kind, Form),
+    /// A built-in kind, as it is served, and what it is written in unless it is always JSON.
+    BuiltIn(&'static Kind, Form, Media),
     /// A custom resource.
     Custom(Arc<CustomCodec>),
 }
 
 impl StorageCodec {
     /// The codec of a built-in kind.
-    pub(crate) fn built_in(group: &str, version: &str, kind: &str) -> Option<Self> {
+    pub(crate) fn built_in(group: &str, version: &str, kind: &str, media: Media) -> Option<Self> {
         let form = Form::of(group, version, kind);
-        schema::lookup(group, version, kind).map(|kind| Self::BuiltIn(kind, form))
+        schema::lookup(group, version, kind).map(|kind| Self::BuiltIn(kind, form, media))
     }
 }
 
 /// The served object of stored bytes.
 pub(super) fn decode(kind: &'static Kind, form: Form, stored: &[u8]) -> Result<Value, DecodeError> {
     match form {
-        Form::Same => proto::decode_enveloped(stored, Some(kind)),
-        Form::Autoscaler => proto::decode_enveloped(stored, None).map(|object| autoscaling::to_v1(&object)),
-        Form::Json => {
-            let mut object = json::decode(kind.message, stored)?.object;
-            object.set_type(&kind.api_version(), kind.kind);
-            Ok(object)
-        }
-        Form::Version(_) => {
-            // Whichever version wrote it: they are one message.
-            let mut object = proto::decode(kind.message, proto::open(stored)?.raw)?;
-            object.set_type(&kind.api_version(), kind.kind);
-            Ok(object)
-        }
-        Form::CoreEvent => proto::decode_enveloped(stored, core_event()).map(events::from_core),
+        Form::Same | Form::Version(_) | Form::Json => stored::decode(kind, stored),
+        Form::Autoscaler => stored::decode(tables(kind.group, "v2", kind.kind)?, stored)
+            .map(|object| autoscaling::to_v1(&object)),
+        Form::CoreEvent => stored::decode(core_event()?, stored).map(events::from_core),
         Form::Definition => {
             // Upstream writes v1beta1; v1 is read as well.
             let (api_version, _) = json::peek_type(stored)?;
@@ -55,8 +47,61 @@ pub(super) fn decode(kind: &'static Kind, form: Form, stored: &[u8]) -> Result<V
     }
 }
 
-fn core_event() -> Option<&'static Kind> {
-    schema::lookup("", "v1", "Event")
+fn tables(group: &str, version: &str, kind: &str) -> Result<&'static Kind, DecodeError> {
+    schema::lookup(group, version, kind).ok_or_else(|| DecodeError(format!("no schema for {kind} {version}")))
+}
+
+fn core_event() -> Result<&'static Kind, DecodeError> {
+    tables("", "v1", "Event")
+}
+
+/// The stored bytes of a served object.
+fn encode_built_in(
+    kind: &'static Kind,
+    form: Form,
+    media: Media,
+    object: &Value,
+) -> Result<Vec<u8>, DecodeError> {
+    // Whoever made the object need not have named its type.
+    let named = |kind: &'static Kind, version: &str, mut object: Value, media| {
+        object.set_type(&coffer_types::meta::api_version(kind.group, version), kind.kind);
+        encode(Some(kind), &object, media)
+    };
+    Ok(match form {
+        Form::Same if is_older_autoscaler(object) => {
+            named(kind, kind.version, autoscaling::to_v2(object), media)
+        }
+        Form::Same if media == Media::Protobuf => proto::encode_enveloped(kind, object),
+        Form::Same => named(kind, kind.version, object.clone(), media),
+        Form::Autoscaler => return Err(DecodeError("it is stored in its newer version".to_owned())),
+        Form::Json => encode(Some(kind), object, Media::Json),
+        Form::Version(version) => named(kind, version, object.clone(), media),
+        Form::CoreEvent => named(core_event()?, "v1", events::to_core(object.clone()), media),
+        Form::Definition => encode(
+            Some(tables(kind.group, "v1beta1", kind.kind)?),
+            &definitions::to_stored(object),
+            Media::Json,
+        ),
+    })
+}
+
+/// Stored bytes in the form in which they are looked at without being decoded: the message of `tables`, or JSON.
+/// `None` when they are in it.
+fn usual_form(tables: Option<&'static Kind>, stored: &[u8]) -> Result<Option<SecretBytes>, DecodeError> {
+    Ok(Some(SecretBytes::new(match tables {
+        Some(kind) if stored::is_message_of(kind, stored) => return Ok(None),
+        None if Encoding::of(stored) == Encoding::Json => return Ok(None),
+        Some(kind) => proto::encode_enveloped(kind, &stored::decode(kind, stored)?),
+        None => encode(None, &decode_custom(stored)?, Media::Json),
+    })))
+}
+
+/// A custom resource as it was stored. None is protobuf: that would be an object of another resource.
+pub(crate) fn decode_custom(stored: &[u8]) -> Result<Value, DecodeError> {
+    match Encoding::of(stored) {
+        Encoding::Cbor => stored::decode_untyped(stored),
+        _ => Ok(json::decode_untyped(stored)?.object),
+    }
 }
 
 /// Both versions of the kind have one store, whose codec is the newer's.
@@ -67,41 +112,15 @@ fn is_older_autoscaler(object: &Value) -> bool {
 impl ObjectCodec for StorageCodec {
     fn decode(&self, stored: &[u8]) -> Result<Value, String> {
         match self {
-            Self::BuiltIn(kind, form) => decode(kind, *form, stored).map_err(|error| error.0),
+            Self::BuiltIn(kind, form, _) => decode(kind, *form, stored).map_err(|error| error.0),
             Self::Custom(codec) => codec.decode(stored),
         }
     }
 
     fn encode(&self, object: &Value) -> Result<Vec<u8>, String> {
         match self {
-            Self::BuiltIn(kind, Form::Same) if is_older_autoscaler(object) => {
-                Ok(proto::encode_enveloped(kind, &autoscaling::to_v2(object)))
-            }
-            Self::BuiltIn(kind, Form::Same) => Ok(proto::encode_enveloped(kind, object)),
-            Self::BuiltIn(_, Form::Autoscaler) => Err("it is stored in its newer version".to_owned()),
-            Self::BuiltIn(kind, Form::Json) => {
-                let mut out = Vec::with_capacity(1024);
-                json::encode_line(kind.message, object, &mut out);
-                Ok(out)
-            }
-            Self::BuiltIn(kind, Form::Version(version)) => {
-                let mut out = Vec::with_capacity(256);
-                let api_version = coffer_types::meta::api_version(kind.group, version);
-                proto::wrap(&mut out, &api_version, kind.kind, |out| {
-                    proto::encode(kind.message, object, out);
-                });
-                Ok(out)
-            }
-            Self::BuiltIn(_, Form::CoreEvent) => {
-                let kind = core_event().ok_or("no schema for Event")?;
-                Ok(proto::encode_enveloped(kind, &events::to_core(object.clone())))
-            }
-            Self::BuiltIn(kind, Form::Definition) => {
-                let tables =
-                    schema::lookup(kind.group, "v1beta1", kind.kind).ok_or("no schema of what is stored")?;
-                let mut out = Vec::with_capacity(4096);
-                json::encode_line(tables.message, &definitions::to_stored(object), &mut out);
-                Ok(out)
+            Self::BuiltIn(kind, form, media) => {
+                encode_built_in(kind, *form, *media, object).map_err(|error| error.0)
             }
             Self::Custom(codec) => codec.encode(object),
         }
@@ -109,13 +128,15 @@ impl ObjectCodec for StorageCodec {
 
     fn attributes(&self, stored: &[u8]) -> Result<Attributes, String> {
         let (tables, more) = match self {
-            Self::BuiltIn(kind, Form::Same | Form::Version(_)) => (Some(*kind), selectable(kind.kind)),
-            Self::BuiltIn(_, Form::CoreEvent) => (core_event(), selectable("Event")),
-            Self::BuiltIn(_, Form::Definition | Form::Json | Form::Autoscaler) | Self::Custom(_) => {
+            Self::BuiltIn(kind, Form::Same | Form::Version(_), _) => (Some(*kind), selectable(kind.kind)),
+            Self::BuiltIn(_, Form::CoreEvent, _) => (core_event().ok(), selectable("Event")),
+            Self::BuiltIn(_, Form::Definition | Form::Json | Form::Autoscaler, _) | Self::Custom(_) => {
                 (None, &[] as Selectable)
             }
         };
         let paths: Vec<&[&str]> = more.iter().map(|(_, path)| *path).collect();
+        let usual = usual_form(tables, stored).map_err(|error| error.0)?;
+        let stored = usual.as_ref().map_or(stored, SecretBytes::expose);
         let found = transcode::attributes(tables, stored, &paths).map_err(|error| error.0)?;
         let mut fields: Vec<(&'static str, String)> =
             more.iter().zip(found.fields).map(|((name, path), text)| (*name, or_false(path, text))).collect();
@@ -124,7 +145,7 @@ impl ObjectCodec for StorageCodec {
             Self::BuiltIn(..) => Box::default(),
             Self::Custom(codec) => codec.selected(stored),
         };
-        Ok(Attributes { labels: found.labels, fields, custom })
+        Ok(Attributes { labels: found.labels, fields, custom, needs_decoding: usual.is_some() })
     }
 }
 

@@ -124,6 +124,7 @@ pub(crate) async fn server_of(
     let kv = Embedded::in_memory(EmbeddedOptions::new(clock.clone())).await.expect("a store in memory");
     let storage = Storage::new(Arc::new(kv), clock.clone(), "/registry", Box::new(|_, _| Arc::new(Identity)));
     let foundation = Foundation::open(ApiServerConfig {
+        writing: Default::default(),
         storage,
         clock: clock.clone(),
         random: Arc::new(SystemRandom::new()),
@@ -216,6 +217,7 @@ pub(crate) async fn secured_over(
     let mut files = Files::new();
     pki::complete(&mut files, &Wanted::default(), clock.now()).expect("keys");
     let config = ApiServerConfig {
+        writing: Default::default(),
         storage,
         clock: clock.clone(),
         random: random.clone(),

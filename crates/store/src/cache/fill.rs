@@ -1,7 +1,7 @@
 //! The task that fills a cache: lists, then follows.
 //!
-//! A watch that breaks is taken up again where it ended. Only when the store no
-//! longer has the changes in between is everything listed anew.
+//! A watch that breaks is taken up again where it ended. Everything is listed anew only when the store no
+//! longer has the changes in between, or is no longer the one that was followed.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::future::{OptionFuture, join};
 use futures::{FutureExt as _, StreamExt as _};
 
+use super::consistency::DIFFERS;
 use super::snapshot::Slot;
 use super::{Arrived, Cache};
 use crate::kv::{
@@ -56,7 +57,10 @@ async fn fill_for_ever(cache: &Cache) {
         match list(cache).await {
             Ok((slots, revision)) => {
                 cache.refill(slots, revision, cache.clock().monotonic().saturating_sub(began));
-                let error = follow(cache, revision).await;
+                let error = tokio::select! {
+                    error = follow(cache, revision) => error,
+                    () = cache.discarded() => KvError::Other(DIFFERS.to_owned()),
+                };
                 tracing::warn!(resource = cache.objects.resource.name, %error, "the watch cache is filled anew");
                 cache.failed(error.to_string());
             }
@@ -69,15 +73,15 @@ async fn fill_for_ever(cache: &Cache) {
     }
 }
 
+/// All keys of the resource.
+pub(super) fn everything(cache: &Cache) -> RangeRequest {
+    let root = Bytes::copy_from_slice(cache.objects.keys.root().as_bytes());
+    RangeRequest { end: crate::kv::prefix_end(&root), start: root, ..RangeRequest::default() }
+}
+
 /// Everything at one revision, in order.
 async fn list(cache: &Cache) -> Result<(Vec<Slot>, Revision), KvError> {
-    let root = Bytes::copy_from_slice(cache.objects.keys.root().as_bytes());
-    let mut request = RangeRequest {
-        end: crate::kv::prefix_end(&root),
-        start: root,
-        limit: FIRST_PAGE,
-        ..RangeRequest::default()
-    };
+    let mut request = RangeRequest { limit: FIRST_PAGE, ..everything(cache) };
     let mut slots = Vec::new();
     let mut page = range(cache, &request).await?;
     request.revision = page.revision;
@@ -118,22 +122,26 @@ async fn open(cache: &Cache, page: &[KeyValue], slots: &mut Vec<Slot>) {
 
 /// Follows the changes after `revision` until that is not possible any more.
 async fn follow(cache: &Cache, mut revision: Revision) -> KvError {
-    loop {
-        let error = match follow_once(cache, &mut revision).await {
-            error @ (KvError::Compacted(_) | KvError::FutureRevision) => return error,
-            error => error,
-        };
+    let mut error = follow_once(cache, &mut revision).await;
+    while !matches!(error, KvError::Compacted(_) | KvError::FutureRevision) {
         // What is cached stays readable meanwhile: it is as fresh as it was.
         tracing::debug!(resource = cache.objects.resource.name, %error, "the watch of the store is taken up again");
         cache.clock().sleep(RETRY).await;
+        // A store that comes back from a backup takes a watch of a revision that it has not reached, and is silent.
+        error = match cache.is_as_stored().await {
+            Ok(true) => follow_once(cache, &mut revision).await,
+            Ok(false) => return KvError::Other(DIFFERS.to_owned()),
+            Err(error) => error,
+        };
     }
+    error
 }
 
 async fn follow_once(cache: &Cache, revision: &mut Revision) -> KvError {
-    let root = Bytes::copy_from_slice(cache.objects.keys.root().as_bytes());
+    let RangeRequest { start, end, .. } = everything(cache);
     let request = WatchRequest {
-        end: crate::kv::prefix_end(&root),
-        start: root,
+        start,
+        end,
         from: *revision + 1,
         // The cache knows what was there before.
         previous: false,

@@ -8,6 +8,7 @@
 //! upstream: it stays in the cache as what it is, reads that would include it fail
 //! naming it, and all others are served.
 
+mod consistency;
 mod fill;
 pub(crate) mod history;
 pub(crate) mod list;
@@ -16,6 +17,7 @@ mod statistics;
 pub(crate) mod watch;
 pub(crate) mod watchers;
 
+pub use self::consistency::CHECK_PERIOD;
 pub(crate) use self::fill::after as fill_after;
 pub use self::fill::{FIRST_PAGE, PAGE, PAGE_BYTES};
 pub use self::history::{HISTORY_WINDOW, MAX_HISTORY, MAX_QUEUED, MAX_UNDONE, MIN_HISTORY};
@@ -65,6 +67,8 @@ pub(crate) struct Cache {
 pub(crate) struct State {
     /// Whether the cache has been filled and followed since.
     pub(crate) ready: bool,
+    /// How often it has been filled.
+    fillings: u64,
     /// Since when it is not ready (monotonic).
     unready_since: Duration,
     /// Why filling failed last.
@@ -94,6 +98,7 @@ impl Cache {
         let cache = Arc::new(Self {
             state: RwLock::new(State {
                 ready: false,
+                fillings: 0,
                 unready_since: shared.clock.monotonic(),
                 last_error: None,
                 objects: Snapshot::default(),
@@ -235,10 +240,10 @@ impl Cache {
         state.revision = revision;
         state.history.reset(revision);
         state.ready = true;
+        state.fillings += 1;
         state.last_error = None;
         self.unreadable.store(unreadable, Ordering::Relaxed);
-        drop(state);
-        drop(watchers);
+        // Under the lock, as a cache is discarded: the two must be told in their order.
         self.reached.send_replace(Reached { ready: true, revision });
     }
 
@@ -307,7 +312,7 @@ impl Cache {
         self.objects.counts.dispatched.add(changes.len());
         watchers.dispatched = watchers.dispatched.max(revision);
         drop(watchers);
-        self.reached.send_replace(Reached { ready: true, revision });
+        self.reached.send_modify(|reached| reached.revision = revision);
     }
 
     /// Nothing else has happened up to `revision`.

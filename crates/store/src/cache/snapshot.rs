@@ -8,7 +8,6 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use crate::key::compare_tail;
-#[cfg(test)]
 use crate::kv::Revision;
 use crate::registry::Stored;
 use crate::registry::objects::Unreadable;
@@ -61,7 +60,6 @@ impl Slot {
     }
 
     /// Revision of the last change.
-    #[cfg(test)]
     pub(crate) fn revision(&self) -> Revision {
         match self {
             Self::Good(stored) => stored.revision,

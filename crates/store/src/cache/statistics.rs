@@ -2,7 +2,7 @@
 
 use super::Cache;
 use super::snapshot::Snapshot;
-use crate::statistics::Statistics;
+use crate::statistics::{Consistency, Statistics};
 
 impl Cache {
     pub(crate) fn statistics(&self) -> Statistics {
@@ -28,6 +28,8 @@ impl Cache {
             initial_events: counts.initial_events.get(),
             terminated_watchers: counts.terminated_watchers.get(),
             dispatch: counts.dispatch.observed(),
+            consistency_checks: Consistency::ALL
+                .map(|found| (found, counts.consistency_checks[found as usize].get())),
             consistent_reads: counts.consistent_reads(),
             read_waits: counts.read_waits.observed(),
             requests: counts.requests(),

@@ -13,6 +13,7 @@ use super::{Findings, ObjectCodec, Stored};
 use crate::key::{KeySpace, ObjectKey};
 use crate::kv::{KeyValue, Revision, SharedValue};
 use crate::statistics::Counts;
+use crate::stored_resource::StoredResource;
 
 /// How the objects of one resource are named, encoded and encrypted.
 pub(crate) struct Objects {
@@ -59,7 +60,8 @@ impl Objects {
         codec: Arc<dyn ObjectCodec>,
         in_use: Arc<InUse>,
     ) -> Self {
-        let sealing = Sealing::new(in_use, &resource.group, &resource.name);
+        let stored = StoredResource::of(&resource.group, &resource.name);
+        let sealing = Sealing::new(in_use, stored.group, stored.resource);
         Self { resource, keys, counts: Counts::default(), codec, sealing }
     }
 

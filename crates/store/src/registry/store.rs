@@ -9,7 +9,7 @@ use futures::StreamExt as _;
 use futures::stream;
 
 use super::error::{Resource, from_kv, is_too_large_resource_version};
-use super::lease::Leases;
+use super::lease::{Leases, Reuse};
 use super::objects::Objects;
 use super::range::{self, RangeList};
 use super::sealing::InUse;
@@ -26,7 +26,7 @@ use crate::continue_token::{ContinueToken, LATEST};
 use crate::key::{KeyError, KeyRange, KeySpace, ObjectKey, Origin};
 use crate::kv::{KvError, Revision};
 use crate::shared::Shared;
-use crate::statistics::{Listed, Operation, Statistics};
+use crate::statistics::{Consistency, Listed, Operation, Statistics};
 
 /// What a store is made for.
 pub struct ResourceConfig {
@@ -69,13 +69,14 @@ impl Store {
         etcd_prefix: &str,
         in_use: Arc<InUse>,
         shared: Arc<Shared>,
+        reuse: Arc<Reuse>,
     ) -> Result<Arc<Self>, KeyError> {
         let keys =
             KeySpace::new(etcd_prefix, &config.group, &config.resource, config.origin, config.namespaced)?;
         let resource = Resource { group: config.group, name: config.resource };
         let objects = Arc::new(Objects::new(resource, keys, config.codec, in_use));
         Ok(Arc::new(Self {
-            leases: Leases::new(shared.kv.clone(), shared.clock.clone(), shared.lease_objects.clone()),
+            leases: Leases::new(shared.kv.clone(), shared.clock.clone(), reuse),
             cache: Cache::start(objects.clone(), shared.clone()),
             objects,
             shared,
@@ -91,6 +92,11 @@ impl Store {
     /// Stops the cache and ends all watches.
     pub fn close(&self) {
         self.cache.close();
+    }
+
+    /// Holds the cache against the store; one that differs is filled anew.
+    pub async fn check_cache(&self) -> Consistency {
+        self.cache.check().await
     }
 
     /// Where the resource's objects lie.
@@ -127,9 +133,17 @@ impl Store {
     }
 
     /// The current revision; requests that come together share one round trip.
+    ///
+    /// A cache that is ahead of it has followed a store that was put back to a backup since, and is filled anew first.
     async fn current_revision(&self) -> Result<Revision, Status> {
+        let before = self.cache.position();
         let answer = self.shared.round_trips.current();
-        self.request(Operation::CurrentRevision, answer).await.map_err(from_kv)
+        let current = self.request(Operation::CurrentRevision, answer).await.map_err(from_kv)?;
+        if current < before.revision {
+            self.cache.discard(before);
+            self.cache.wait_ready().await?;
+        }
+        Ok(current)
     }
 
     /// An object as it is now. The store tells when its key was last changed, in one round trip with

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use coffer_types::time::Clock;
 
 use super::{
-    ConsistentReads, DISPATCH_SECONDS, FILL_SECONDS, Histogram, Lists, Operation, REQUEST_SECONDS, Requests,
-    WAIT_SECONDS,
+    Consistency, ConsistentReads, DISPATCH_SECONDS, FILL_SECONDS, Histogram, Lists, Operation,
+    REQUEST_SECONDS, Requests, WAIT_SECONDS,
 };
 use crate::kv::KvError;
 
@@ -26,6 +26,7 @@ pub(crate) struct Counts {
     pub(crate) terminated_watchers: Counter,
     pub(crate) dispatch: Histogram,
     pub(crate) read_waits: Histogram,
+    pub(crate) consistency_checks: [Counter; Consistency::ALL.len()],
     consistent: [Counter; 4],
 }
 
@@ -76,6 +77,7 @@ impl Default for Counts {
             terminated_watchers: Counter::default(),
             dispatch: Histogram::new(DISPATCH_SECONDS),
             read_waits: Histogram::new(WAIT_SECONDS),
+            consistency_checks: Default::default(),
             consistent: Default::default(),
         }
     }

@@ -99,6 +99,31 @@ pub struct ConsistentReads {
     pub fallback_failed: u64,
 }
 
+/// How a comparison of a watch cache with the store went.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Consistency {
+    /// They hold the same.
+    Success,
+    /// They differ.
+    Failure,
+    /// They could not be compared.
+    Error,
+}
+
+impl Consistency {
+    /// All of them; the place of one is its number.
+    pub const ALL: [Self; 3] = [Self::Success, Self::Failure, Self::Error];
+
+    /// As upstream's metric names it.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Success => "success",
+            Self::Failure => "failure",
+            Self::Error => "error",
+        }
+    }
+}
+
 /// A resource in numbers; those that count do so since the resource was opened.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Statistics {
@@ -134,6 +159,8 @@ pub struct Statistics {
     pub terminated_watchers: u64,
     /// Seconds from a change's arrival until a watch took it.
     pub dispatch: Observed,
+    /// How many comparisons with the store went which way.
+    pub consistency_checks: [(Consistency, u64); Consistency::ALL.len()],
     /// Consistent lists.
     pub consistent_reads: ConsistentReads,
     /// Seconds that reads waited for the cache to be fresh; those that need not wait are not in it.

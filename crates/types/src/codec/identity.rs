@@ -1,9 +1,9 @@
 //! Who a stored object says that it is, for kinds with and without a table.
 
 use super::json::{Node, parse};
-use super::proto::{self, MAGIC};
+use super::stored::{self, Encoding};
 use super::wire::Reader;
-use super::{DecodeError, text};
+use super::{DecodeError, proto, text};
 
 /// `apiVersion`, `kind` and the two names; "" where there is none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -18,34 +18,43 @@ pub struct Identity {
     pub name: String,
 }
 
-/// Reads the identity of an object as it is stored: an envelope of protobuf, or JSON.
+/// Reads the identity of an object as it is stored, in any encoding.
 ///
 /// In every kind's message the metadata is field 1, and in it the name is field 1 and the
 /// namespace field 3, so the kind itself need not be known.
 pub fn identity(stored: &[u8]) -> Result<Identity, DecodeError> {
-    if stored.starts_with(MAGIC) {
-        let envelope = proto::open(stored)?;
-        let mut found =
-            Identity { api_version: envelope.api_version, kind: envelope.kind, ..Identity::default() };
-        let mut object = Reader::new(envelope.raw, "Unknown");
-        while let Some(entry) = object.next()? {
-            if let (1, Some(metadata)) = (entry.number, entry.bytes()) {
-                read_metadata(metadata, &mut found)?;
-            }
-        }
-        return Ok(found);
+    match Encoding::of(stored) {
+        Encoding::Protobuf => of_envelope(stored),
+        Encoding::Base64 => identity(stored::unwrapped(stored)?.expose()),
+        Encoding::Json => Ok(of_tree(&parse(stored)?)),
+        Encoding::Cbor | Encoding::Yaml => Ok(of_tree(&Node::from_value(&stored::decode_untyped(stored)?))),
     }
-    let node = parse(stored)?;
+}
+
+fn of_envelope(stored: &[u8]) -> Result<Identity, DecodeError> {
+    let envelope = proto::open(stored)?;
+    let mut found =
+        Identity { api_version: envelope.api_version, kind: envelope.kind, ..Identity::default() };
+    let mut object = Reader::new(envelope.raw, "Unknown");
+    while let Some(entry) = object.next()? {
+        if let (1, Some(metadata)) = (entry.number, entry.bytes()) {
+            read_metadata(metadata, &mut found)?;
+        }
+    }
+    Ok(found)
+}
+
+fn of_tree(node: &Node<'_>) -> Identity {
     let words = |path: &[&str]| match node.at(path) {
         Some(Node::String(text)) => text.clone().into_owned(),
         _ => String::new(),
     };
-    Ok(Identity {
+    Identity {
         api_version: words(&["apiVersion"]),
         kind: words(&["kind"]),
         namespace: words(&["metadata", "namespace"]),
         name: words(&["metadata", "name"]),
-    })
+    }
 }
 
 fn read_metadata(metadata: &[u8], found: &mut Identity) -> Result<(), DecodeError> {

@@ -11,12 +11,14 @@
 use std::fmt;
 
 pub mod autoscaling;
+mod cbor;
 pub mod definitions;
 pub mod identity;
 pub mod json;
 pub mod limits;
 pub mod proto;
 pub mod quantity;
+pub mod stored;
 pub mod text;
 pub mod times;
 pub mod transcode;

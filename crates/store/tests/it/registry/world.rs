@@ -447,7 +447,7 @@ impl ObjectCodec for Json {
         Ok(Attributes {
             labels: labels.map(|(k, v)| (k.clone(), v.as_str().unwrap_or_default().to_owned())).collect(),
             fields: vec![("spec.nodeName", object.str_at(&["spec", "nodeName"]).to_owned())],
-            custom: Box::default(),
+            ..Attributes::default()
         })
     }
 }

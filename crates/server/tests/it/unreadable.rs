@@ -97,7 +97,7 @@ async fn k21_one_corrupt_of_ten_is_named_and_can_be_deleted_unread() {
         "StorageError: corrupt object, Code: 7, Key: /registry/secrets/default/s3, ResourceVersion: 0, \
          AdditionalErrorMsg: {CORRUPT}"
     );
-    assert_eq!(list["reason"], "StoreReadError");
+    assert_eq!(list["reason"], "StorageReadError");
     assert_eq!(message(&list), format!("failed to read one or more secrets from the storage: {corrupt}"));
     let cause = json!([{
         "reason": "UnexpectedServerResponse", "message": corrupt, "field": "/registry/secrets/default/s3"
@@ -195,7 +195,7 @@ async fn k21_one_corrupt_of_ten_is_named_and_can_be_deleted_unread() {
     assert_eq!((answer.code, answer.json()), (200, success));
     assert_eq!(raw(&kv, "s3").await, None);
     let event = watch.next().await.expect("an event");
-    assert_eq!((&event["type"], &event["object"]["reason"]), (&json!("ERROR"), &json!("StoreReadError")));
+    assert_eq!((&event["type"], &event["object"]["reason"]), (&json!("ERROR"), &json!("StorageReadError")));
     assert_eq!(admin.get(SECRETS).await.json()["items"].as_array().map(Vec::len), Some(9));
     metrics_with_unreadable(&admin, 0).await;
 }

@@ -102,7 +102,7 @@ impl ReadError {
         match self {
             Self::Transform(_) => Status::new(
                 500,
-                "StoreReadError",
+                "StorageReadError",
                 format!("saw a DELETED event, but object data is corrupt - {self}"),
             ),
             Self::Decode { .. } => Status::internal(self),
@@ -134,7 +134,7 @@ impl UnreadableList {
             message.push_str(&format!(" (and {} more)", self.found.len() - 1));
         }
         let mut status =
-            Status::new(500, "StoreReadError", message).about(&resource.group, &resource.name, "list");
+            Status::new(500, "StorageReadError", message).about(&resource.group, &resource.name, "list");
         status = status.with_internal(cause);
         for (key, error) in &self.found {
             status = status.with_cause("UnexpectedServerResponse", corrupt(key, error).to_string(), key);
@@ -262,7 +262,7 @@ mod tests {
             assert!(!list.push(format!("/registry/secrets/ns/{name}"), error));
         }
         let status = list.finish(&resource).expect_err("unreadable");
-        assert_eq!((status.code, &*status.reason), (500, "StoreReadError"));
+        assert_eq!((status.code, &*status.reason), (500, "StorageReadError"));
         assert_eq!(
             status.message,
             "failed to read one or more secrets from the storage: StorageError: corrupt object, Code: 7, \

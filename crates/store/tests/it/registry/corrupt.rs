@@ -54,7 +54,7 @@ pub(crate) async fn k21_k23_transformation_failure(world: World) {
     );
     for at in [ReadAt::Latest, ReadAt::Any, ReadAt::Exact(revision)] {
         let error = world.store.list(ListRequest { at, ..list("") }).await.expect_err("unreadable");
-        assert_eq!((error.code, &*error.reason), (500, "StoreReadError"));
+        assert_eq!((error.code, &*error.reason), (500, "StorageReadError"));
         assert_eq!(error.message, expected);
         let details = error.details.expect("details");
         assert_eq!((details.kind.as_str(), details.name.as_str()), ("pods", "list"));
@@ -161,7 +161,7 @@ pub(crate) async fn an_unreadable_change_ends_only_the_watches_that_would_see_it
     assert_eq!(one.shown(1).await, [format!("MODIFIED {}", show_stored(&updated))]);
     // A new watch of the present state is told as well.
     let mut state = world.watch(watch("ns", None)).await;
-    assert_eq!(state.next().await.expect_err("unreadable").reason, "StoreReadError");
+    assert_eq!(state.next().await.expect_err("unreadable").reason, "StorageReadError");
     state.ended().await;
     let mut state = world.watch(watch("other", None)).await;
     assert_eq!(state.shown(1).await, [format!("ADDED {}", show_stored(&elsewhere))]);
@@ -174,7 +174,7 @@ pub(crate) async fn watch_with_unsafe_delete(world: World) {
     let mut watching = world.watch(watch("ns", Some(revision))).await;
     world.store.delete_unreadable("ns", "bad", false).await.expect("removed");
     let error: Status = watching.next().await.expect_err("unknown content");
-    assert_eq!((error.code, &*error.reason), (500, "StoreReadError"));
+    assert_eq!((error.code, &*error.reason), (500, "StorageReadError"));
     assert_eq!(error.message, format!("saw a DELETED event, but object data is corrupt - {REFUSED}"));
     watching.ended().await;
 }

@@ -8,7 +8,7 @@ use coffer_types::validation::field::{FieldError, FieldErrors, aggregate};
 ///
 /// `Display` is upstream's text, which names the field and the rule, but not always
 /// the file; `file` does.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct ConfigError {
     /// The file, as the caller named it.
     pub file: String,
@@ -16,8 +16,8 @@ pub struct ConfigError {
     pub problem: Problem,
 }
 
-/// What is wrong with a configuration. No text holds bytes of a key.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// What is wrong with a configuration. It is shown through [`ConfigError`] alone, which takes keys out.
+#[derive(Clone, PartialEq, Eq)]
 pub enum Problem {
     /// There is nothing in it.
     Empty,
@@ -53,15 +53,50 @@ impl fmt::Display for ConfigError {
                 )
             }
             Problem::Decode(text) => {
-                write!(formatter, "error while parsing file: error decoding {WHAT} {file:?}: {text}")
+                write!(
+                    formatter,
+                    "error while parsing file: error decoding {WHAT} {file:?}: {}",
+                    redacted(text)
+                )
             }
             Problem::Kind(kind) => {
-                write!(formatter, "error while parsing file: got unexpected config type: {kind}")
+                write!(formatter, "error while parsing file: got unexpected config type: {}", redacted(kind))
             }
-            Problem::Invalid(errors) => write!(formatter, "error while parsing file: {}", aggregate(errors)),
-            Problem::Build(text) => write!(formatter, "error while building transformers: {text}"),
+            Problem::Invalid(errors) => {
+                write!(formatter, "error while parsing file: {}", redacted(&aggregate(errors)))
+            }
+            Problem::Build(text) => {
+                write!(formatter, "error while building transformers: {}", redacted(text))
+            }
         }
     }
 }
 
 impl std::error::Error for ConfigError {}
+
+impl fmt::Debug for ConfigError {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, formatter)
+    }
+}
+
+/// Digits of base64 from which on a text may be most of a key; the shortest key has 24.
+const KEY_DIGITS: usize = 16;
+
+/// A text without what looks like a key. One typo makes a key the name of a field, of an anchor or of a
+/// provider, and errors quote those.
+fn redacted(text: &str) -> String {
+    let is_digit = |digit: char| digit.is_ascii_alphanumeric() || "+/=".contains(digit);
+    let pieces = text.split_inclusive(|other| !is_digit(other)).flat_map(|piece| {
+        let (run, rest) = piece.split_at(piece.find(|other| !is_digit(other)).unwrap_or(piece.len()));
+        [if KEY_DIGITS <= run.len() && !is_words(run) { "REDACTED" } else { run }, rest]
+    });
+    pieces.collect()
+}
+
+/// Whether it reads like `Kind=EncryptionConfiguration` or a path: base64 has a capital every few digits.
+fn is_words(run: &str) -> bool {
+    let run = run.replace("KMS", "").replace("AES", "");
+    let others = run.bytes().filter(|byte| !byte.is_ascii_lowercase() && !b"/=".contains(byte)).count();
+    others * 5 <= run.len() && !run.ends_with('=')
+}

@@ -60,3 +60,31 @@ fn test_kms_provider_name() {
     check("v1", "v1", Reload::Automatic, true);
     check("v2", "v1", Reload::Automatic, true);
 }
+
+#[test]
+fn no_typo_brings_a_key_into_an_error() {
+    const HEAD: &str = "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources:\n\
+                        - resources: [secrets]\n  providers:\n  - aesgcm:";
+    let mut refused = 0;
+    for key in [KEY, "r5qWx/0b+Lk3mZpa7TuvQw==", "hq3Zt/abLmnoP+qr8Stuv0wxYzabCdef"] {
+        for keys in
+            [" {keys: [{name: a, secret: %}]}\n", "\n      keys:\n      - name: a\n        secret: %\n"]
+        {
+            for at in 0..keys.len() {
+                for typed in
+                    ["", " ", ":", ": ", "*", "&", "!", "!!int ", ",", "\n", "\"", "[", "{", "? ", "- "]
+                {
+                    for rest in [&keys[at..], &keys[at + 1..]] {
+                        let typo = format!("{}{typed}{rest}", &keys[..at]);
+                        let Err(error) = build(&format!("{HEAD}{}", typo.replace('%', key))) else {
+                            continue;
+                        };
+                        assert!(!format!("{error} {error:?}").contains(&key[6..14]), "{typo:?}");
+                        refused += 1;
+                    }
+                }
+            }
+        }
+    }
+    assert!(1000 < refused, "{refused}");
+}

@@ -26,6 +26,11 @@ impl<'k> StoredResource<'k> {
         }
     }
 
+    /// Not so what kube-apiserver notes for itself: it encrypts none of that, not under `*.*` either.
+    pub fn has_api(&self) -> bool {
+        !(self.group.is_empty() && matches!(self.resource, "ranges" | "masterleases" | "peerserverleases"))
+    }
+
     /// Whether this is how `text` is written.
     pub fn is(&self, text: &str) -> bool {
         match text.split_once('.') {

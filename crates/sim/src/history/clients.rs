@@ -222,7 +222,7 @@ pub async fn follow(
                     from = events.last().map_or(from, |event| event.kv.mod_revision + 1);
                 }
             }
-            part.messages.push((recorder.now(), message));
+            part.messages.push((recorder.watched(&message), message));
             if random.one_in(200) {
                 break;
             }

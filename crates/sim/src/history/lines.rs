@@ -6,7 +6,8 @@ use std::io::Write;
 
 use bytes::Bytes;
 use coffer_store::kv::{
-    Compare, KeyValue, Op, OpResponse, RangeRequest, RangeResponse, SharedValue, Txn, TxnResponse,
+    Compare, KeyValue, KvEvent, Op, OpResponse, RangeRequest, RangeResponse, SharedValue, Txn, TxnResponse,
+    WatchMessage,
 };
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -36,15 +37,30 @@ impl<W: Write + Send> Listener for Lines<W> {
     fn ended(&self, id: u64, outcome: &Outcome) {
         self.line(&json!([id, outcome_to(outcome)]));
     }
+
+    fn watched(&self, message: &WatchMessage) {
+        let event =
+            |event: &KvEvent| json!([kv_to(&event.kv), event.previous.as_ref().map(kv_to), event.deleted]);
+        self.line(&match message {
+            WatchMessage::Created(revision) => json!(["created", revision]),
+            WatchMessage::Progress(revision) => json!(["progress", revision]),
+            WatchMessage::Events(events) => json!(["events", Vec::from_iter(events.iter().map(event))]),
+        });
+    }
 }
 
-/// The calls of `lines`, at times from `from` on; `client` tells those of several processes apart.
+/// The calls of `lines`, and what the one watcher of that process was told, at times from `from` on.
 /// A call without an end is one whose outcome is unknown; the store was in the process that ended,
 /// so that it cannot happen later than the last line. Gives the time after it.
 ///
 /// # Panics
 /// When a line that is not the last is no line of a history.
-pub fn read_lines(lines: &[String], from: u64, calls: &mut Vec<Call>) -> u64 {
+pub fn read_lines(
+    lines: &[String],
+    from: u64,
+    calls: &mut Vec<Call>,
+    watched: &mut Vec<(u64, WatchMessage)>,
+) -> u64 {
     let mut begun: BTreeMap<u64, Call> = BTreeMap::new();
     let mut time = from;
     for line in lines {
@@ -52,7 +68,11 @@ pub fn read_lines(lines: &[String], from: u64, calls: &mut Vec<Call>) -> u64 {
             assert_eq!(Some(line), lines.last(), "only the last line may be torn");
             break;
         };
-        let id = line[0].as_u64().expect("a number");
+        let Some(id) = line[0].as_u64() else {
+            watched.push((time, message_from(&line)));
+            time += 1;
+            continue;
+        };
         if line.get(2).is_some() {
             let client = line[1].as_u64().expect("a number") as usize;
             let request = request_from(&line[2]);
@@ -225,16 +245,20 @@ fn outcome_from(value: &Value) -> Outcome {
     }
 }
 
+fn message_from(line: &Value) -> WatchMessage {
+    match line[0].as_str() {
+        Some("created") => WatchMessage::Created(int(&line[1])),
+        Some("progress") => WatchMessage::Progress(int(&line[1])),
+        _ => WatchMessage::Events(list(&line[1], |event| KvEvent {
+            kv: kv_from(&event[0]),
+            previous: event[1].is_array().then(|| kv_from(&event[1])),
+            deleted: flag(&event[2]),
+        })),
+    }
+}
+
 fn found_to(found: &RangeResponse) -> Value {
-    let items: Vec<_> = found
-        .items
-        .iter()
-        .map(|kv| {
-            let numbers = [kv.create_revision, kv.mod_revision, kv.version, kv.lease];
-            json!([text(&kv.key), text(&kv.value), numbers])
-        })
-        .collect();
-    json!([found.revision, found.count, found.more, items])
+    json!([found.revision, found.count, found.more, Vec::from_iter(found.items.iter().map(kv_to))])
 }
 
 fn found_from(value: &Value) -> RangeResponse {
@@ -242,13 +266,21 @@ fn found_from(value: &Value) -> RangeResponse {
         revision: int(&value[0]),
         count: int(&value[1]),
         more: flag(&value[2]),
-        items: list(&value[3], |item| KeyValue {
-            key: bytes(&item[0]),
-            value: bytes(&item[1]),
-            create_revision: int(&item[2][0]),
-            mod_revision: int(&item[2][1]),
-            version: int(&item[2][2]),
-            lease: int(&item[2][3]),
-        }),
+        items: list(&value[3], kv_from),
+    }
+}
+
+fn kv_to(kv: &KeyValue) -> Value {
+    json!([text(&kv.key), text(&kv.value), [kv.create_revision, kv.mod_revision, kv.version, kv.lease]])
+}
+
+fn kv_from(item: &Value) -> KeyValue {
+    KeyValue {
+        key: bytes(&item[0]),
+        value: bytes(&item[1]),
+        create_revision: int(&item[2][0]),
+        mod_revision: int(&item[2][1]),
+        version: int(&item[2][2]),
+        lease: int(&item[2][3]),
     }
 }

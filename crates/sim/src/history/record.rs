@@ -81,6 +81,8 @@ pub trait Listener: Send + Sync {
     fn begins(&self, id: u64, client: usize, request: &Request);
     /// Its answer is there.
     fn ended(&self, id: u64, outcome: &Outcome);
+    /// A watch has been told something.
+    fn watched(&self, message: &WatchMessage);
 }
 
 impl Recorder {
@@ -139,6 +141,14 @@ impl Recorder {
         let returned = self.now();
         self.note(Call { client, invoked, returned, request, outcome: outcome.clone() });
         outcome
+    }
+
+    /// When a watch has been told this.
+    pub fn watched(&self, message: &WatchMessage) -> u64 {
+        if let Some(listener) = &self.listener {
+            listener.watched(message);
+        }
+        self.now()
     }
 
     /// All calls so far.

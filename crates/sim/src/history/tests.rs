@@ -410,7 +410,7 @@ fn lines_keep_a_history() {
     let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
     lines.push("[1001,4,{\"peek".to_owned());
     let mut calls = Vec::new();
-    let end = read_lines(&lines, 0, &mut calls);
+    let end = read_lines(&lines, 0, &mut calls, &mut Vec::new());
     assert_eq!(calls.len(), world.calls.len() + 1);
     for (call, original) in calls.iter().zip(&world.calls) {
         assert_eq!((&call.request, &call.outcome), (&original.request, &original.outcome));

@@ -14,7 +14,12 @@ use crate::registry::{Event, EventType, Frames, Predicate, Stored};
 /// Changes that wait for one watcher at most before it has to read the history.
 pub const MAX_QUEUED: usize = 128;
 
-/// Changes that are kept at least.
+/// Bytes of objects from which on nothing more waits for one watcher.
+pub const MAX_QUEUED_BYTES: usize = 4 << 20;
+
+/// Bytes of former objects that the history keeps at most. Upstream counts changes only, whatever their size.
+pub const MAX_HISTORY_BYTES: usize = 64 << 20;
+/// Changes that are kept at least, unless they are too large.
 pub const MIN_HISTORY: usize = 100;
 /// Changes that are kept at most.
 pub const MAX_HISTORY: usize = 100 * 1024;
@@ -70,6 +75,16 @@ impl Change {
         current: Option<Slot>,
     ) -> Self {
         Self { sequence, recorded, revision, tail, previous, current, seen: OnceLock::new() }
+    }
+
+    /// Bytes of the objects that it keeps in memory.
+    pub(crate) fn bytes(&self) -> usize {
+        self.former_bytes() + self.current.as_ref().map_or(0, Slot::bytes)
+    }
+
+    /// Those of them that neither the cache nor a later change holds.
+    fn former_bytes(&self) -> usize {
+        self.previous.as_ref().map_or(0, Slot::bytes)
     }
 
     /// The same change without what watchers have seen of it.
@@ -192,6 +207,8 @@ pub(crate) struct History {
     changes: VecDeque<Arc<Change>>,
     /// How many are kept at present: between [`MIN_HISTORY`] and [`MAX_HISTORY`].
     capacity: usize,
+    /// Bytes of the former objects in `changes`.
+    bytes: usize,
     /// Revision of the list that the cache was filled with.
     listed: Revision,
     /// Revision of the last change that was forgotten.
@@ -206,6 +223,7 @@ impl History {
         Self {
             changes: VecDeque::new(),
             capacity: MIN_HISTORY,
+            bytes: 0,
             listed: 0,
             forgotten: None,
             next_sequence: 1,
@@ -216,6 +234,7 @@ impl History {
     /// Forgets everything; the cache has been filled anew at `listed`.
     pub(crate) fn reset(&mut self, listed: Revision) {
         self.changes.clear();
+        self.bytes = 0;
         self.listed = listed;
         self.forgotten = None;
     }
@@ -228,10 +247,11 @@ impl History {
     /// Keeps a change whose sequence is [`History::next_sequence`].
     pub(crate) fn push(&mut self, change: Arc<Change>) {
         self.resize(change.recorded);
-        while self.capacity <= self.changes.len() {
-            if let Some(oldest) = self.changes.pop_front() {
-                self.forgotten = Some(oldest.revision);
-            }
+        self.bytes += change.former_bytes();
+        while self.capacity <= self.changes.len()
+            || (MAX_HISTORY_BYTES < self.bytes && !self.changes.is_empty())
+        {
+            self.forget_oldest();
         }
         self.next_sequence = change.sequence + 1;
         self.changes.push_back(change);
@@ -240,6 +260,21 @@ impl History {
             && self.changes[behind].seen.get().is_some()
         {
             self.changes[behind] = Arc::new(self.changes[behind].unseen());
+        }
+    }
+
+    /// Forgets what is older than the window, down to [`MIN_HISTORY`]: after a burst there may be no next change
+    /// that would push it out.
+    pub(crate) fn trim(&mut self, now: Duration) {
+        while MIN_HISTORY < self.changes.len() && self.changes[0].recorded + HISTORY_WINDOW <= now {
+            self.forget_oldest();
+        }
+    }
+
+    fn forget_oldest(&mut self) {
+        if let Some(oldest) = self.changes.pop_front() {
+            self.bytes -= oldest.former_bytes();
+            self.forgotten = Some(oldest.revision);
         }
     }
 
@@ -330,12 +365,16 @@ mod tests {
     }
 
     fn slot(label: &str, revision: Revision) -> Option<Slot> {
+        sized(label, revision, Bytes::new())
+    }
+
+    fn sized(label: &str, revision: Revision, bytes: Bytes) -> Option<Slot> {
         let labels = vec![("app".to_owned(), label.to_owned())];
         Some(Slot::Good(Arc::new(Stored {
             namespace: "ns".to_owned(),
             name: "a".to_owned(),
             revision,
-            bytes: Bytes::new(),
+            bytes,
             attributes: Attributes { labels, ..Attributes::default() },
             findings: Findings::default(),
         })))
@@ -439,5 +478,35 @@ mod tests {
         assert_eq!(history.oldest(), 2);
         assert!(history.undo(1).is_none());
         assert!(history.undo(2).is_some());
+    }
+
+    #[test]
+    fn large_objects_are_bounded_by_their_bytes() {
+        use super::super::watchers::{Mode, Scope, Watchers};
+
+        let large = sized("x", 1, vec![0; 1 << 20].into());
+        let (mut history, mut watchers) = (History::new(), Watchers::default());
+        let (_, stalled) = watchers.add(Scope::All);
+        stalled.queue.lock().mode = Mode::Live;
+        for revision in 1..=200_i64 {
+            let (sequence, tail) = (revision.unsigned_abs(), b"ns/a".as_slice().into());
+            let change =
+                Arc::new(Change::new(sequence, Duration::ZERO, revision, tail, large.clone(), large.clone()));
+            history.push(change.clone());
+            watchers.dispatch(&[change]);
+        }
+        assert_eq!((history.bytes, history.oldest()), (MAX_HISTORY_BYTES, 200 - 64));
+        let queue = stalled.queue.lock();
+        assert_eq!((queue.bytes, queue.changes.len(), queue.mode), (MAX_QUEUED_BYTES, 2, Mode::Behind));
+    }
+
+    #[test]
+    fn a_burst_is_forgotten_without_another_change() {
+        let mut history = History::new();
+        (1..=1000_i64).for_each(|revision| history.push(change(revision.unsigned_abs(), 1, revision)));
+        history.trim(HISTORY_WINDOW);
+        assert_eq!(history.oldest(), 0);
+        history.trim(HISTORY_WINDOW + Duration::from_secs(1));
+        assert_eq!(history.oldest(), 900);
     }
 }

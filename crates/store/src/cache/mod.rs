@@ -20,7 +20,9 @@ pub(crate) mod watchers;
 pub use self::consistency::CHECK_PERIOD;
 pub(crate) use self::fill::after as fill_after;
 pub use self::fill::{FIRST_PAGE, PAGE, PAGE_BYTES};
-pub use self::history::{HISTORY_WINDOW, MAX_HISTORY, MAX_QUEUED, MAX_UNDONE, MIN_HISTORY};
+pub use self::history::{
+    HISTORY_WINDOW, MAX_HISTORY, MAX_HISTORY_BYTES, MAX_QUEUED, MAX_QUEUED_BYTES, MAX_UNDONE, MIN_HISTORY,
+};
 pub use self::watch::{BOOKMARK_BEFORE_END, BOOKMARK_PERIOD};
 pub use crate::shared::PROGRESS_PERIOD;
 
@@ -133,6 +135,11 @@ impl Cache {
     /// How many objects cannot be read.
     pub(crate) fn unreadable(&self) -> usize {
         self.unreadable.load(Ordering::Relaxed)
+    }
+
+    /// Lets go of changes that nobody is expected to ask for any more.
+    pub(crate) fn trim(&self) {
+        self.state.write().history.trim(self.clock().monotonic());
     }
 
     /// How many watches there are.

@@ -11,7 +11,7 @@ use coffer_types::time::Sleep;
 use futures::Stream;
 
 use super::Cache;
-use super::history::{Change, bookmark, event};
+use super::history::{Change, MAX_QUEUED_BYTES, bookmark, event};
 use super::snapshot::{Cursor, Slot, Snapshot};
 use super::watchers::{Handle, Mode, Scope};
 use crate::kv::Revision;
@@ -191,6 +191,7 @@ impl Watch {
             let mut queue = self.handle.queue.lock();
             if !queue.changes.is_empty() {
                 std::mem::swap(&mut queue.changes, &mut self.batch);
+                queue.bytes = 0;
                 return Refill::Some;
             }
             match queue.mode {
@@ -210,19 +211,22 @@ impl Watch {
             self.cache.objects.counts.terminated_watchers.add(1);
             return Refill::Ended;
         };
-        let mut looked_at = 0;
+        let mut bytes = 0;
         let mut last = self.position;
         for change in changes {
-            looked_at += 1;
+            if MAX_QUEUED_BYTES <= bytes {
+                break;
+            }
             last = change.sequence;
             if self.scope.contains(&change.tail) {
+                bytes += change.bytes();
                 self.batch.push_back(change.clone());
             }
         }
         if self.batch.is_empty() {
             self.position = last;
         }
-        if looked_at < CATCH_UP {
+        if last + 1 == state.history.next_sequence() {
             let mut queue = self.handle.queue.lock();
             if queue.mode == Mode::Ended {
                 return Refill::Ended;

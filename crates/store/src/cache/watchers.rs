@@ -11,7 +11,7 @@ use std::task::Waker;
 
 use parking_lot::Mutex;
 
-use super::history::{Change, MAX_QUEUED};
+use super::history::{Change, MAX_QUEUED, MAX_QUEUED_BYTES};
 use crate::kv::Revision;
 
 /// Which keys a watcher wants; finer selection is its own business.
@@ -45,6 +45,8 @@ pub(crate) struct Handle {
 #[derive(Default)]
 pub(crate) struct Queue {
     pub(crate) changes: VecDeque<Arc<Change>>,
+    /// Of their objects.
+    pub(crate) bytes: usize,
     pub(crate) mode: Mode,
     /// Wakes the watcher; kept from one time to the next, because it is nearly always the same.
     waker: Option<Waker>,
@@ -87,7 +89,8 @@ impl Handle {
     fn push(&self, change: &Arc<Change>) {
         let mut queue = self.queue.lock();
         if queue.mode == Mode::Live {
-            if queue.changes.len() < MAX_QUEUED {
+            if queue.changes.len() < MAX_QUEUED && queue.bytes < MAX_QUEUED_BYTES {
+                queue.bytes += change.bytes();
                 queue.changes.push_back(change.clone());
             } else {
                 queue.mode = Mode::Behind;

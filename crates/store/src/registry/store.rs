@@ -94,8 +94,9 @@ impl Store {
         self.cache.close();
     }
 
-    /// Holds the cache against the store; one that differs is filled anew.
+    /// Trims the cache's history and holds the cache against the store; one that differs is filled anew.
     pub async fn check_cache(&self) -> Consistency {
+        self.cache.trim();
         self.cache.check().await
     }
 

@@ -1,4 +1,5 @@
-//! The embedded engine in a process that is killed again and again.
+//! The embedded engine in a process that is killed again and again. A watcher is killed with it, and goes on in
+//! the next process where it was: nothing that it was told may be undone by the crash.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -9,13 +10,15 @@ use std::time::Duration;
 
 use coffer_runtime::clock::SystemClock;
 use coffer_sim::SeededRandom;
-use coffer_sim::history::{Call, Lines, Load, Outcome, Recorder, Request, follow, read_lines, run_clients};
+use coffer_sim::history::{
+    Call, Lines, Load, Outcome, Recorder, Request, WatchRecord, follow, read_lines, run_clients,
+};
 use coffer_store::embedded::{Embedded, EmbeddedOptions};
-use coffer_store::kv::Kv;
+use coffer_store::kv::{Kv, Revision, WatchMessage};
 
 use super::{CLIENTS, Length, seed, verify};
 
-/// Tells the child where to work, and the seed; nobody else sets it.
+/// Tells the child the seed, from where to watch and where to work; nobody else sets it.
 const CHILD: &str = "COFFER_HISTORY_TEST_CHILD";
 
 /// Clients that are killed at once, at the end of a round.
@@ -35,19 +38,23 @@ fn load(seed: u64) -> Load {
 #[allow(clippy::print_stdout, reason = "it speaks to the test that started it")]
 async fn child() {
     let Ok(text) = std::env::var(CHILD) else { return };
-    let (seed, directory) = text.split_once(' ').expect("a seed and a directory");
-    let kv = open(Path::new(directory)).await;
+    let (seed, from, directory): (u64, Revision, String) = serde_json::from_str(&text).expect("three parts");
+    let kv = open(Path::new(&directory)).await;
     // The test harness has begun a line.
     println!();
     let recorder = Arc::new(Recorder::telling(Lines::new(std::io::stdout())));
-    run_clients(&recorder, &kv, &Arc::new(load(seed.parse().expect("a number")))).await;
+    let load = Arc::new(load(seed));
+    tokio::join!(
+        follow(recorder.clone(), kv.clone(), load.clone(), from, seed),
+        run_clients(&recorder, &kv, &load)
+    );
 }
 
 /// The lines of a child that was killed.
-fn run_and_kill(directory: &Path, seed: u64, after: Duration) -> Vec<String> {
+fn run_and_kill(directory: &Path, seed: u64, from: Revision, after: Duration) -> Vec<String> {
     let mut child = Command::new(std::env::current_exe().expect("this test"))
         .args(["--exact", "linearizability::killed::child", "--nocapture", "--test-threads=1"])
-        .env(CHILD, format!("{seed} {}", directory.display()))
+        .env(CHILD, serde_json::json!([seed, from, directory]).to_string())
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
@@ -79,11 +86,20 @@ async fn embedded_process_killed_under_load() {
     let directory = tempfile::tempdir().expect("a directory");
     let start = open(directory.path()).await.range(load(0).range()).await.expect("readable").revision;
     let (mut calls, mut time, mut rounds): (Vec<Call>, u64, u64) = (Vec::new(), 0, 0);
+    let (mut killed, mut from) = (Vec::new(), start + 1);
     while length.goes_on(rounds as usize) {
         let after = Duration::from_micros(random.below(150_000));
         // Each round has other values.
-        let lines = run_and_kill(directory.path(), seed * 1_000 + rounds, after);
-        time = read_lines(&lines, time, &mut calls);
+        let lines = run_and_kill(directory.path(), seed * 1_000 + rounds, from, after);
+        let mut part = WatchRecord { request: load(0).watch(from), messages: Vec::new(), until: None };
+        time = read_lines(&lines, time, &mut calls, &mut part.messages);
+        let told = part.messages.iter().filter_map(|(_, message)| match message {
+            WatchMessage::Created(_) => None,
+            WatchMessage::Progress(revision) => Some(*revision),
+            WatchMessage::Events(events) => events.last().map(|event| event.kv.mod_revision),
+        });
+        from = told.fold(from, |from, told| from.max(told + 1));
+        killed.push(part);
         let kv = open(directory.path()).await;
         let found = kv.range(load(0).range()).await.expect("readable");
         let request = Request::Range(load(0).range());
@@ -101,10 +117,12 @@ async fn embedded_process_killed_under_load() {
     let kv = open(directory.path()).await;
     let last = kv.range(load(0).range()).await.expect("readable").revision;
     let recorder = Arc::new(Recorder::starting(time));
-    let mut watches = Vec::new();
+    assert!(start + 1 < from, "the killed watcher was told nothing");
+    let load = Arc::new(Load { last: AtomicI64::new(last), ..load(0) });
+    killed.extend(follow(recorder.clone(), kv.clone(), load.clone(), from, seed).await);
+    let mut watches = vec![killed];
     for from in [start + 1, start + 1 + random.below((last - start).max(1) as u64) as i64] {
-        let load = Arc::new(Load { last: AtomicI64::new(last), ..load(0) });
-        watches.push(follow(recorder.clone(), kv.clone(), load, from, seed).await);
+        watches.push(follow(recorder.clone(), kv.clone(), load.clone(), from, seed).await);
     }
     assert!(rounds < calls.len() as u64 / 10, "only {} calls in {rounds} rounds", calls.len());
     verify(&format!("embedded, its process killed {rounds} times"), seed, start, &calls, &watches);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use coffer_sim::SeededRandom;
 use coffer_sim::history::{Call, WatchRecord, linearize};
+use coffer_store::cache::BOOKMARK_BEFORE_END;
 use coffer_store::kv::{KeyValue, KvEvent, Revision, WatchMessage, WatchRequest};
 use coffer_store::registry::{EventType, Registry, WatchOptions};
 use futures::StreamExt;
@@ -29,7 +30,9 @@ type Change = (Bytes, Option<Bytes>);
 pub(super) async fn follow(world: Arc<World>, mut from: Revision, random: SeededRandom) -> Vec<Part> {
     let (mut parts, mut done) = (Vec::new(), false);
     while !done {
-        let options = WatchOptions { bookmarks: true, ..watch(NAMESPACE, Some(from)) };
+        // The bookmark before a watch's end comes in the middle of its events.
+        let timeout = Some(BOOKMARK_BEFORE_END + Duration::from_millis(1 + random.below(30)));
+        let options = WatchOptions { bookmarks: true, timeout, ..watch(NAMESPACE, Some(from)) };
         let stream = world.store.watch(options).await;
         let stream = stream.unwrap_or_else(|error| futures::stream::iter([Err(error)]).boxed());
         let mut stream = stream.take(1 + random.below(40) as usize);
@@ -88,5 +91,10 @@ pub(super) fn check(what: &str, start: Revision, calls: &[Call], parts: &[Part])
     }
     let events: usize = parts.iter().map(|part| part.events.len()).sum();
     assert!(log.changes.len() / 4 < events, "{what}: only {events} events");
-    println!("linearizability: {what}: {events} events in {} watches of the cache: kept", parts.len());
+    let bookmarks = parts.iter().flat_map(|part| &part.events).filter(|(_, change)| change.is_none()).count();
+    assert!(0 < bookmarks, "{what}: no bookmark");
+    println!(
+        "linearizability: {what}: {events} events, {bookmarks} of them bookmarks, in {} watches of the cache: kept",
+        parts.len()
+    );
 }

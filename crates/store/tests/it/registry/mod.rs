@@ -3,6 +3,7 @@
 //! Whoever includes this calls [`suite!`] with the way to make an engine. The
 //! names are those of upstream's shared storage tests where there is one.
 
+pub(crate) mod consistency;
 pub(crate) mod corrupt;
 pub(crate) mod counting;
 pub(crate) mod delegation;
@@ -60,6 +61,8 @@ macro_rules! suite {
                 compaction_runs_by_the_clock_until_stopped, health_is_asked_for_at_most_twice_in_its_timeout,
                 a_check_waits_as_long_as_it_may,
                 an_engine_that_panics_leaves_nobody_waiting;
+            consistency: a_cache_that_differs_is_filled_anew,
+                a_cache_is_checked_when_its_watch_broke_and_by_the_clock;
             model: concurrent_clients_agree_with_the_log;
         );
         mod unready {

@@ -7,7 +7,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use coffer_store::kv::{
-    Kv, KvError, LeaseId, RangeRequest, RangeResponse, Revision, Txn, TxnResponse, WatchRequest, WatchStream,
+    Kv, KvError, LeaseId, RangeRequest, RangeResponse, Revision, Txn, TxnResponse, WatchMessage,
+    WatchRequest, WatchStream,
 };
 use futures::StreamExt;
 use parking_lot::Mutex;
@@ -24,6 +25,8 @@ pub(crate) struct Probe {
     broken: watch::Sender<(u64, Option<KvError>)>,
     /// Progress is not to be relied on.
     pub(crate) no_progress: AtomicBool,
+    /// Watches tell of progress, and of no change.
+    pub(crate) loses_events: Arc<AtomicBool>,
     /// Reads fail.
     pub(crate) unavailable: AtomicBool,
     /// Whom progress was asked of.
@@ -44,6 +47,7 @@ impl Probe {
             held: watch::Sender::new(false),
             broken: watch::Sender::new((0, None)),
             no_progress: AtomicBool::new(false),
+            loses_events: Arc::default(),
             unavailable: AtomicBool::new(false),
             progress_asked: Mutex::default(),
             panics: AtomicUsize::new(0),
@@ -120,7 +124,12 @@ impl Kv for Probe {
     }
 
     async fn watch(&self, request: WatchRequest) -> Result<WatchStream, KvError> {
-        let inner = self.inner.watch(request).await?;
+        let loses = self.loses_events.clone();
+        let inner = self.inner.watch(request).await?.filter(move |message| {
+            std::future::ready(
+                !(matches!(message, Ok(WatchMessage::Events(_))) && loses.load(Ordering::SeqCst)),
+            )
+        });
         let held = self.held.subscribe();
         let broken = self.broken.subscribe();
         let stream = futures::stream::unfold(Some((inner, held, broken)), |state| async move {

@@ -518,8 +518,8 @@ pub(crate) enum KeysSubcommand {
 /// `coffer keys migrate`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Migrate {
-    /// Resources to rewrite: secrets, configmaps, deployments.apps, …
-    #[arg(value_name = "RESOURCE", default_value = "secrets")]
+    /// Resources to rewrite: secrets, deployments.apps, '*.apps', '*.*'; without any, Secrets and all that a coffer server encrypts
+    #[arg(value_name = "RESOURCE")]
     pub(crate) resources: Vec<String>,
 
     /// Rewrites in a second

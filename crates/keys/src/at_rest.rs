@@ -1,9 +1,12 @@
 //! Under which provider and key the stored copy of an object is.
 
 use coffer_config::encryption::Transformers;
-use coffer_store::key::{KeyError, KeySpace, Origin};
+use coffer_store::key::{KeyError, KeySpace, Origin, clean_prefix};
 use coffer_store::kv::{Kv, KvError, RangeRequest, Revision};
+use coffer_store::stored_resource::stored_resource;
 use serde::Serialize;
+
+use crate::pages::Pages;
 
 /// What is known of one stored copy, without any byte of it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -75,6 +78,34 @@ pub async fn stored_copy(
         stale: opened.map_or(true, |plain| plain.stale),
         revision: stored.mod_revision,
     }))
+}
+
+/// The key of a stored copy that `present` opens and `next` does not: it would be lost by a change from one to
+/// the other.
+///
+/// # Errors
+/// When the prefix cannot be one, or the store does not answer.
+pub async fn lost_copy(
+    kv: &dyn Kv,
+    present: &Transformers,
+    next: &Transformers,
+    prefix: &str,
+) -> Result<Option<String>, AtRestError> {
+    let root = clean_prefix(prefix)?;
+    let mut pages = Pages::new(&root, false);
+    while let Some((items, _)) = pages.next(kv).await? {
+        for item in &items {
+            let key = String::from_utf8_lossy(&item.key);
+            let Some((of, _)) = stored_resource(&root, &key).filter(|(of, _)| of.has_api()) else { continue };
+            let opens = |keys: &Transformers| {
+                keys.transformer_for(of.group, of.resource).from_storage(&item.value, &item.key).is_ok()
+            };
+            if !opens(next) && opens(present) {
+                return Ok(Some(key.into_owned()));
+            }
+        }
+    }
+    Ok(None)
 }
 
 /// How many stored copies are tried before it is said that no key opens them.

@@ -16,6 +16,7 @@ use coffer_types::schema;
 use coffer_types::{SecretBytes, Value};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::layout::envelope;
 use crate::place::foreign;
 
 /// What is known of one stored value. Nothing of its content is in it, only names and lengths.
@@ -95,7 +96,7 @@ pub enum Opened {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Object {
-    /// `protobuf` or `JSON`.
+    /// `protobuf`, `JSON`, `YAML`, `CBOR` or `base64`.
     pub encoding: Cow<'static, str>,
     /// `apiVersion`.
     pub api_version: String,
@@ -161,7 +162,7 @@ pub fn explain(stored: &Stored<'_>) -> Result<(Explained, Option<SecretBytes>), 
         key: under.as_ref().map(|under| under.key_name.clone()).unwrap_or_default(),
         bytes: stored.value.len(),
         parts: layout::parts(stored.value, under.as_ref()),
-        envelope: layout::envelope(stored.value, under.as_ref()),
+        envelope: envelope(stored.value, under.as_ref()),
         opened,
     };
     Ok((explained, plain.and_then(Result::ok).map(|(bytes, _)| bytes)))

@@ -7,4 +7,5 @@ pub mod audit;
 pub mod inspect;
 pub mod kms_plugin;
 pub mod migrate;
+mod pages;
 mod place;

@@ -29,10 +29,18 @@ pub(crate) async fn run(global: &Global, flags: &Audit) -> Result<Exit, Failure>
             Place::Store(kv) => of_store(&*kv, &auditor(flags).await?).await?,
             Place::Server(server) => {
                 stored::refuse_keys(flags.config.as_deref())?;
+                stored::configured_resources(&server).await;
                 of_server(&server).await?
             }
         },
     };
+    if report.copies.is_empty() {
+        return Err(Failure::unreachable(format!(
+            "nothing is stored below {}",
+            flags.store.etcd.etcd_prefix
+        ))
+        .next("name the API server's store, and its prefix with --etcd-prefix"));
+    }
     let text = match global.output {
         Output::Table => audit::render(&report, Paint::new(global.color)),
         Output::Json | Output::Yaml => print::document(&report, global.output)?,

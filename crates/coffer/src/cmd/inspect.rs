@@ -20,7 +20,7 @@ use crate::control_plane::encryption;
 use crate::control_plane::stored::INSPECT;
 use crate::exit::{Exit, Failure};
 use crate::print::{self, Paint, inspect};
-use crate::{put, put_secret};
+use crate::{put, put_secret, say};
 
 /// A value above etcd's own limit on requests is a mistake in the file's name.
 const LARGEST_VALUE: u64 = 64 << 20;
@@ -51,6 +51,19 @@ pub(crate) async fn run(global: &Global, flags: &Inspect) -> Result<Exit, Failur
     let value = Stored { etcd_key: &etcd_key, value: &value, prefix, transformers: transformers.as_ref() };
     let (explained, plain) =
         explain(&value).map_err(|error| Failure::usage(format!("--etcd-prefix: {error}")))?;
+    if flags.file.is_some() && !explained.readable() {
+        let without_line_feed =
+            value.value.strip_suffix(b"\n").map(|shorter| Stored { value: shorter, ..value });
+        if without_line_feed.is_some_and(|shorter| explain(&shorter).is_ok_and(|(it, _)| it.readable())) {
+            say(
+                "coffer: it opens without the line feed at its end, which etcdctl adds\n  take it off: head -c -1",
+            );
+        } else if etcd_key.is_empty() {
+            say(
+                "coffer: aesgcm and KMS open a value under its key in etcd only\n  name it: /registry/secrets/NAMESPACE/NAME",
+            );
+        }
+    }
     if flags.reveal && explained.readable() {
         let Some(plain) = plain else {
             return Err(Failure::usage("the value is encrypted, and no key is at hand")

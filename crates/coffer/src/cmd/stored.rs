@@ -12,8 +12,9 @@ use serde::de::DeserializeOwned;
 
 use crate::cli::{Global, StoreFlags};
 use crate::client::{self, Server};
-use crate::control_plane::{data_dir, store};
+use crate::control_plane::{data_dir, in_use, store};
 use crate::exit::Failure;
+use crate::say;
 
 /// Who reads.
 pub(super) enum Place {
@@ -55,7 +56,7 @@ fn existing(directory: &Path) -> Result<PathBuf, Failure> {
         .find(|candidate| candidate.join(DATA_FILE).is_file());
     found.ok_or_else(|| {
         Failure::unreachable(format!("{} holds no embedded store", directory.display()))
-            .next("name the --data-dir of coffer up or coffer apiserver")
+            .next("name the --data-dir of coffer up or coffer apiserver; of one that runs on etcd, its --etcd-servers")
     })
 }
 
@@ -92,6 +93,22 @@ pub(super) fn refuse_keys(config: Option<&Path>) -> Result<(), Failure> {
 pub(super) async fn ask<T: DeserializeOwned>(server: &Server, path: &str) -> Result<T, Failure> {
     let request = http::Request::get(path).body(Vec::new()).map_err(Failure::usage)?;
     server.client.request::<T>(request).await.map_err(|error| not_told(server, &error))
+}
+
+/// The resources that a server's encryption configuration names; none where it does not tell, as a stock one.
+/// Warns when its file is not what it uses: a rotation that has not begun looks like one that is finished.
+pub(super) async fn configured_resources(server: &Server) -> Vec<String> {
+    let Ok(shown) = ask::<serde_json::Value>(server, in_use::PATH).await else { return Vec::new() };
+    if shown["same"] == false {
+        say(&format!(
+            "coffer: warning: {} does not use what its encryption configuration holds now\n  \
+             its log says why",
+            server.url
+        ));
+    }
+    let rules = shown["inUse"]["rules"].as_array().into_iter().flatten();
+    let names = rules.filter_map(|rule| rule["resources"].as_array()).flatten();
+    names.filter_map(|name| name.as_str().map(str::to_owned)).collect()
 }
 
 /// Why a server does not say it.

@@ -113,7 +113,7 @@ impl Chain {
             data.remove_encryption();
         }
         ours?;
-        encryption.vet(store::refuse_foreign_files(&kv, &options.etcd.etcd_prefix, &data.encryption()));
+        encryption.vet(store::refuse_losses(&kv, &options.etcd.etcd_prefix, encryption.encryption.clone()));
         let files = data.pki(clock.now(), vec![address.ip().to_string()])?;
         let kubeconfig = data.write_kubeconfig(&files, address)?;
         let file = |name: &str| {

@@ -70,7 +70,7 @@ pub(crate) fn route(
     });
     let make = move |_| -> futures::future::BoxFuture<'static, _> {
         let audits = audits.clone();
-        Box::pin(async move { audits.start() })
+        Box::pin(async move { audits.start().await })
     };
     Route::streamed(PATH, "application/x-ndjson", Box::new(make))
 }
@@ -85,9 +85,11 @@ struct Audits {
 }
 
 impl Audits {
-    fn start(&self) -> Result<BoxStream<'static, Bytes>, Status> {
+    async fn start(&self) -> Result<BoxStream<'static, Bytes>, Status> {
         let place = self.place.clone().try_acquire_owned().map_err(|_| busy())?;
-        let transformers = Transformers::clone(&self.encryption.current().transformers());
+        let keys = self.encryption.current().afresh().await.map_err(Status::internal)?;
+        keys.check_plugins().await.map_err(|why| Status::new(503, "ServiceUnavailable", why))?;
+        let transformers = Transformers::clone(&keys.transformers());
         let auditor = Auditor::new(&self.prefix, Some(transformers)).map_err(Status::internal)?;
         let (tell, told) = watch::channel((0, 0));
         let audit = tokio::task::spawn_blocking({

@@ -155,6 +155,11 @@ pub(crate) async fn readers(
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let gates = FeatureGates { kms_v1: true };
     let loaded = load("--config", file, &loader(file, Reload::Never, &clock, random, gates)).await?;
+    // Else every value of theirs would be called undecryptable.
+    loaded.check_plugins().await.map_err(|why| {
+        Failure::unreachable(format!("a KMS plugin of {} is not well: {why}", file.display()))
+            .next("start it on the socket that its endpoint names, or leave it out of the file")
+    })?;
     Ok(Some(Transformers::clone(&loaded.transformers())))
 }
 

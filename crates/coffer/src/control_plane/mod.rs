@@ -6,7 +6,7 @@ pub(crate) mod audit_log;
 pub(crate) mod certificate;
 pub(crate) mod data_dir;
 pub(crate) mod encryption;
-mod in_use;
+pub(crate) mod in_use;
 pub(crate) mod listen;
 pub(crate) mod policy;
 #[cfg(test)]

@@ -54,7 +54,7 @@ impl Kv for SlowStore {
     }
 
     async fn watch(&self, _: WatchRequest) -> Result<WatchStream, KvError> {
-        unreachable!("it is only read")
+        Err(KvError::Other("it has no history".to_owned()))
     }
 
     async fn request_progress(&self, _: &Bytes) -> Result<(), KvError> {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_config::encryption::Transformers;
-use coffer_keys::at_rest::{AtRestError, foreign_copy};
+use coffer_keys::at_rest::{AtRestError, foreign_copy, lost_copy};
 use coffer_server::api::Writing;
-use coffer_server::encryption::Vet;
+use coffer_server::encryption::{Encryption, Vet};
 use coffer_store::clusters::{Clusters, Override};
 use coffer_store::compactor::DEFAULT_INTERVAL;
 use coffer_store::embedded::{Embedded, EmbeddedOptions};
@@ -121,14 +121,19 @@ pub(crate) async fn refuse_foreign_secrets(
     }
 }
 
-/// The same of each later configuration, before it is used.
-pub(crate) fn refuse_foreign_files(kv: &Arc<dyn Kv>, prefix: &str, file: &Path) -> Vet {
-    let (kv, prefix, file) = (kv.clone(), prefix.to_owned(), file.to_owned());
-    Box::new(move |transformers| {
-        let (kv, prefix, file) = (kv.clone(), prefix.clone(), file.clone());
+/// Refuses each later configuration under which something could not be read that can be read now.
+pub(crate) fn refuse_losses(kv: &Arc<dyn Kv>, prefix: &str, encryption: Arc<Encryption>) -> Vet {
+    let (kv, prefix) = (kv.clone(), prefix.to_owned());
+    Box::new(move |next| {
+        let (kv, prefix, present) = (kv.clone(), prefix.clone(), encryption.current().transformers());
         Box::pin(async move {
-            let refused = refuse_foreign_secrets(&*kv, &transformers, &prefix, &file).await;
-            refused.map_err(|failure| failure.message)
+            match lost_copy(&*kv, &present, &next, &prefix).await.map_err(|error| error.to_string())? {
+                None => Ok(()),
+                Some(key) => Err(format!(
+                    "no provider of the file opens {key}: keep the one that it is stored under (identity, for \
+                     plaintext) behind the new one until `coffer keys migrate` has finished"
+                )),
+            }
         })
     })
 }

@@ -49,7 +49,7 @@ impl Reader {
         let found =
             self.clusters.of_key(&self.prefix, &key).range(request).await.map_err(Status::internal)?;
         let Some(item) = found.items.first() else { return document(&None::<()>) };
-        let transformers = self.encryption.current().transformers();
+        let transformers = self.encryption.current().afresh().await.map_err(Status::internal)?.transformers();
         let stored = Stored {
             etcd_key: &key,
             value: &item.value,

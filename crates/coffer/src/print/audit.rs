@@ -1,8 +1,9 @@
 //! An audit's report for people.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use coffer_keys::audit::{Copies, Report};
+use coffer_keys::audit::{Copies, Problem, Report};
 
 use super::{Paint, columns};
 
@@ -16,7 +17,11 @@ pub(crate) fn render(report: &Report, paint: Paint) -> String {
         vec![["RESOURCE", "PROVIDER", "KEY", "LIVE", "OLD REVISIONS", "STATE"].map(str::to_owned).to_vec()];
     for copies in &report.copies {
         let old = copies.old_revisions.map_or_else(|| "?".to_owned(), |count| count.to_string());
-        let (resource, key) = (or_dash(&copies.resource), or_dash(&copies.key));
+        let resource = or_dash(&copies.resource);
+        let key = match copies.key_id.as_str() {
+            "" => or_dash(&copies.key),
+            id => format!("{} ({})", copies.key, id.escape_debug()),
+        };
         let live = copies.live.to_string();
         rows.push(vec![resource, copies.provider.clone(), key, live, old, state(copies, report, paint)]);
     }
@@ -46,7 +51,10 @@ fn or_dash(text: &str) -> String {
 
 fn state(copies: &Copies, report: &Report, paint: Paint) -> String {
     let wrong = report.findings.iter().filter(|found| {
-        found.resource == copies.resource && found.provider == copies.provider && found.key == copies.key
+        found.resource == copies.resource
+            && found.provider == copies.provider
+            && found.key == copies.key
+            && found.key_id == copies.key_id
     });
     let mut parts = Vec::new();
     for (problem, count) in counted(wrong.map(|found| found.problem.name())) {
@@ -101,6 +109,16 @@ fn verdict(report: &Report, paint: Paint) -> String {
             report.revision
         ),
     };
+    let stale = report.copies.iter().filter(|copies| 0 < copies.old_key).map(|copies| &*copies.resource);
+    let plain = report.findings.iter().filter(|found| found.problem == Problem::Plaintext);
+    let resources: BTreeSet<&str> = stale.chain(plain.map(|found| &*found.resource)).collect();
+    if !resources.is_empty() {
+        let resources = Vec::from_iter(resources).join(" ");
+        let _ = writeln!(
+            out,
+            "When every server encrypts them with the key that you want: coffer keys migrate {resources}"
+        );
+    }
     let history: u64 = report
         .copies
         .iter()
@@ -110,8 +128,8 @@ fn verdict(report: &Report, paint: Paint) -> String {
     if history > 0 {
         let _ = writeln!(
             out,
-            "{history} old revisions of Secrets in this file are plaintext; they stay in etcd until it is \
-             compacted and defragmented, and in every copy of the file."
+            "{history} old revisions of Secrets are plaintext; they stay in the store until it is \
+             compacted and defragmented, and in every copy of its file."
         );
     }
     out

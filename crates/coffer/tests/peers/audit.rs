@@ -1,6 +1,6 @@
 //! `coffer audit` of what a stock kube-apiserver stored: on its etcd, and in a snapshot of it.
 
-use coffer_sim::peers::{ApiserverOptions, Etcd, KubeApiserver};
+use coffer_sim::peers::{ApiserverOptions, Etcd, KubeApiserver, run};
 use serde_json::{Value, json};
 
 use super::quiet;
@@ -118,7 +118,18 @@ fn a_stock_servers_copies_are_told_live_and_from_a_snapshot() {
     // Created, and labelled once, before it was encrypted.
     assert_eq!(plain.expect("plaintext")["oldRevisions"], json!(2));
 
+    assert_eq!(audit(&["--etcd-servers", etcd.url()]).1["copies"], report["copies"], "the same history");
+    let nothing = run(quiet().args(["audit", "--snapshot", snapshot, "--etcd-prefix", "/regsitry"]));
+    assert!(nothing.code == 3 && nothing.stderr.contains("nothing is stored below /regsitry"), "{nothing:?}");
+
     inspected(&etcd, snapshot, second);
+    let key = "/registry/secrets/default/life-2-a";
+    let raw = directory.path().join("raw");
+    std::fs::write(&raw, etcd.ctl(&["get", "--print-value-only", key])).expect("written");
+    for (named, hint) in [(Some(key), "without the line feed"), (None, "under its key in etcd only")] {
+        let told = run(quiet().args(["inspect", "--config", second, "--file"]).arg(&raw).args(named));
+        assert!(told.code == 1 && told.stderr.contains(hint), "{told:?}");
+    }
 
     // Ciphertext that somebody copied to another name.
     let value = etcd.value("/registry/secrets/default/life-2-a");

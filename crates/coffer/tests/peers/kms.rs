@@ -38,7 +38,7 @@ fn create(kubectl: &Kubectl, name: &str) {
 }
 
 fn value(kubectl: &Kubectl, name: &str) -> String {
-    kubectl.run(&["get", "secret", name, "-o", "jsonpath={.data.value}"]).stdout
+    kubectl.ok(&["get", "secret", name, "-o", "go-template={{.data.value | base64decode}}"])
 }
 
 /// What is stored, as text with replacements: the names of keys stand in it in the clear.
@@ -100,7 +100,7 @@ fn a_stock_apiserver_uses_our_plugin_through_a_key_rotation() {
 
     write_private(&keys, &format!("two: {KEY_B}\none: {KEY_A}\n"));
     let name = rotated(&kubectl, &etcd, |stored| stored.contains("two."));
-    assert_eq!(value(&kubectl, &name), value(&kubectl, &name));
+    assert_eq!(value(&kubectl, &name), format!("of-{name}"));
     // A plugin that is started again serves the same server, and both keys still open.
     running.terminate();
     drop(running);
@@ -404,4 +404,38 @@ fn a_pkcs11_token_is_a_backend() {
         assert!(!value(&coffer.kubectl(), name).is_empty(), "{name}");
     }
     assert!(!running.log().contains(SoftHsm::PIN), "the PIN is in the log");
+}
+
+/// A server remembers data keys for a day; what counts is whether it could start again.
+#[test]
+fn an_audit_asks_the_plugin_and_not_the_servers_memory() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (keys, socket) = (directory.path().join("keys"), directory.path().join("kms.sock"));
+    write_private(&keys, "key-one");
+    let mut process =
+        Process::start("kms", Command::new(program("kms")).arg(&socket).arg(&keys), directory.path());
+    process.wait_until(|| socket.exists());
+    let (etcd, pki) = (Etcd::start(), Pki::create(&directory.path().join("pki")));
+    let encryption = configuration(directory.path(), "p", &socket);
+    let options = ApiserverOptions { encryption: Some(&encryption), ..ApiserverOptions::default() };
+    let coffer = Coffer::apiserver(quiet, &etcd, &pki, &options);
+    create(&coffer.kubectl(), "first");
+    for (held, code, state) in [
+        ("key-one", 0, "good"),
+        ("key-two key-one", 1, "1 not under the key of new writes"),
+        ("key-two", 1, "1 undecryptable"),
+    ] {
+        write_private(&keys, held);
+        let told = coffer.ask(&["audit", "--api-server"]);
+        let row = told.stdout.lines().find(|line| line.contains("p (key-one)")).unwrap_or_default();
+        assert!(told.code == code && row.ends_with(state), "{held}: {told:?}");
+    }
+    process.terminate();
+    let direct = run(quiet().args(["audit", "--etcd-servers", etcd.url(), "--config"]).arg(&encryption));
+    for told in [direct, coffer.ask(&["audit", "--api-server"])] {
+        assert!(
+            told.code == 3 && told.stdout.is_empty() && told.stderr.contains("kms-provider-0"),
+            "{told:?}"
+        );
+    }
 }

@@ -23,6 +23,8 @@ mod python;
 mod readiness;
 mod reload;
 mod requests;
+mod storage_flags;
+mod stored_forms;
 mod story;
 mod trip;
 mod webhook;

@@ -1,7 +1,8 @@
 //! `coffer keys migrate` through a stock kube-apiserver and through coffer: what was stored under an
 //! old key, or under none, is stored under the new one, and users see no change.
 
-use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, Kubectl, Pki};
+use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, Kubectl, Pki, Process, until};
+use coffer_types::codec::{json, yaml};
 use serde_json::Value;
 
 use super::quiet;
@@ -18,7 +19,7 @@ fn config(providers: &str) -> String {
     )
 }
 
-const DEFINITION: &str = "\
+pub(crate) const DEFINITION: &str = "\
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: widgets.example.com}
@@ -140,9 +141,11 @@ fn check(ours: bool) {
     let (code, text) = audit(&etcd, &file);
     assert_eq!(code, 1, "{text}");
 
+    let stored = || etcd.ctl(&["get", "--prefix", "/registry/secrets/"]);
+    let untouched = stored();
     let (code, report) = migrate(&server.kubeconfig(), &["--dry-run"]);
-    assert_eq!((code, rewritten(&report)), (0, vec![0, 0, 0]), "{report:#}");
-    assert_eq!(audit(&etcd, &file).0, 1);
+    assert_eq!((code, report["resources"][0]["done"].as_u64()), (0, Some(9)), "{report:#}");
+    assert!(stored() == untouched, "a dry run has written");
     let (code, report) = migrate(&server.kubeconfig(), &[]);
     assert_eq!(code, 0, "{report:#}");
     let found = rewritten(&report);
@@ -155,7 +158,43 @@ fn check(ours: bool) {
     // Once more there is nothing to do.
     let (code, report) = migrate(&server.kubeconfig(), &[]);
     assert_eq!((code, rewritten(&report)), (0, vec![0, 0, 0]), "{report:#}");
+    objects_that_fail_stop_no_others(&etcd, &server);
 }
+
+/// Field cases K21 and K35: three objects that cannot be read, and one that admission forbids.
+fn objects_that_fail_stop_no_others(etcd: &Etcd, server: &Server) {
+    let kubectl = Kubectl::new(&server.kubeconfig());
+    kubectl.apply(FROZEN);
+    until("the policy", || {
+        (kubectl.run(&["label", "secret", "old-1", "a=b", "--dry-run=server"]).code != 0).then_some(())
+    });
+    for key in ["secrets/default/new-1a", "secrets/default/z", "example.com/widgets/a"] {
+        etcd.put(&format!("/registry/{key}"), b"k8s:enc:aesgcm:v1:lost:0123456789abcdef0123456789abcdef");
+    }
+    let (code, report) = migrate(&server.kubeconfig(), &[]);
+    let told = |at: usize| {
+        let of = &report["resources"][at];
+        let failed =
+            of["failed"].as_array().expect("a list").iter().filter_map(|failed| failed["name"].as_str());
+        (of["done"].as_u64(), Vec::from_iter(failed))
+    };
+    assert_eq!(told(0), (Some(11), vec!["default/new-1a", "default/old-1", "default/z"]), "{report:#}");
+    assert_eq!((code, told(2)), (1, (Some(10), vec!["a"])), "{report:#}");
+}
+
+const FROZEN: &str = "\
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: frozen}
+spec:
+  matchConstraints: {resourceRules: [{apiGroups: [''], apiVersions: [v1], operations: [UPDATE], resources: [secrets]}]}
+  validations: [{expression: object.metadata.name != 'old-1', reason: Forbidden}]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: frozen}
+spec: {policyName: frozen, validationActions: [Deny]}
+";
 
 #[test]
 fn through_a_stock_server() {
@@ -165,4 +204,89 @@ fn through_a_stock_server() {
 #[test]
 fn through_coffer() {
     check(true);
+}
+
+/// Field case K29, by the steps of `docs/encryption.md`; and of any rotation, that no step loses anything when it is
+/// taken too early.
+#[test]
+fn k29_encryption_is_switched_off_by_rewriting_first() {
+    let mut coffer = Coffer::up(quiet, &[]);
+    let kubectl = coffer.kubectl();
+    kubectl.ok(&["create", "secret", "generic", "a", "--from-literal=k=v"]);
+    kubectl.apply(
+        "---\n{apiVersion: external-secrets.io/v1, kind: SecretStore, metadata: {name: a}, spec: {provider: {fake: {data: []}}}}",
+    );
+    kubectl.ok(&["wait", "--for=condition=Ready", "secretstore/a"]);
+    let file = coffer.kubeconfig().with_file_name("encryption.yaml");
+    let generated = yaml::decode_untyped(&std::fs::read(&file).expect("made")).expect("YAML").object;
+    let mut text = Vec::new();
+    json::encode_untyped(&generated, &mut text);
+    let generated: Value = serde_json::from_slice(&text).expect("JSON");
+    let (key, identity) = (&generated["resources"][0]["providers"][0], &serde_json::json!({"identity": {}}));
+    let configure = |providers: &[&Value]| {
+        let mut config = generated.clone();
+        config["resources"][0]["providers"] = serde_json::json!(providers);
+        std::fs::write(&file, config.to_string()).expect("written");
+    };
+    let in_use =
+        || kubectl.ok(&["get", "--raw", "/coffer/v1/encryption"]).contains("\"same\": true").then_some(());
+    configure(&[identity, key]);
+    until("the reload", in_use);
+    assert_eq!(coffer.ask(&["keys", "migrate", "secrets"]).code, 0);
+    let told = coffer.ask(&["audit", "--api-server"]);
+    assert!(told.stdout.contains("coffer keys migrate secretstores.external-secrets.io\n"), "{told:?}");
+
+    configure(&[identity]);
+    until("the refusal", || {
+        coffer.log().contains("opens /registry/external-secrets.io/secretstores/default/a").then_some(())
+    });
+    for command in [["audit", "--api-server"], ["keys", "migrate"]] {
+        let told = coffer.ask(&command);
+        assert!(told.stderr.contains("does not use what its encryption configuration holds"), "{told:?}");
+    }
+    configure(&[identity]);
+    until("the reload", in_use);
+    coffer.restart();
+    assert_eq!(coffer.ask(&["audit", "--api-server"]).code, 0);
+}
+
+#[test]
+fn a_killed_migration_goes_on_from_its_checkpoint() {
+    let coffer = Coffer::up(quiet, &[]);
+    let kubectl = coffer.kubectl();
+    // Gadgets are not in the version that their group prefers.
+    kubectl.apply(DEFINITION);
+    kubectl.apply(
+        &DEFINITION
+            .replace("widget", "gadget")
+            .replace("Widget", "Gadget")
+            .replace("name: v1", "name: v1alpha1"),
+    );
+    kubectl.ok(&["wait", "--for=condition=Established", "crd", "--all"]);
+    kubectl.ok(&["create", "secret", "generic", "before"]);
+    let file = coffer.directory().join("checkpoint");
+    let arguments = [
+        "keys",
+        "migrate",
+        "--checkpoint",
+        file.to_str().expect("text"),
+        "secrets",
+        "clusterroles",
+        "*.example.com",
+    ];
+    let mut command = quiet();
+    command.args(arguments).arg("--rate=1").env("KUBECONFIG", coffer.kubeconfig());
+    let mut slow = Process::start("migrate", &mut command, coffer.directory());
+    slow.wait_until(|| std::fs::read_to_string(&file).is_ok_and(|kept| kept.contains("\"finished\": true")));
+    slow.kill();
+
+    assert_eq!(coffer.ask(&arguments[..5]).code, 2, "the checkpoint of another run");
+    kubectl.ok(&["create", "secret", "generic", "after"]);
+    let told = coffer.ask(&[&arguments[..], &["--rate=1000", "-o", "json"]].concat());
+    let report: Value = serde_json::from_str(&told.stdout).expect("JSON");
+    let names = report["resources"].as_array().expect("a list").iter().map(|of| &of["resource"]);
+    let expected =
+        ["secrets", "clusterroles.rbac.authorization.k8s.io", "gadgets.example.com", "widgets.example.com"];
+    assert_eq!(Vec::from_iter(names), expected);
+    assert_eq!((told.code, report["resources"][0]["done"].as_u64(), file.exists()), (0, Some(1), false));
 }

@@ -88,12 +88,7 @@ impl Transformers {
     /// The transformer of one resource; subresources and custom resources included.
     pub fn transformer_for(&self, group: &str, resource: &str) -> Arc<dyn Transformer> {
         let exact = GroupResource::new(group, resource);
-        let found = self
-            .by_resource
-            .get(&exact)
-            .or_else(|| self.by_resource.get(&exact.any_in_group()))
-            .or_else(|| self.by_resource.get(&GroupResource::any()));
-        match (found, &self.observed) {
+        match (self.rule_for(&exact), &self.observed) {
             (None, _) => Arc::clone(&self.unnamed),
             (Some(list), None) => list.clone(),
             (Some(list), Some((clock, observer))) => {
@@ -102,6 +97,18 @@ impl Transformers {
                 Arc::new(WatchedList::new(list, watched))
             }
         }
+    }
+
+    /// Whether a rule names the resource, be it to leave it in plaintext.
+    pub fn has_rule_for(&self, group: &str, resource: &str) -> bool {
+        self.rule_for(&GroupResource::new(group, resource)).is_some()
+    }
+
+    fn rule_for(&self, exact: &GroupResource) -> Option<&Arc<PrefixList>> {
+        self.by_resource
+            .get(exact)
+            .or_else(|| self.by_resource.get(&exact.any_in_group()))
+            .or_else(|| self.by_resource.get(&GroupResource::any()))
     }
 
     /// Tells `observer` of what the transformers do that are asked for from now on.

@@ -1,14 +1,13 @@
 //! The audit of a running store, at one revision.
 
 use bytes::Bytes;
-use coffer_store::kv::{Kv, KvError, RangeRequest, Revision, prefix_end};
+use coffer_store::kv::{Kv, KvError, Revision, WatchMessage, WatchRequest};
+use futures::StreamExt as _;
 
 use super::misplaced::Suspects;
 use super::report::{Report, Tally};
 use super::verdict::Auditor;
-
-/// How many copies are read at once.
-const PAGE: i64 = 500;
+use crate::pages::Pages;
 
 /// Reads and judges every copy below the prefix, in each of the stores. All pages are of the revision of the first one, as
 /// long as the store remembers it: it is not asked to hold anything for longer. What is left to read
@@ -24,7 +23,7 @@ pub async fn audit(
     progress: &mut (dyn FnMut(u64, u64) + Send),
 ) -> Result<Report, KvError> {
     let (mut tally, mut suspects) = (Tally::default(), Suspects::default());
-    let (mut done, mut revision) = (0, None);
+    let (mut done, mut revision, mut history) = (0, None, true);
     for &kv in stores {
         let mut pages = Pages::new(auditor.root(), false);
         while let Some((items, left)) = pages.next(kv).await? {
@@ -40,6 +39,10 @@ pub async fn audit(
             progress(done, done + left);
         }
         revision.get_or_insert(pages.revision);
+        // Who may read the prefix alone is not shown the history.
+        history &= old_revisions(kv, pages.revision, auditor, &mut tally, &mut || progress(done, done))
+            .await
+            .is_ok();
         if !suspects.is_empty() {
             let mut pages = Pages::new(auditor.root(), true);
             while let Some((items, _)) = pages.next(kv).await? {
@@ -50,52 +53,55 @@ pub async fn audit(
             }
         }
     }
-    Ok(tally.finish(revision.unwrap_or(0), auditor.opens(), false))
+    Ok(tally.finish(revision.unwrap_or(0), auditor.opens(), history))
 }
 
-/// All keys below a prefix, page by page.
-struct Pages {
-    /// `None` after the last page.
-    start: Option<Bytes>,
-    end: Bytes,
-    keys_only: bool,
-    /// 0 until the first page.
-    revision: Revision,
-}
+/// The revision of an empty store: no change has it.
+const EMPTY: Revision = 1;
 
-impl Pages {
-    fn new(root: &str, keys_only: bool) -> Self {
-        let start = Bytes::copy_from_slice(root.as_bytes());
-        Self { end: prefix_end(&start), start: Some(start), keys_only, revision: 0 }
-    }
-
-    /// The next page, and how many copies are left after it.
-    async fn next(&mut self, kv: &dyn Kv) -> Result<Option<(Vec<coffer_store::kv::KeyValue>, u64)>, KvError> {
-        let Some(start) = self.start.take() else { return Ok(None) };
-        let request = RangeRequest {
-            start,
-            end: self.end.clone(),
-            revision: self.revision,
-            limit: PAGE,
-            keys_only: self.keys_only,
-            ..RangeRequest::default()
+/// Counts what was replaced or deleted between the last compaction and `until`: the store still holds it.
+///
+/// A watch tells each change with the value before it. It is of all keys, because then there is a change at
+/// every revision, and so at `until`.
+async fn old_revisions(
+    kv: &dyn Kv,
+    until: Revision,
+    auditor: &Auditor,
+    tally: &mut Tally,
+    goes_on: &mut (dyn FnMut() + Send),
+) -> Result<(), KvError> {
+    let mut seen = EMPTY;
+    while seen < until {
+        let all = Bytes::from_static(&[0]);
+        let request =
+            WatchRequest { start: all.clone(), end: all, from: seen + 1, previous: true, progress: true };
+        let mut messages = match kv.watch(request).await {
+            Ok(messages) => messages,
+            Err(error) => futures::stream::iter([Err(error)]).boxed(),
         };
-        let found = match kv.range(request.clone()).await {
-            Err(KvError::Compacted(_)) if self.revision != 0 => {
-                self.revision = 0;
-                kv.range(RangeRequest { revision: 0, ..request }).await
+        while seen < until {
+            match messages.next().await.ok_or(KvError::Timeout)? {
+                Ok(WatchMessage::Created(_)) => {}
+                Ok(WatchMessage::Progress(revision)) => seen = seen.max(revision),
+                Ok(WatchMessage::Events(events)) => {
+                    seen = events.last().map_or(seen, |event| event.kv.mod_revision);
+                    let events = events.iter().filter(|event| event.kv.mod_revision <= until);
+                    for old in events.filter_map(|event| event.previous.as_ref()) {
+                        if old.key.starts_with(auditor.root().as_bytes()) {
+                            let group = tally
+                                .group(&auditor.describe(&String::from_utf8_lossy(&old.key), &old.value));
+                            tally.old(group);
+                        }
+                    }
+                    goes_on();
+                }
+                Err(KvError::Compacted(compacted)) if seen < compacted => {
+                    seen = compacted;
+                    break;
+                }
+                Err(error) => return Err(error),
             }
-            answer => answer,
-        }?;
-        if self.revision == 0 {
-            self.revision = found.revision;
         }
-        if let Some(last) = found.items.last().filter(|_| found.more) {
-            let mut next = last.key.to_vec();
-            next.push(0);
-            self.start = Some(Bytes::from(next));
-        }
-        let left = u64::try_from(found.count).unwrap_or(0).saturating_sub(found.items.len() as u64);
-        Ok(Some((found.items, left)))
     }
+    Ok(())
 }

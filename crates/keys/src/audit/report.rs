@@ -35,12 +35,15 @@ pub struct Copies {
     pub provider: String,
     /// Name of the key or plugin; "" for identity.
     pub key: String,
+    /// Which key of a KMS v2 plugin; "" for all others.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub key_id: String,
     /// Live copies.
     pub live: u64,
     /// Bytes of their values.
     pub bytes: u64,
     /// Copies in the history that no longer count, but that a stolen file still holds.
-    /// `None` where the history cannot be seen: a running etcd does not show it.
+    /// `None` where the history cannot be seen: a running etcd shows it to who may watch all keys.
     pub old_revisions: Option<u64>,
     /// Live copies that a held key opens, but that a write would store in another form now.
     pub old_key: u64,
@@ -65,6 +68,9 @@ pub struct Finding {
     pub provider: String,
     /// As in [`Copies::key`].
     pub key: String,
+    /// As in [`Copies::key_id`].
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub key_id: String,
     /// More about it.
     pub reason: String,
 }
@@ -122,7 +128,7 @@ impl Tally {
         let of_last = |last: &&Copies| {
             let resource =
                 judged.resource.map_or(last.resource.is_empty(), |resource| resource.is(&last.resource));
-            resource && last.provider == provider && last.key == key
+            resource && last.provider == provider && last.key == key && last.key_id == judged.key_id
         };
         if self.groups.get(self.last as usize).filter(of_last).is_some() {
             return self.last;
@@ -133,7 +139,7 @@ impl Tally {
             let _ = write!(self.wanted, "{resource}");
         }
         let resource = self.wanted.len();
-        let _ = write!(self.wanted, "\0{provider}\0{key}");
+        let _ = write!(self.wanted, "\0{provider}\0{key}\0{}", judged.key_id);
         if let Some(id) = self.ids.get(&self.wanted) {
             self.last = *id;
             return *id;
@@ -143,6 +149,7 @@ impl Tally {
             resource: self.wanted[..resource].to_owned(),
             provider: provider.to_owned(),
             key: key.to_owned(),
+            key_id: judged.key_id.clone(),
             ..Copies::default()
         });
         self.ids.insert(self.wanted.clone(), id);
@@ -184,6 +191,7 @@ impl Tally {
             name: name.to_owned(),
             provider: copies.provider.clone(),
             key: copies.key.clone(),
+            key_id: copies.key_id.clone(),
             reason,
         });
     }
@@ -206,12 +214,12 @@ impl Tally {
     /// The report. `history` says whether old revisions were seen.
     pub(super) fn finish(self, revision: Revision, opened: bool, history: bool) -> Report {
         let Self { mut groups, mut findings, .. } = self;
-        if history {
-            for copies in &mut groups {
-                copies.old_revisions.get_or_insert_default();
-            }
+        for copies in &mut groups {
+            copies.old_revisions = history.then(|| copies.old_revisions.unwrap_or(0));
         }
-        groups.sort_by(|a, b| (&a.resource, &a.provider, &a.key).cmp(&(&b.resource, &b.provider, &b.key)));
+        groups.sort_by(|a, b| {
+            (&a.resource, &a.provider, &a.key, &a.key_id).cmp(&(&b.resource, &b.provider, &b.key, &b.key_id))
+        });
         findings.sort();
         let clean = findings.is_empty() && groups.iter().all(|copies| copies.old_key == 0);
         Report { revision, opened, clean, copies: groups, findings }

@@ -6,10 +6,8 @@ use coffer_store::key::{KeyError, clean_prefix};
 use coffer_store::stored_resource::{StoredResource, stored_resource};
 use coffer_types::codec::identity::identity;
 
+use crate::inspect::envelope;
 use crate::place::foreign;
-
-/// Resources whose plaintext is a finding when no configuration says what should be encrypted.
-const SECRET_BY_NATURE: StoredResource<'static> = StoredResource { group: "", resource: "secrets" };
 
 /// What is wrong with a stored copy, or that nothing is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,6 +36,8 @@ pub(super) struct Judged<'k> {
     pub(super) name: &'k str,
     /// Provider and key; `None` for a form that nobody knows.
     pub(super) under: Option<StoredUnder>,
+    /// The key of a KMS v2 plugin; "" for all others.
+    pub(super) key_id: String,
 }
 
 /// Judges stored copies.
@@ -73,19 +73,20 @@ impl Auditor {
             Some(transformers) => transformers.describe(stored),
             None => describe(stored, &[]),
         };
+        let key_id = envelope(stored, under.as_ref()).map(|envelope| envelope.key_id).unwrap_or_default();
         match stored_resource(&self.root, key) {
-            Some((resource, name)) => Judged { resource: Some(resource), name, under },
-            None => Judged { resource: None, name: key, under },
+            Some((resource, name)) => Judged { resource: Some(resource), name, under, key_id },
+            None => Judged { resource: None, name: key, under, key_id },
         }
     }
 
     /// What is wrong with a copy.
     pub(super) fn judge(&self, judged: &Judged<'_>, key: &str, stored: &[u8]) -> Verdict {
-        let Some(resource) = judged.resource else { return Verdict::Good };
+        let Some(resource) = judged.resource.filter(StoredResource::has_api) else { return Verdict::Good };
         let plain = judged.under.as_ref().is_some_and(|under| under.provider == Provider::Identity);
         let Some(transformers) = &self.transformers else {
             return match plain {
-                true if resource == SECRET_BY_NATURE => Verdict::Plaintext,
+                true if resource == StoredResource::SECRETS => Verdict::Plaintext,
                 true => place(key, resource, stored).unwrap_or(Verdict::Good),
                 false => Verdict::Good,
             };
@@ -97,6 +98,10 @@ impl Auditor {
             Err(error) => Verdict::Undecryptable(error.0),
             Ok(opened) => match place(key, resource, opened.bytes.expose()) {
                 Some(wrong) => wrong,
+                // A rule may say that Secrets are plaintext. That none names them is a typo more often than not.
+                None if resource == StoredResource::SECRETS && !transformers.has_rule_for("", "secrets") => {
+                    Verdict::Plaintext
+                }
                 None if !opened.stale => Verdict::Good,
                 None if plain => Verdict::Plaintext,
                 None => Verdict::OldKey,

@@ -63,7 +63,7 @@ pub(super) fn parts(value: &[u8], under: Option<&StoredUnder>) -> Vec<Part> {
 }
 
 /// What an envelope says; `None` for a damaged one too.
-pub(super) fn envelope(value: &[u8], under: Option<&StoredUnder>) -> Option<Envelope> {
+pub(crate) fn envelope(value: &[u8], under: Option<&StoredUnder>) -> Option<Envelope> {
     let under = under?;
     let body = body(value, under);
     match under.provider {

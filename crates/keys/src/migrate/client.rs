@@ -4,62 +4,59 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_runtime::api::{ApiError, ObjectKey};
+use coffer_store::stored_resource::StoredResource;
 use kube::api::{ListParams, Patch, PatchParams};
 use kube::core::{ApiResource, DynamicObject};
 use kube::discovery::{Discovery, Scope, verbs};
 use kube::{Api, ResourceExt};
 use serde_json::json;
 
-use super::{CallError, Listed, Objects, Page, Rewritten};
+use super::{CallError, Failed, Listed, Objects, Page, Rewritten};
 
-/// A resource that the server does not have, or whose objects cannot be listed and patched.
-#[derive(Debug, thiserror::Error)]
-pub enum NoSuchResource {
-    /// Its name is not there.
-    #[error("the server has no resource {0:?} that can be listed and patched")]
-    Unknown(String),
-    /// The server did not say what it has.
-    #[error("the server did not tell its resources: {0}")]
-    Discovery(#[source] ApiError),
-}
+/// A resource of the server, with its full name.
+type Found = (String, ApiResource, Scope);
 
 /// Over a client of the API server.
 pub struct Client {
     client: kube::Client,
-    resources: Vec<(String, ApiResource, Scope)>,
+    resources: Vec<Found>,
 }
 
 impl Client {
-    /// Finds the resources (`secrets`, `deployments.apps`) among those of the server.
+    /// Finds resources among those of the server: `secrets`, `deployments.apps` or `deployments`, and `*.apps` and
+    /// `*.*` as in an EncryptionConfiguration. With it come the names that stand for none.
     ///
     /// # Errors
-    /// When one is not there, or the server does not answer.
-    pub async fn new(client: kube::Client, resources: &[String]) -> Result<Self, NoSuchResource> {
-        let groups: Vec<&str> =
-            resources.iter().map(|name| name.split_once('.').map_or("", |(_, group)| group)).collect();
-        let discovery = Discovery::new(client.clone()).filter(&groups).run().await;
-        let discovery = discovery.map_err(|error| NoSuchResource::Discovery(error.into()))?;
-        let find = |name: &String| {
+    /// When the server does not tell what it has.
+    pub async fn new(client: kube::Client, names: &[String]) -> Result<(Self, Vec<String>), ApiError> {
+        let (mut resources, mut unknown) = (Vec::<Found>::new(), Vec::new());
+        for name in names {
             let (plural, group) = name.split_once('.').unwrap_or((name, ""));
-            let group = discovery.groups().find(|known| known.name() == group)?;
-            let (resource, capabilities) =
-                group.recommended_resources().into_iter().find(|(resource, _)| resource.plural == plural)?;
-            let able =
-                capabilities.supports_operation(verbs::LIST) && capabilities.supports_operation(verbs::PATCH);
-            able.then(|| (name.clone(), resource, capabilities.scope))
-        };
-        let resources = resources
-            .iter()
-            .map(|name| find(name).ok_or_else(|| NoSuchResource::Unknown(name.clone())))
-            .collect::<Result<_, _>>()?;
-        Ok(Self { client, resources })
+            let mut found = find(&client, plural, group).await?;
+            if found.is_empty() && !name.contains('.') {
+                found = find(&client, plural, "*").await?;
+            }
+            if found.is_empty() {
+                unknown.push(name.clone());
+            }
+            found.retain(|(name, ..)| resources.iter().all(|(known, ..)| known != name));
+            resources.extend(found);
+        }
+        Ok((Self { client, resources }, unknown))
+    }
+
+    /// What was found, as `secrets` or `deployments.apps`.
+    pub fn resources(&self) -> Vec<String> {
+        self.resources.iter().map(|(name, ..)| name.clone()).collect()
+    }
+
+    fn found(&self, resource: &str) -> Result<&Found, CallError> {
+        let found = self.resources.iter().find(|(name, ..)| name == resource);
+        found.ok_or_else(|| ApiError::unreachable(format!("{resource} was not looked up")).into())
     }
 
     fn api(&self, resource: &str, namespace: &str) -> Result<Api<DynamicObject>, CallError> {
-        let (_, resource, scope) =
-            self.resources.iter().find(|(name, _, _)| name == resource).ok_or_else(|| {
-                CallError::from(ApiError::unreachable(format!("{resource} was not looked up")))
-            })?;
+        let (_, resource, scope) = self.found(resource)?;
         Ok(match scope {
             Scope::Namespaced if !namespace.is_empty() => {
                 Api::namespaced_with(self.client.clone(), namespace, resource)
@@ -76,7 +73,10 @@ impl Objects for Client {
         if !token.is_empty() {
             parameters = parameters.continue_token(token);
         }
-        let list = self.api(resource, "")?.list_metadata(&parameters).await.map_err(told)?;
+        let list = self.api(resource, "")?.list_metadata(&parameters).await;
+        let (.., scope) = self.found(resource)?;
+        let list =
+            list.map_err(|error| CallError { unreadable: unreadable(&error, scope), ..told(error) })?;
         let objects = list.items.iter().map(|item| Listed {
             key: ObjectKey::new(item.namespace().unwrap_or_default(), item.name_any()),
             uid: item.uid().unwrap_or_default(),
@@ -100,6 +100,35 @@ impl Objects for Client {
     }
 }
 
+/// The resources that can be listed and patched, in whichever version has them; `*` stands for any.
+async fn find(client: &kube::Client, plural: &str, group: &str) -> Result<Vec<Found>, ApiError> {
+    let discovery = Discovery::new(client.clone());
+    // Other groups are not asked: one that is served elsewhere may be down.
+    let discovery = if group == "*" { discovery } else { discovery.filter(&[group]) }.run().await?;
+    let mut found = Vec::new();
+    for (resource, can) in discovery.groups().flat_map(|group| group.resources_by_stability()) {
+        let able = can.supports_operation(verbs::LIST) && can.supports_operation(verbs::PATCH);
+        if able && (plural == "*" || plural == resource.plural) {
+            found.push((
+                StoredResource::of(&resource.group, &resource.plural).to_string(),
+                resource,
+                can.scope,
+            ));
+        }
+    }
+    found.sort_by(|one, other| (&one.0, &one.1.group).cmp(&(&other.0, &other.1.group)));
+    found.dedup_by(|one, other| one.0 == other.0);
+    Ok(found)
+}
+
+/// The first of the objects that a list names as unreadable, by their keys in etcd.
+fn unreadable(error: &kube::Error, scope: &Scope) -> Option<Box<Failed>> {
+    let kube::Error::Api(status) = error else { return None };
+    let cause = status.details.as_ref().filter(|_| status.reason == "StorageReadError")?.causes.first()?;
+    let (slash, _) = cause.field.rmatch_indices('/').nth(usize::from(*scope == Scope::Namespaced))?;
+    Some(Box::new(Failed { name: cause.field[slash + 1..].to_owned(), reason: cause.message.clone() }))
+}
+
 /// An error with what the server says about going on.
 fn told(error: kube::Error) -> CallError {
     let (mut retry_after, mut token) = (Duration::ZERO, String::new());
@@ -108,5 +137,5 @@ fn told(error: kube::Error) -> CallError {
         retry_after = Duration::from_secs(u64::from(seconds));
         token = status.metadata.as_ref().and_then(|list| list.continue_.clone()).unwrap_or_default();
     }
-    CallError { error: error.into(), retry_after, token }
+    CallError { error: error.into(), retry_after, token, unreadable: None }
 }

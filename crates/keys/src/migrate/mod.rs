@@ -13,7 +13,7 @@ mod outcome;
 mod progress;
 mod run;
 
-pub use client::{Client, NoSuchResource};
+pub use client::Client;
 pub use outcome::{CallError, Meaning, meaning};
 pub use progress::{Failed, Progress, ResourceProgress};
 pub use run::{Options, Stopped, run};

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use coffer_runtime::api::ApiError;
 
+use super::Failed;
+
 /// Why a call failed, with what the server says about going on.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{error}")]
@@ -15,11 +17,13 @@ pub struct CallError {
     pub retry_after: Duration,
     /// Where a list whose token is too old can go on, as of now instead of then.
     pub token: String,
+    /// The first object of a list that the server cannot decrypt or decode.
+    pub unreadable: Option<Box<Failed>>,
 }
 
 impl From<ApiError> for CallError {
     fn from(error: ApiError) -> Self {
-        Self { error, retry_after: Duration::ZERO, token: String::new() }
+        Self { error, retry_after: Duration::ZERO, token: String::new(), unreadable: None }
     }
 }
 
@@ -43,13 +47,16 @@ pub enum Meaning {
 pub fn meaning(error: &ApiError) -> Meaning {
     match (error.code, error.reason.as_str()) {
         (404, _) => Meaning::Gone,
-        // The UID is all that the patch asks for, so that the object is another one; or two writers met.
-        (409, _) if error.message.contains("uid") || error.message.contains("UID") => Meaning::Gone,
+        // The UID is all that the patch asks for, so that the object is another one.
+        (409, _) if error.message.contains("UID in precondition") => Meaning::Gone,
+        (422, _) if error.message.contains("metadata.uid: Invalid value") => Meaning::Gone,
         (409, _) => Meaning::Retry,
         (410, _) => Meaning::Expired,
         // No answer, too many requests, timeouts, a server that is starting or stopping.
         (0 | 408 | 429 | 502 | 503 | 504, _) | (500, "ServerTimeout" | "Timeout") => Meaning::Retry,
-        (401 | 403, _) => Meaning::Forbidden,
+        (401, _) => Meaning::Forbidden,
+        // The authorizer's words: admission has the same code and reason for one object.
+        (403, _) if error.message.contains("cannot patch resource") => Meaning::Forbidden,
         _ => Meaning::Refused,
     }
 }
@@ -80,7 +87,15 @@ mod tests {
         check(500, "ServerTimeout", "", Meaning::Retry);
         check(500, "InternalError", "failed calling webhook", Meaning::Refused);
         check(401, "Unauthorized", "", Meaning::Forbidden);
-        check(403, "Forbidden", "", Meaning::Forbidden);
+        check(403, "Forbidden", "User \"a\" cannot patch resource \"secrets\"", Meaning::Forbidden);
+        check(
+            403,
+            "Forbidden",
+            "ValidatingAdmissionPolicy 'a' with binding 'a' denied request",
+            Meaning::Refused,
+        );
+        check(409, "Conflict", "secrets \"druid\": the object has been modified", Meaning::Retry);
+        check(422, "Invalid", "metadata.uid: Invalid value: \"a\": field is immutable", Meaning::Gone);
         for code in [400, 413, 422, 500, 501] {
             check(code, "", "", Meaning::Refused);
         }

@@ -6,6 +6,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_store::continue_token::{ContinueToken, LATEST};
 use coffer_types::time::Clock;
 use futures::StreamExt;
 
@@ -76,10 +77,11 @@ pub async fn run(
 ) -> Result<(), Stopped> {
     let mut pace = Pace::new(options);
     for index in 0..progress.resources.len() {
+        let mut limit = PAGE;
         while !progress.resources[index].finished {
             let dry_run = progress.dry_run;
             let at = &mut progress.resources[index];
-            let page = next_page(objects, at, &*options.clock).await?;
+            let page = next_page(objects, at, &mut limit, &*options.clock).await?;
             rewrite_page(objects, &page, at, dry_run, &mut pace).await?;
             at.finished = page.token.is_empty();
             at.token = page.token;
@@ -90,14 +92,27 @@ pub async fn run(
     Ok(())
 }
 
+/// A page with an unreadable object fails as a whole. Pages shrink until that object is the next one, it is
+/// stepped over, and they grow again.
 async fn next_page(
     objects: &dyn Objects,
     at: &mut ResourceProgress,
+    limit: &mut u32,
     clock: &dyn Clock,
 ) -> Result<Page, Stopped> {
     loop {
-        match patient(clock, || objects.page(&at.resource, PAGE, &at.token)).await {
-            Ok(page) => return Ok(page),
+        match patient(clock, || objects.page(&at.resource, *limit, &at.token)).await {
+            Ok(page) => {
+                *limit = PAGE.min(*limit * 2);
+                return Ok(page);
+            }
+            Err(CallError { unreadable: Some(_), .. }) if 1 < *limit => *limit /= 2,
+            // Tokens are the server's own business: one that takes none of ours names the same object again.
+            Err(CallError { unreadable: Some(object), .. }) if at.failed.last() != Some(&object) => {
+                at.token = ContinueToken::after(object.name.as_bytes(), LATEST).encode().unwrap_or_default();
+                at.done += 1;
+                at.failed.push(*object);
+            }
             // Kubernetes' own words for it: the rest of the list, as it is now.
             Err(expired) if meaning(&expired.error) == Meaning::Expired && expired.token != at.token => {
                 at.token = expired.token;

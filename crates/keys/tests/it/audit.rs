@@ -114,7 +114,7 @@ async fn without_keys_copies_tell_what_they_are() {
     world.write(IDENTITY, "/registry/secrets/ns/b", secret("ns", "b")).await;
     world.write(IDENTITY, "/registry/configmaps/ns/c", object("ConfigMap", "ns", "c")).await;
     world.put("/registry/secrets/ns/d", b"k8s:enc:new:v9:?".to_vec()).await;
-    world.put("/registry/ranges/serviceips", b"k8s\0".to_vec()).await;
+    world.put("/registry/ranges/serviceips", object("RangeAllocation", "", "")).await;
     world.put("compact_rev_key", b"7".to_vec()).await;
     let report = world.audit(None).await;
     assert_eq!(
@@ -168,7 +168,8 @@ async fn what_a_configuration_leaves_in_plaintext_is_no_finding() {
     assert!(report.clean, "{:?}", report.findings);
     let gcm = provider("aesgcm", "one", 1);
     let report = world.audit(Some(transformers(&[("configmaps", &format!("{gcm}, {IDENTITY}"))]))).await;
-    assert_eq!(findings(&report), ["plaintext ns/c "]);
+    // No rule says that Secrets may be.
+    assert_eq!(findings(&report), ["plaintext ns/c ", "plaintext ns/s "]);
 }
 
 /// Ciphertext under another key than the one that it was written for.
@@ -284,6 +285,7 @@ async fn a_large_store_is_read_page_by_page() {
         .await
         .expect("a report");
     assert_eq!(report.findings.len(), 1_234);
+    seen.dedup();
     assert_eq!(seen, [(500, 1_234), (1_000, 1_234), (1_234, 1_234)]);
     assert_eq!(report.revision, 1_235);
 }
@@ -332,4 +334,32 @@ async fn no_report_holds_a_value_or_key() {
         let told = format!("{report:?}{}", serde_json::to_string(&report).expect("JSON"));
         assert!(!told.contains("password"), "{told}");
     }
+}
+
+#[tokio::test]
+async fn what_only_begins_like_an_object_is_none() {
+    let world = World::new().await;
+    let gcm = provider("aesgcm", "one", 1);
+    world.write(&gcm, "/registry/secrets/ns/a", b"k8s\0\x0a\xffgarbage".to_vec()).await;
+    world.write(&gcm, "/registry/secrets/ns/b", b"{garbage".to_vec()).await;
+    let report = world.audit(Some(transformers(&[("secrets", &gcm)]))).await;
+    let expected =
+        ["a", "b"].map(|name| format!("undecodable ns/{name} it is no object in any known encoding"));
+    assert_eq!(findings(&report), expected);
+}
+
+#[tokio::test]
+async fn a_running_store_tells_its_old_revisions_until_they_are_compacted() {
+    let world = World::new().await;
+    for providers in [IDENTITY, IDENTITY, IDENTITY, &provider("aesgcm", "one", 1)] {
+        world.write(providers, "/registry/secrets/ns/a", secret("ns", "a")).await;
+    }
+    world.put("elsewhere", Vec::new()).await;
+    let old = async || Vec::from_iter(world.audit(None).await.copies.iter().map(|of| of.old_revisions));
+    assert_eq!(old().await, [Some(0), Some(3)]);
+    let last = world.audit(None).await.revision;
+    world.store.compact(last - 2).await.expect("compacted");
+    assert_eq!(old().await, [Some(0), Some(1)]);
+    world.store.compact(last).await.expect("compacted");
+    assert_eq!(old().await, [Some(0)]);
 }

@@ -158,7 +158,7 @@ async fn k1_a_list_that_fails_is_no_end() {
 /// Field case K35: an admission webhook refuses one object; the others are rewritten, once each.
 #[tokio::test]
 async fn k35_a_refused_object_stops_nothing_and_is_named() {
-    let refused = error(500, "InternalError", "admission webhook \"x\" denied the request");
+    let refused = error(403, "Forbidden", "admission webhook \"x\" denied the request");
     let world = Arc::new(World::new().page("", &["a", "bad", "c"], "").rewrite_error("bad", refused));
     let mut progress = secrets();
     world.run(&mut progress, &mut Vec::new()).await.expect("done");
@@ -223,11 +223,11 @@ async fn missing_rights_stop_the_run_at_once() {
     let world = Arc::new(
         World::new()
             .page("", &["a", "b"], "")
-            .rewrite_error("a", error(403, "Forbidden", "secrets is forbidden")),
+            .rewrite_error("a", error(403, "Forbidden", "cannot patch resource")),
     );
     let mut progress = secrets();
     let stopped = world.run(&mut progress, &mut Vec::new()).await.expect_err("stopped");
-    assert_eq!(stopped.to_string(), "not allowed to rewrite secrets: secrets is forbidden");
+    assert_eq!(stopped.to_string(), "not allowed to rewrite secrets: cannot patch resource");
     assert!(!progress.resources[0].finished);
 }
 

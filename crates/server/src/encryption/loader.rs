@@ -6,6 +6,7 @@ use coffer_config::ConfigError;
 use coffer_config::encryption::reload::content_hash;
 use coffer_config::encryption::{self, Reload, Transformers};
 use coffer_runtime::metrics::Registry;
+use coffer_types::SecretBytes;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
 
@@ -14,6 +15,7 @@ use super::transform_metrics::TransformMetrics;
 use crate::kms::{PluginMetrics, PluginParts, Plugins};
 
 /// What configurations are loaded with.
+#[derive(Clone)]
 pub struct LoaderParts {
     /// What the file is called in errors.
     pub file: String,
@@ -108,6 +110,7 @@ impl Loader {
             plugins: Some(plugins),
             hash: content_hash(bytes),
             rules: config.shown(),
+            source: Some((self.parts.clone(), SecretBytes::new(bytes.to_vec()))),
         })
     }
 }

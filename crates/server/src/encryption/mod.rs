@@ -43,6 +43,8 @@ pub struct InUse {
     polling: Option<tokio::task::AbortHandle>,
     hash: String,
     rules: Vec<ShownRule>,
+    /// What it was loaded with, and from.
+    source: Option<(LoaderParts, SecretBytes)>,
 }
 
 impl InUse {
@@ -54,6 +56,7 @@ impl InUse {
             polling: None,
             hash: String::new(),
             rules: Vec::new(),
+            source: None,
         }
     }
 
@@ -70,6 +73,27 @@ impl InUse {
     /// Its rules, with the check values of its keys.
     pub fn rules(&self) -> &[ShownRule] {
         &self.rules
+    }
+
+    /// The same configuration as a server would have it that started now. A running one remembers data keys
+    /// that its plugins may no longer be able to open, and learns of their new keys only when it next asks.
+    ///
+    /// # Errors
+    /// When its plugins cannot be asked.
+    pub async fn afresh(&self) -> Result<Self, LoadError> {
+        let Some((parts, bytes)) = &self.source else { return Ok(Self::none()) };
+        Loader::new(LoaderParts { metrics: Arc::default(), ..parts.clone() }).load(bytes.expose()).await
+    }
+
+    /// Whether all of its plugins are well.
+    ///
+    /// # Errors
+    /// What the health check says of those that are not.
+    pub async fn check_plugins(&self) -> Result<(), String> {
+        match self.plugins_check() {
+            Some(check) => check.check().await,
+            None => Ok(()),
+        }
     }
 
     /// The check of its plugins.

@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"log"
 	"os"
+	"testing"
 
 	"k8s.io/apimachinery/pkg/api/apitesting/roundtrip"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -43,6 +44,7 @@ func paths(namespace string) {
 
 func versions() {
 	scheme, codecs := legacyscheme.Scheme, legacyscheme.Codecs
+	fill := roundtrip.NewCompatibilityTestOptions(scheme).Complete(&testing.T{}).FillFuncs
 	for kind := range scheme.AllKnownTypes() {
 		newest := kind.GroupVersion()
 		for _, other := range scheme.VersionsForGroupKind(kind.GroupKind()) {
@@ -55,7 +57,7 @@ func versions() {
 		if kind.Version == runtime.APIVersionInternal || newest == kind.GroupVersion() || !isListed || !isObject {
 			continue
 		}
-		object := must(roundtrip.CompatibilityTestObject(scheme, kind, nil))
+		object := must(roundtrip.CompatibilityTestObject(scheme, kind, fill))
 		// Nothing that a controller would act on.
 		*object.(metav1.ObjectMetaAccessor).GetObjectMeta().(*metav1.ObjectMeta) = metav1.ObjectMeta{Name: kind.Version}
 		stored := must(runtime.Encode(protobuf.NewSerializer(scheme, scheme), object))

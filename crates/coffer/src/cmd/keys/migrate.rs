@@ -4,10 +4,11 @@ use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use coffer_keys::migrate::{Client, NoSuchResource, Options, Progress, Stopped, run as migrate};
+use coffer_keys::migrate::{Client, Options, Progress, Stopped, run as migrate};
 use coffer_runtime::clock::SystemClock;
 
 use crate::cli::{Global, Migrate, Output};
+use crate::cmd::stored;
 use crate::exit::{Exit, Failure};
 use crate::print::progress::Progress as Bar;
 use crate::print::{self, columns};
@@ -18,18 +19,13 @@ use crate::{client, put};
 pub(super) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failure> {
     let mut signals = Signals::listen()?;
     let server = client::connect(global).await?;
-    let objects =
-        Client::new(server.client.clone(), &flags.resources).await.map_err(|error| match &error {
-            NoSuchResource::Unknown(_) => Failure::usage(&error).next(
-                "name resources as: secrets configmaps deployments.apps; kubectl api-resources lists them",
-            ),
-            NoSuchResource::Discovery(_) => Failure::unreachable(format!("{}: {error}", server.url))
-                .next("name a server that runs with --kubeconfig and --context"),
-        })?;
-    let mut progress = match &flags.checkpoint {
-        Some(file) => resumed(file, &server.url, flags)?,
-        None => Progress::new(&server.url, &flags.resources, flags.dry_run),
-    };
+    let objects = resources(&server, &flags.resources).await?;
+    let mut progress = Progress::new(&server.url, &objects.resources(), flags.dry_run);
+    if let Some(file) = &flags.checkpoint {
+        progress = resumed(file, progress)?;
+        // Before anything is done that could not be kept.
+        save(file, &progress).map_err(|error| unusable("write", file, &error))?;
+    }
     let options = Options { rate: flags.rate, clock: Arc::new(SystemClock::new()) };
     let mut bar = Bar::items("rewriting");
     let mut keep = |progress: &Progress| {
@@ -64,24 +60,43 @@ fn go_on(flags: &Migrate) -> String {
     }
 }
 
-/// What an earlier run left, or a new beginning.
-fn resumed(file: &Path, server: &str, flags: &Migrate) -> Result<Progress, Failure> {
+/// Those that are named; else Secrets and whatever else the server says that it encrypts, if it serves that.
+async fn resources(server: &client::Server, named: &[String]) -> Result<Client, Failure> {
+    let configured = stored::configured_resources(server).await;
+    let names =
+        if named.is_empty() { [vec!["secrets".to_owned()], configured].concat() } else { named.to_vec() };
+    let (objects, unknown) = Client::new(server.client.clone(), &names).await.map_err(|error| {
+        Failure::unreachable(format!("{}: the server did not tell its resources: {error}", server.url))
+            .next("name a server that runs with --kubeconfig and --context")
+    })?;
+    match unknown.first() {
+        Some(name) if !named.is_empty() => Err(Failure::usage(format!(
+            "the server has no resource {name:?} that can be listed and patched"
+        ))
+        .next("name resources as: secrets configmaps deployments.apps; kubectl api-resources lists them")),
+        _ => Ok(objects),
+    }
+}
+
+fn unusable(verb: &str, file: &Path, error: &io::Error) -> Failure {
+    Failure::unreachable(format!("cannot {verb} {}: {error}", file.display()))
+        .next("name a file that this user may read and write, in a directory that exists, with --checkpoint")
+}
+
+/// What an earlier run left, or the `new` beginning.
+fn resumed(file: &Path, new: Progress) -> Result<Progress, Failure> {
     let text = match std::fs::read(file) {
         Ok(text) => text,
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            return Ok(Progress::new(server, &flags.resources, flags.dry_run));
-        }
-        Err(error) => {
-            return Err(Failure::unreachable(format!("cannot read {}: {error}", file.display()))
-                .next("name a file that this user may read and write with --checkpoint"));
-        }
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(new),
+        Err(error) => return Err(unusable("read", file, &error)),
     };
     let other = |what: &str| {
         Failure::usage(format!("{} {what}", file.display()))
             .next("name another file with --checkpoint, or remove this one to begin anew")
     };
     let progress: Progress = serde_json::from_slice(&text).map_err(|_| other("is no checkpoint"))?;
-    match progress.belongs_to(server, &flags.resources, flags.dry_run) {
+    let resources: Vec<String> = new.resources.into_iter().map(|of| of.resource).collect();
+    match progress.belongs_to(&new.server, &resources, new.dry_run) {
         true => Ok(progress),
         false => Err(other("is the checkpoint of another run: other resources, or another server")),
     }
@@ -129,7 +144,7 @@ fn table(progress: &Progress) -> String {
     let mut failures = Vec::new();
     for of in &progress.resources {
         let state = match (of.finished, progress.dry_run) {
-            (true, true) => "nothing was written",
+            (true, true) => "nothing was written; coffer audit tells what would be",
             (true, false) => "finished",
             (false, _) => "not finished",
         };

@@ -1,0 +1,95 @@
+//! What kube-apiserver's flags say about etcd, with both servers on the same etcds; and an etcd that is restored.
+
+use std::process::Command;
+
+use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, Kubectl, Pki, run, until};
+use serde_json::{Value, json};
+
+use super::quiet;
+
+fn told(etcd: &Etcd, arguments: &[&str]) -> Value {
+    serde_json::from_slice(&etcd.ctl(&[arguments, &["-w", "json"]].concat())).expect("JSON")
+}
+
+fn names(kubectl: &Kubectl, resource: &str) -> String {
+    kubectl.ok(&["get", resource, "-o", "jsonpath={.items[*].metadata.name}"])
+}
+
+#[test]
+fn overrides_leases_and_compaction_are_those_of_kube_apiserver() {
+    let (main, other) = (Etcd::start(), Etcd::start());
+    let more = [
+        format!("--etcd-servers-overrides=/events#{0},/secrets#{0}", other.url()),
+        "--storage-backend=etcd3".to_owned(),
+        "--event-ttl=2h".to_owned(),
+        "--lease-reuse-duration-seconds=7".to_owned(),
+        "--etcd-compaction-interval=1s".to_owned(),
+    ];
+    let options = ApiserverOptions { more: &more, ..ApiserverOptions::default() };
+    let mut stock = KubeApiserver::start(&main, &options);
+    let coffer = Coffer::apiserver(quiet, &main, stock.pki(), &options);
+    let (theirs, ours) = (stock.kubectl(), coffer.kubectl());
+    for (kubectl, name) in [(&theirs, "theirs"), (&ours, "ours")] {
+        kubectl.ok(&["create", "secret", "generic", name]);
+        let event = json!({
+            "apiVersion": "events.k8s.io/v1", "kind": "Event", "metadata": {"name": name},
+            "eventTime": "2026-01-01T00:00:00.000000Z", "type": "Normal", "reason": "A", "action": "A",
+            "reportingController": "example.com/a", "reportingInstance": "a", "regarding": {"namespace": "default"},
+        });
+        kubectl.apply(&event.to_string());
+        let lease =
+            told(&other, &["get", &format!("/registry/events/default/{name}")])["kvs"][0]["lease"].as_i64();
+        let lease = format!("{:x}", lease.expect("a lease"));
+        assert_eq!(told(&other, &["lease", "timetolive", &lease])["granted-ttl"], 7207, "{name}");
+    }
+    for resource in ["secrets", "events"] {
+        assert!(main.ctl(&["get", "--prefix", &format!("/registry/{resource}/")]).is_empty());
+        assert_eq!([names(&theirs, resource), names(&ours, resource)], ["ours theirs"; 2]);
+    }
+    for path in ["/livez?verbose", "/readyz?verbose", "/readyz?verbose&exclude=etcd"] {
+        let checks = |kubectl: &Kubectl| {
+            let text = kubectl.ok(&["get", "--raw", path]);
+            Vec::from_iter(text.lines().filter(|line| line.contains("]etcd")).map(str::to_owned))
+        };
+        assert_eq!(checks(&theirs), checks(&ours), "{path}");
+    }
+    assert!(ours.ok(&["get", "--raw", "/metrics"]).contains("storage_cluster_id=\"etcd-1\""));
+    let found = coffer.ask(&["audit", "--api-server", "-o", "name"]).stdout;
+    assert_eq!(found, "/registry/secrets/default/ours\n/registry/secrets/default/theirs\n");
+    assert_eq!(coffer.ask(&["inspect", "--api-server", "/registry/secrets/default/ours"]).code, 0);
+
+    // Coffer goes on with the rounds that the stock server began, in each etcd.
+    stock.end();
+    for etcd in [&main, &other] {
+        let now = told(etcd, &["get", "compact_rev_key"])["header"]["revision"].as_i64().expect("a revision");
+        until("compaction", || {
+            let compacted: i64 = String::from_utf8(etcd.value("compact_rev_key")).ok()?.parse().ok()?;
+            (now < compacted).then_some(())
+        });
+    }
+}
+
+#[test]
+fn a_restored_etcd_is_noticed_by_a_running_server() {
+    let mut etcd = Etcd::start();
+    let (data, backup) = (etcd.directory().join("data"), etcd.directory().join("backup"));
+    let pki = Pki::create(&etcd.directory().join("pki"));
+    let coffer = Coffer::apiserver(quiet, &etcd, &pki, &ApiserverOptions::default());
+    let kubectl = coffer.kubectl();
+    kubectl.ok(&["create", "secret", "generic", "before"]);
+    etcd.kill();
+    assert_eq!(run(Command::new("cp").arg("-a").args([&data, &backup])).code, 0);
+    etcd.restart();
+    kubectl.ok(&["create", "secret", "generic", "lost"]);
+    until("the cache", || kubectl.ok(&["get", "--raw", CACHED]).contains("lost").then_some(()));
+
+    etcd.kill();
+    std::fs::remove_dir_all(&data).and_then(|()| std::fs::rename(&backup, &data)).expect("restored");
+    etcd.restart();
+    assert_eq!(names(&kubectl, "secrets"), "before");
+    kubectl.ok(&["create", "secret", "generic", "next"]);
+    assert_eq!(names(&kubectl, "secrets"), "before next");
+    assert!(!kubectl.ok(&["get", "--raw", CACHED]).contains("lost"));
+}
+
+const CACHED: &str = "/api/v1/secrets?resourceVersion=0";

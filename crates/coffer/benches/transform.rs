@@ -34,7 +34,7 @@ const ENOUGH: Duration = Duration::from_millis(100);
 /// Each side's turns; the fastest one counts.
 const TURNS: usize = 7;
 
-/// Provider, direction, and by how many times coffer is to be faster at 1 KiB and at 16 KiB.
+/// Provider, and by how many times coffer is to be faster to storage and from it, at each size.
 const TARGETS: [(&str, f64, f64); 4] =
     [("aesgcm", 2.5, 4.0), ("aescbc", 2.0, 4.0), ("secretbox", 3.0, 4.0), ("kms", 4.0, 4.0)];
 
@@ -49,13 +49,13 @@ fn main() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     println!("{:<34}{:>10}{:>10}{:>8}  {:<9}", "ns of CPU time per value", "Go", "coffer", "ratio", "target");
     let mut missed = 0;
-    for (provider, small, large) in TARGETS {
+    for (provider, to, from) in TARGETS {
         let config = configuration(provider, directory.path());
         let loaded = runtime.block_on(loader().load(config.as_bytes())).expect("a configuration");
         let transformer = loaded.transformers().transformer_for("", "secrets");
-        for (size, target) in [(1 << 10, small), (16 << 10, large)] {
+        for size in [1 << 10, 16 << 10] {
             let plain: Vec<u8> = (0..size).map(|index: u32| (index * 167 % 251) as u8).collect();
-            for direction in ["to", "from"] {
+            for (direction, target) in [("to", to), ("from", from)] {
                 let (theirs, ours) = turns(&mut original, &config, &*transformer, direction, &plain);
                 let ratio = theirs / ours;
                 let verdict = if target <= ratio { "holds" } else { "MISSING" };

@@ -105,10 +105,13 @@ fn unpadded_len(padded: &[u8]) -> Result<usize, Failure> {
         return Err(Failure::new(NO_PADDING));
     }
     let mut difference = 0;
-    for (distance, byte) in padded.iter().rev().take(usize::from(u8::MAX)).enumerate() {
-        // The sign of the difference as a mask: all ones where the byte belongs to the padding.
-        let inside = ((distance.wrapping_sub(padding) >> (usize::BITS - 1)) as u8).wrapping_neg();
-        difference |= (byte ^ last) & inside;
+    let end = &padded[padded.len().saturating_sub(u8::MAX.into())..];
+    let before = (end.len() - padding) as u16;
+    // Forwards and in narrow numbers, so that it becomes vector code.
+    for (place, byte) in (0..end.len() as u16).zip(end) {
+        // The sign of the difference as a mask: all ones where the byte is not of the padding.
+        let outside = (place.wrapping_sub(before) >> 8) as u8;
+        difference |= (byte ^ last) & !outside;
     }
     if !bool::from(difference.ct_eq(&0)) {
         return Err(Failure::new("invalid padding on input"));

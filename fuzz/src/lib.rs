@@ -26,6 +26,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "snapshot", run: stored::snapshot },
     Target { name: "etcd_keys", run: stored::etcd_keys },
     Target { name: "encryption_configuration", run: stored::encryption_configuration },
+    Target { name: "stored_object", run: objects::stored_object },
     Target { name: "protobuf", run: objects::protobuf },
     Target { name: "json", run: objects::json },
     Target { name: "yaml", run: objects::yaml },

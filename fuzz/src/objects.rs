@@ -2,7 +2,7 @@
 
 use coffer_types::Value;
 use coffer_types::codec::transcode::{METADATA_V1, Part, Source, attributes};
-use coffer_types::codec::{identity, json as json_codec, proto, yaml as yaml_codec};
+use coffer_types::codec::{identity, json as json_codec, proto, stored, yaml as yaml_codec};
 use coffer_types::fields::{self, Apply, OneVersion, PathElement, Schema, Set, Write};
 use coffer_types::patch;
 use coffer_types::schema::{self, Kind};
@@ -179,4 +179,17 @@ pub(crate) fn server_side_apply(data: &[u8]) {
             fields::check(&object).expect("what was written is read");
         }
     }
+}
+
+/// A stored object in any encoding; what is read of it can be stored in the usual one.
+pub(crate) fn stored_object(data: &[u8]) {
+    drop(stored::decode_untyped(data));
+    let Ok(found) = identity::identity(data) else { return };
+    let (group, _) = coffer_types::meta::split_api_version(&found.api_version);
+    let Some(kind) = ["v2", "v1"].iter().find_map(|version| schema::lookup(group, version, &found.kind))
+    else {
+        return;
+    };
+    let Ok(object) = stored::decode(kind, data) else { return };
+    assert!(stored::is_message_of(kind, &proto::encode_enveloped(kind, &object)));
 }

@@ -120,8 +120,8 @@ impl Tally {
             let (literals, after) = rest.split_at(usize::from(sequence.literals));
             let (fours, few) = literals.as_chunks::<4>();
             for four in fours {
-                for (part, byte) in parts.iter_mut().zip(four) {
-                    part[usize::from(*byte)] += 1;
+                for place in 0..4 {
+                    parts[place][usize::from(four[place])] += 1;
                 }
             }
             for byte in few {
@@ -260,9 +260,12 @@ fn body(bytes: &[u8], sequences: &[Sequence], header: &Header, bits: &mut Bits<'
         let (literals, after) = rest.split_at(usize::from(sequence.literals));
         let (fours, few) = literals.as_chunks::<4>();
         for four in fours {
-            for byte in four {
-                bits.code(symbols[usize::from(*byte)]);
-            }
+            // Joined among themselves first: that need not wait for the four before.
+            let (joined, count) = four.iter().rfold((0, 0), |(joined, count), byte| {
+                let code = symbols[usize::from(*byte)];
+                (joined << code.length | u64::from(code.bits), count + u32::from(code.length))
+            });
+            bits.put(joined, count);
             bits.flush();
         }
         for byte in few {

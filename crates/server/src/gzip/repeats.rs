@@ -94,7 +94,8 @@ impl Window {
                 let word = four(&self.bytes, at);
                 let place = &mut self.places[hash(word)];
                 from = usize::from(std::mem::replace(place, at as u16));
-                if from < at && at - from <= REACH && four(&self.bytes, from) == word {
+                // The bytes first: that they differ can be foreseen, and how old a place is cannot.
+                if four(&self.bytes, from) == word && from < at && at - from <= REACH {
                     break;
                 }
                 at += searches >> PATIENCE;

@@ -72,13 +72,13 @@ impl Cache {
                 page => page?,
             };
             let same = page.items.iter().all(|kv| {
-                objects.next(&mut cursor, b"").zip(kv.key.get(root..)).is_some_and(|(slot, tail)| {
+                objects.next(&mut cursor).zip(kv.key.get(root..)).is_some_and(|(slot, tail)| {
                     slot.compare(tail).is_eq() && slot.revision() == kv.mod_revision
                 })
             });
             match page.items.last() {
                 Some(last) if same && page.more => request.start = after(&last.key),
-                _ => return Ok(same && objects.next(&mut cursor, b"").is_none()),
+                _ => return Ok(same && objects.next(&mut cursor).is_none()),
             }
         }
     }

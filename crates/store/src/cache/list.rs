@@ -132,8 +132,7 @@ impl View {
     /// Calls `visit` with each object in order until it says stop.
     fn for_each(&self, part: &Part<'_>, mut visit: impl FnMut(&Slot) -> bool) {
         let mut before = self.before_from(part).peekable();
-        let mut cursor = self.objects.seek(part.start);
-        while let Some(slot) = self.objects.next(&mut cursor, part.prefix) {
+        for slot in self.objects.below(part.start, part.prefix) {
             let mut replaced = false;
             while let Some((tail, old)) = before.peek() {
                 let order = slot.compare(tail);

@@ -33,16 +33,6 @@ impl Slot {
         }
     }
 
-    /// Whether the tail begins with `prefix` ("" or `<namespace>/`).
-    fn is_below(&self, prefix: &[u8]) -> bool {
-        match self {
-            Self::Good(stored) => {
-                prefix.strip_suffix(b"/").is_none_or(|ns| stored.namespace.as_bytes() == ns)
-            }
-            Self::Corrupt(unreadable) => unreadable.tail().starts_with(prefix),
-        }
-    }
-
     /// `<namespace>/<name>` or `<name>`.
     pub(crate) fn tail(&self) -> Vec<u8> {
         match self {
@@ -156,14 +146,27 @@ impl Snapshot {
     /// How many objects lie below `prefix` from `start` on.
     pub(crate) fn count(&self, start: &[u8], prefix: &[u8]) -> usize {
         let from = self.seek(start);
-        let end = crate::kv::prefix_end(prefix);
-        let to =
-            if prefix.is_empty() { Cursor { leaf: self.leaves.len(), index: 0 } } else { self.seek(&end) };
+        let to = self.end_of(prefix);
         if to <= from {
             return 0;
         }
         let within: usize = self.leaves[from.leaf..to.leaf].iter().map(|leaf| leaf.slots.len()).sum();
         within + to.index - from.index
+    }
+
+    /// The objects below `prefix` from `start` on. None of them is looked at: most have not been for long, and each
+    /// would be waited for.
+    pub(crate) fn below(&self, start: &[u8], prefix: &[u8]) -> impl Iterator<Item = &Slot> {
+        let (mut cursor, end) = (self.seek(start), self.end_of(prefix));
+        std::iter::from_fn(move || if cursor < end { self.next(&mut cursor) } else { None })
+    }
+
+    /// The first place after all that lies below `prefix` ("" or `<namespace>/`).
+    fn end_of(&self, prefix: &[u8]) -> Cursor {
+        match prefix {
+            [] => Cursor { leaf: self.leaves.len(), index: 0 },
+            _ => self.seek(&crate::kv::prefix_end(prefix)),
+        }
     }
 
     /// The first place whose tail is not below `start`.
@@ -177,12 +180,9 @@ impl Snapshot {
         self.normalize(cursor)
     }
 
-    /// The object at `cursor`, if its tail begins with `prefix`; moves on.
-    pub(crate) fn next(&self, cursor: &mut Cursor, prefix: &[u8]) -> Option<&Slot> {
+    /// The object at `cursor`; moves on.
+    pub(crate) fn next(&self, cursor: &mut Cursor) -> Option<&Slot> {
         let slot = self.leaves.get(cursor.leaf)?.slots.get(cursor.index)?;
-        if !slot.is_below(prefix) {
-            return None;
-        }
         *cursor = self.normalize(Cursor { leaf: cursor.leaf, index: cursor.index + 1 });
         Some(slot)
     }
@@ -231,9 +231,8 @@ mod tests {
     }
 
     fn contents(snapshot: &Snapshot, start: &str, prefix: &str) -> Vec<(String, Revision)> {
-        let mut cursor = snapshot.seek(start.as_bytes());
         let mut all = Vec::new();
-        while let Some(slot) = snapshot.next(&mut cursor, prefix.as_bytes()) {
+        for slot in snapshot.below(start.as_bytes(), prefix.as_bytes()) {
             all.push((String::from_utf8(slot.tail()).expect("text"), slot.revision()));
         }
         all

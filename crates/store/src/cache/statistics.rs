@@ -1,7 +1,7 @@
 //! A resource's numbers at this moment.
 
 use super::Cache;
-use super::snapshot::Snapshot;
+use super::snapshot::Slot;
 use crate::statistics::{Consistency, Statistics};
 
 impl Cache {
@@ -15,7 +15,7 @@ impl Cache {
             group: self.objects.resource.group.clone(),
             resource: self.objects.resource.name.clone(),
             objects: objects.len(),
-            bytes: bytes(&objects),
+            bytes: objects.below(b"", b"").map(Slot::bytes).sum(),
             revision,
             capacity,
             capacity_increases,
@@ -39,13 +39,4 @@ impl Cache {
             cache_lists: counts.cache_lists.get(),
         }
     }
-}
-
-fn bytes(objects: &Snapshot) -> usize {
-    let mut cursor = objects.seek(b"");
-    let mut bytes = 0;
-    while let Some(slot) = objects.next(&mut cursor, b"") {
-        bytes += slot.bytes();
-    }
-    bytes
 }

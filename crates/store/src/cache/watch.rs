@@ -131,7 +131,7 @@ impl Watch {
         }
         let mut unreadable = UnreadableList::default();
         let mut ahead = *cursor;
-        while let Some(slot) = objects.next(&mut ahead, b"") {
+        while let Some(slot) = objects.next(&mut ahead) {
             if let Slot::Corrupt(found) = slot
                 && self.scope.contains(found.tail())
                 && self.cache.reopen(found).is_none()
@@ -145,7 +145,7 @@ impl Watch {
 
     fn next_initial(&mut self) -> Option<Arc<Event>> {
         if let Some((objects, cursor)) = &mut self.initial {
-            while let Some(slot) = objects.next(cursor, b"") {
+            while let Some(slot) = objects.next(cursor) {
                 let stored = match slot {
                     Slot::Good(stored) => stored.clone(),
                     // Readable by now: it was checked when the watch began.

@@ -18,10 +18,16 @@ const HEX: &[u8; 16] = b"0123456789abcdef";
 /// A quoted string. Invalid UTF-8 becomes `\ufffd`, as in Go.
 pub fn quote(out: &mut Vec<u8>, text: &[u8]) {
     out.push(b'"');
-    escape(out, text);
+    // Nearly all texts are names, with nothing to escape.
+    if text.iter().fold(true, |plain, byte| plain & PLAIN[usize::from(*byte)]) {
+        out.extend_from_slice(text);
+    } else {
+        escape(out, text);
+    }
     out.push(b'"');
 }
 
+#[inline(never)]
 fn escape(out: &mut Vec<u8>, text: &[u8]) {
     let mut start = 0;
     let mut at = 0;

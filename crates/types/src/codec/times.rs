@@ -51,22 +51,22 @@ fn put_date_time(out: &mut Vec<u8>, seconds: i64) {
     let days = seconds.div_euclid(86_400);
     let second = seconds.rem_euclid(86_400);
     let (year, month, day) = civil(days);
-    if year < 0 {
-        out.push(b'-');
+    let two = |number: i64| [b'0' + number as u8 / 10, b'0' + number as u8 % 10];
+    if (0..10_000).contains(&year) {
+        out.extend_from_slice([two(year / 100), two(year % 100)].as_flattened());
+    } else {
+        out.extend((year < 0).then_some(b'-'));
+        put_padded(out, year.saturating_abs(), 4);
     }
-    put_padded(out, year.saturating_abs(), 4);
-    for (separator, number) in [
-        (b'-', i64::from(month)),
-        (b'-', i64::from(day)),
-        (b'T', second / 3_600),
-        (b':', second / 60 % 60),
-        (b':', second % 60),
-    ] {
-        out.extend_from_slice(&[separator, b'0' + (number / 10) as u8, b'0' + (number % 10) as u8]);
+    let mut rest = *b"-00-00T00:00:00";
+    for (place, number) in
+        [month.into(), day.into(), second / 3_600, second / 60 % 60, second % 60].into_iter().enumerate()
+    {
+        rest[3 * place + 1..][..2].copy_from_slice(&two(number));
     }
+    out.extend_from_slice(&rest);
 }
 
-/// Appends a number that is not negative, with leading zeros.
 fn put_padded(out: &mut Vec<u8>, number: i64, width: usize) {
     let mut buffer = itoa::Buffer::new();
     let digits = buffer.format(number);

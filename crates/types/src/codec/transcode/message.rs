@@ -94,14 +94,33 @@ impl<'a> Writer<'a> {
             return Err(DecodeError::new("proto: message is nested too deeply or has too many parts"));
         }
         let base = self.collect(message, bytes)?;
+        let revision = scope.revision.filter(|_| 0 < scope.depth);
         let mut start = base;
         for (index, field) in message.fields.iter().enumerate() {
             let mut end = start;
             while self.slots.get(end).is_some_and(|slot| slot.field == index) {
                 end += 1;
             }
-            if field.number > 0 && scope.only.is_none_or(|only| only == field.json) {
-                self.field(field, start..end, first, scope, out)?;
+            let slots = &self.slots[start..end];
+            // Most fields are absent, or one text.
+            match (field.shape, slots) {
+                _ if field.number == 0 || scope.only.is_some_and(|only| only != field.json) => {}
+                _ if let Some(revision) = revision
+                    && field.json == "resourceVersion" =>
+                {
+                    key(field, first, out);
+                    out.push(b'"');
+                    text::int(out, revision);
+                    out.push(b'"');
+                }
+                (_, []) if field.omit_empty && !field.json.is_empty() => {}
+                (Shape::One(Type::String), [Slot { payload: Payload::Bytes(bytes), .. }]) => {
+                    if !bytes.is_empty() || !field.omit_empty || field.optional {
+                        key(field, first, out);
+                        text::quote(out, bytes);
+                    }
+                }
+                _ => self.field(field, start..end, first, scope, out)?,
             }
             start = end;
         }
@@ -110,12 +129,13 @@ impl<'a> Writer<'a> {
     }
 
     /// Pushes the fields of a message in the order of the tables and gives where they begin.
+    #[inline(never)]
     fn collect(&mut self, message: &'static Message, bytes: &'a [u8]) -> Result<usize> {
         let base = self.slots.len();
         let mut reader = Reader::new(bytes, message.name);
         let mut sorted = true;
         // Encoders write fields by their numbers, so the next one is looked for from the last one on.
-        let (mut at, mut before) = (0, 0);
+        let (mut at, mut before, mut last) = (0, 0, 0);
         while let Some(entry) = reader.next()? {
             if entry.number < before {
                 at = 0;
@@ -131,7 +151,8 @@ impl<'a> Writer<'a> {
             }
             let field = usize::from(message.wire[at]);
             check(&message.fields[field], entry.payload)?;
-            sorted &= self.slots[base..].last().is_none_or(|last| last.field <= field);
+            sorted &= last <= field;
+            last = field;
             self.slots.push(Slot { field, payload: entry.payload });
         }
         if !sorted {
@@ -140,6 +161,7 @@ impl<'a> Writer<'a> {
         Ok(base)
     }
 
+    #[inline(never)]
     fn field(
         &mut self,
         field: &'static Field,
@@ -152,13 +174,6 @@ impl<'a> Writer<'a> {
         if let Some(inlined) = field.inlined() {
             // A message in several parts is rare enough to be refused here; the decoder merges it.
             return self.fields(inlined, single(&self.slots[range])?, first, scope.inner(), out);
-        }
-        if let (Some(revision), "resourceVersion", 1..) = (scope.revision, field.json, scope.depth) {
-            key(field, first, out);
-            out.push(b'"');
-            text::int(out, revision);
-            out.push(b'"');
-            return Ok(());
         }
         match field.shape {
             Shape::One(kind @ (Type::Time | Type::MicroTime)) if last.is_some() => {
@@ -411,6 +426,7 @@ fn comma(first: &mut bool, out: &mut Vec<u8>) {
 }
 
 /// Names in the tables need no escapes.
+#[inline(always)]
 fn key(field: &Field, first: &mut bool, out: &mut Vec<u8>) {
     comma(first, out);
     out.push(b'"');
@@ -446,6 +462,7 @@ fn mistyped() -> DecodeError {
     DecodeError::new("proto: wrong wireType in a stored object")
 }
 
+#[inline(always)]
 fn map_entry(payload: Payload<'_>) -> Result<(&[u8], Option<Payload<'_>>)> {
     let Payload::Bytes(bytes) = payload else { return Err(mistyped()) };
     let (mut name, mut value) = (&b""[..], None);

@@ -648,7 +648,7 @@ pub(crate) struct KmsPlugin {
     #[arg(long, value_name = "unix://PATH", default_value = "unix:///run/coffer/kms.sock")]
     pub(crate) listen: String,
 
-    /// File of keys, lines of NAME: BASE64 of 32 bytes; the first one writes. Add a line at the top to rotate
+    /// File of keys, lines of NAME: BASE64 of 32 bytes; the first one writes. Add a line at the top to rotate; servers notice it within a minute
     #[arg(long, value_name = "FILE")]
     pub(crate) key_file: Option<PathBuf>,
 

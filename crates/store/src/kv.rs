@@ -304,3 +304,11 @@ pub fn prefix_end(prefix: &[u8]) -> Bytes {
     // Past every key.
     Bytes::from_static(&[0])
 }
+
+/// The first key after `key`.
+pub(crate) fn key_after(key: &[u8]) -> Bytes {
+    let mut next = Vec::with_capacity(key.len() + 1);
+    next.extend_from_slice(key);
+    next.push(0);
+    Bytes::from(next)
+}

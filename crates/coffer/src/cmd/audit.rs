@@ -19,7 +19,7 @@ use crate::control_plane::encryption;
 use crate::exit::{Exit, Failure};
 use crate::print::progress::Progress;
 use crate::print::{self, Paint, audit};
-use crate::put;
+use crate::{put, say};
 
 /// Prints the report; 1 when something is not as it should be.
 pub(crate) async fn run(global: &Global, flags: &Audit) -> Result<Exit, Failure> {
@@ -40,6 +40,12 @@ pub(crate) async fn run(global: &Global, flags: &Audit) -> Result<Exit, Failure>
             flags.store.etcd.etcd_prefix
         ))
         .next("name the API server's store, and its prefix with --etcd-prefix"));
+    }
+    let one_etcd = flags.store.snapshot.is_some() || !flags.store.etcd.etcd_servers.is_empty();
+    if one_etcd && report.copies.iter().all(|copies| copies.resource != "secrets") {
+        say(
+            "coffer: warning: this etcd holds no Secret\n  if the server has --etcd-servers-overrides, audit each of its etcds",
+        );
     }
     let text = match global.output {
         Output::Table => audit::render(&report, Paint::new(global.color)),

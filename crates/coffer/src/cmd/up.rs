@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::{node, operator};
 use crate::cli::{AuditLogFlags, EtcdFlags, Up};
 use crate::control_plane::data_dir::DataDir;
-use crate::control_plane::encryption::{Configured, FeatureGates};
+use crate::control_plane::encryption::{Configured, FeatureGates, require_plugins};
 use crate::control_plane::listen::bind;
 use crate::control_plane::{ControlPlane, ServerOptions, StartError, audit_log, certificate, store};
 use crate::exit::{Exit, Failure};
@@ -112,7 +112,10 @@ impl Chain {
             // A key that opens nothing must not be taken for the one that is missing.
             data.remove_encryption();
         }
-        ours?;
+        if let Err(foreign) = ours {
+            require_plugins(&encryption.encryption.current(), &data.encryption()).await?;
+            return Err(foreign);
+        }
         encryption.vet(store::refuse_losses(&kv, &options.etcd.etcd_prefix, encryption.encryption.clone()));
         let files = data.pki(clock.now(), vec![address.ip().to_string()])?;
         let kubeconfig = data.write_kubeconfig(&files, address)?;

@@ -145,6 +145,14 @@ async fn load(flag: &str, file: &Path, loader: &Loader) -> Result<InUse, Failure
     })
 }
 
+/// Fails when a plugin is not well: else every value of it would be called undecryptable.
+pub(crate) async fn require_plugins(loaded: &InUse, file: &Path) -> Result<(), Failure> {
+    loaded.check_plugins().await.map_err(|why| {
+        Failure::unreachable(format!("a KMS plugin of {} is not well: {why}", file.display()))
+            .next("start it on the socket that its endpoint names, or leave it out of the file")
+    })
+}
+
 /// What opens stored values for a command that writes none: the keys of `--config`, and its
 /// plugins of both versions.
 pub(crate) async fn readers(
@@ -155,11 +163,7 @@ pub(crate) async fn readers(
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let gates = FeatureGates { kms_v1: true };
     let loaded = load("--config", file, &loader(file, Reload::Never, &clock, random, gates)).await?;
-    // Else every value of theirs would be called undecryptable.
-    loaded.check_plugins().await.map_err(|why| {
-        Failure::unreachable(format!("a KMS plugin of {} is not well: {why}", file.display()))
-            .next("start it on the socket that its endpoint names, or leave it out of the file")
-    })?;
+    require_plugins(&loaded, file).await?;
     Ok(Some(Transformers::clone(&loaded.transformers())))
 }
 

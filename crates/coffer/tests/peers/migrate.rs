@@ -168,7 +168,7 @@ fn objects_that_fail_stop_no_others(etcd: &Etcd, server: &Server) {
     until("the policy", || {
         (kubectl.run(&["label", "secret", "old-1", "a=b", "--dry-run=server"]).code != 0).then_some(())
     });
-    for key in ["secrets/default/new-1a", "secrets/default/z", "example.com/widgets/a"] {
+    for key in ["secrets/default/new-1a", "secrets/a-without-namespace", "example.com/widgets/a"] {
         etcd.put(&format!("/registry/{key}"), b"k8s:enc:aesgcm:v1:lost:0123456789abcdef0123456789abcdef");
     }
     let (code, report) = migrate(&server.kubeconfig(), &[]);
@@ -178,7 +178,11 @@ fn objects_that_fail_stop_no_others(etcd: &Etcd, server: &Server) {
             of["failed"].as_array().expect("a list").iter().filter_map(|failed| failed["name"].as_str());
         (of["done"].as_u64(), Vec::from_iter(failed))
     };
-    assert_eq!(told(0), (Some(11), vec!["default/new-1a", "default/old-1", "default/z"]), "{report:#}");
+    assert_eq!(
+        told(0),
+        (Some(11), vec!["a-without-namespace", "default/new-1a", "default/old-1"]),
+        "{report:#}"
+    );
     assert_eq!((code, told(2)), (1, (Some(10), vec!["a"])), "{report:#}");
 }
 

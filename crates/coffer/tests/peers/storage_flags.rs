@@ -57,6 +57,8 @@ fn overrides_leases_and_compaction_are_those_of_kube_apiserver() {
     let found = coffer.ask(&["audit", "--api-server", "-o", "name"]).stdout;
     assert_eq!(found, "/registry/secrets/default/ours\n/registry/secrets/default/theirs\n");
     assert_eq!(coffer.ask(&["inspect", "--api-server", "/registry/secrets/default/ours"]).code, 0);
+    let partial = run(quiet().args(["audit", "--etcd-servers", main.url()]));
+    assert!(partial.stderr.contains("this etcd holds no Secret"), "{partial:?}");
 
     // Coffer goes on with the rounds that the stock server began, in each etcd.
     stock.end();
@@ -80,7 +82,15 @@ fn a_restored_etcd_is_noticed_by_a_running_server() {
     etcd.kill();
     assert_eq!(run(Command::new("cp").arg("-a").args([&data, &backup])).code, 0);
     etcd.restart();
-    kubectl.ok(&["create", "secret", "generic", "lost"]);
+    // More revisions than the restored etcd will reach, and a lease that it does not know.
+    let event = |number: u32| {
+        format!(
+            "---\n{{apiVersion: v1, kind: Event, metadata: {{name: e{number}}}, involvedObject: {{namespace: default}}}}\n"
+        )
+    };
+    kubectl.apply(&String::from_iter((0..30).map(event)));
+    let lost =
+        kubectl.ok(&["create", "secret", "generic", "lost", "-o", "jsonpath={.metadata.resourceVersion}"]);
     until("the cache", || kubectl.ok(&["get", "--raw", CACHED]).contains("lost").then_some(()));
 
     etcd.kill();
@@ -90,6 +100,15 @@ fn a_restored_etcd_is_noticed_by_a_running_server() {
     kubectl.ok(&["create", "secret", "generic", "next"]);
     assert_eq!(names(&kubectl, "secrets"), "before next");
     assert!(!kubectl.ok(&["get", "--raw", CACHED]).contains("lost"));
+    let resumed = kubectl.ok(&[
+        "get",
+        "--raw",
+        &format!("/api/v1/secrets?watch=1&timeoutSeconds=5&resourceVersion={lost}"),
+    ]);
+    assert!(resumed.contains("too old resource version"), "{resumed}");
+    // The first Event may find out that the lease is gone.
+    kubectl.run_with_input(&["create", "-f", "-"], &event(30));
+    kubectl.apply(&event(31));
 }
 
 const CACHED: &str = "/api/v1/secrets?resourceVersion=0";

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_runtime::api::{ApiError, ObjectKey};
-use coffer_store::stored_resource::StoredResource;
+use coffer_store::stored_resource::{StoredResource, stored_resource};
 use kube::api::{ListParams, Patch, PatchParams};
 use kube::core::{ApiResource, DynamicObject};
 use kube::discovery::{Discovery, Scope, verbs};
@@ -74,9 +74,8 @@ impl Objects for Client {
             parameters = parameters.continue_token(token);
         }
         let list = self.api(resource, "")?.list_metadata(&parameters).await;
-        let (.., scope) = self.found(resource)?;
         let list =
-            list.map_err(|error| CallError { unreadable: unreadable(&error, scope), ..told(error) })?;
+            list.map_err(|error| CallError { unreadable: unreadable(&error, resource), ..told(error) })?;
         let objects = list.items.iter().map(|item| Listed {
             key: ObjectKey::new(item.namespace().unwrap_or_default(), item.name_any()),
             uid: item.uid().unwrap_or_default(),
@@ -103,8 +102,11 @@ impl Objects for Client {
 /// The resources that can be listed and patched, in whichever version has them; `*` stands for any.
 async fn find(client: &kube::Client, plural: &str, group: &str) -> Result<Vec<Found>, ApiError> {
     let discovery = Discovery::new(client.clone());
-    // Other groups are not asked: one that is served elsewhere may be down.
-    let discovery = if group == "*" { discovery } else { discovery.filter(&[group]) }.run().await?;
+    // No group is asked that was not named: one that is served elsewhere may be down.
+    let discovery = match group {
+        "*" => discovery.run_aggregated().await?,
+        _ => discovery.filter(&[group]).run().await?,
+    };
     let mut found = Vec::new();
     for (resource, can) in discovery.groups().flat_map(|group| group.resources_by_stability()) {
         let able = can.supports_operation(verbs::LIST) && can.supports_operation(verbs::PATCH);
@@ -122,11 +124,14 @@ async fn find(client: &kube::Client, plural: &str, group: &str) -> Result<Vec<Fo
 }
 
 /// The first of the objects that a list names as unreadable, by their keys in etcd.
-fn unreadable(error: &kube::Error, scope: &Scope) -> Option<Box<Failed>> {
+fn unreadable(error: &kube::Error, resource: &str) -> Option<Box<Failed>> {
     let kube::Error::Api(status) = error else { return None };
     let cause = status.details.as_ref().filter(|_| status.reason == "StorageReadError")?.causes.first()?;
-    let (slash, _) = cause.field.rmatch_indices('/').nth(usize::from(*scope == Scope::Namespaced))?;
-    Some(Box::new(Failed { name: cause.field[slash + 1..].to_owned(), reason: cause.message.clone() }))
+    let key = &cause.field;
+    // The server's prefix is not known: it ends where the resource's path begins.
+    let mut readings = key.match_indices('/').filter_map(|(slash, _)| stored_resource(&key[..=slash], key));
+    let (_, name) = readings.find(|(found, _)| found.is(resource))?;
+    Some(Box::new(Failed { name: name.to_owned(), reason: cause.message.clone() }))
 }
 
 /// An error with what the server says about going on.

@@ -108,7 +108,7 @@ async fn next_page(
             }
             Err(CallError { unreadable: Some(_), .. }) if 1 < *limit => *limit /= 2,
             // Tokens are the server's own business: one that takes none of ours names the same object again.
-            Err(CallError { unreadable: Some(object), .. }) if at.failed.last() != Some(&object) => {
+            Err(CallError { unreadable: Some(object), .. }) if !at.failed.contains(&object) => {
                 at.token = ContinueToken::after(object.name.as_bytes(), LATEST).encode().unwrap_or_default();
                 at.done += 1;
                 at.failed.push(*object);

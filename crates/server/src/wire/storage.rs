@@ -65,7 +65,10 @@ fn encode_built_in(
     // Whoever made the object need not have named its type.
     let named = |kind: &'static Kind, version: &str, mut object: Value, media| {
         object.set_type(&coffer_types::meta::api_version(kind.group, version), kind.kind);
-        encode(Some(kind), &object, media)
+        match media {
+            Media::Yaml => stored::encode_yaml(kind, &object),
+            Media::Json | Media::Protobuf => encode(Some(kind), &object, media),
+        }
     };
     Ok(match form {
         Form::Same if is_older_autoscaler(object) => {

@@ -6,12 +6,14 @@
 use std::time::Duration;
 
 use super::Cache;
-use super::fill::{PAGE, after, everything};
-use crate::kv::{KvError, RangeRequest, Revision, contained};
+use crate::kv::{KvError, RangeRequest, Revision, contained, key_after};
 use crate::statistics::Consistency;
 
 /// How often each cache is checked, as upstream.
 pub const CHECK_PERIOD: Duration = Duration::from_secs(5 * 60);
+
+/// Keys that are read at once.
+const PAGE: i64 = 10_000;
 
 /// Why a cache was discarded.
 pub(super) const DIFFERS: &str = "it differs from the store, which may have been restored from a backup";
@@ -64,7 +66,7 @@ impl Cache {
             (state.objects.clone(), state.revision)
         };
         let root = self.objects.keys.root().len();
-        let mut request = RangeRequest { revision, keys_only: true, limit: PAGE, ..everything(self) };
+        let mut request = RangeRequest { revision, keys_only: true, limit: PAGE, ..self.everything() };
         let mut cursor = objects.seek(b"");
         loop {
             let page = match contained(self.shared.kv.range(request.clone())).await {
@@ -77,7 +79,7 @@ impl Cache {
                 })
             });
             match page.items.last() {
-                Some(last) if same && page.more => request.start = after(&last.key),
+                Some(last) if same && page.more => request.start = key_after(&last.key),
                 _ => return Ok(same && objects.next(&mut cursor).is_none()),
             }
         }

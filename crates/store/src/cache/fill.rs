@@ -7,7 +7,6 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::{OptionFuture, join};
 use futures::{FutureExt as _, StreamExt as _};
 
@@ -15,7 +14,7 @@ use super::consistency::DIFFERS;
 use super::snapshot::Slot;
 use super::{Arrived, Cache};
 use crate::kv::{
-    KeyValue, KvError, KvEvent, RangeRequest, RangeResponse, Revision, WatchMessage, WatchRequest,
+    KeyValue, KvError, KvEvent, RangeRequest, RangeResponse, Revision, WatchMessage, WatchRequest, key_after,
 };
 use crate::registry::objects::Objects;
 use crate::statistics::Operation;
@@ -73,15 +72,9 @@ async fn fill_for_ever(cache: &Cache) {
     }
 }
 
-/// All keys of the resource.
-pub(super) fn everything(cache: &Cache) -> RangeRequest {
-    let root = Bytes::copy_from_slice(cache.objects.keys.root().as_bytes());
-    RangeRequest { end: crate::kv::prefix_end(&root), start: root, ..RangeRequest::default() }
-}
-
 /// Everything at one revision, in order.
 async fn list(cache: &Cache) -> Result<(Vec<Slot>, Revision), KvError> {
-    let mut request = RangeRequest { limit: FIRST_PAGE, ..everything(cache) };
+    let mut request = RangeRequest { limit: FIRST_PAGE, ..cache.everything() };
     let mut slots = Vec::new();
     let mut page = range(cache, &request).await?;
     request.revision = page.revision;
@@ -89,7 +82,7 @@ async fn list(cache: &Cache) -> Result<(Vec<Slot>, Revision), KvError> {
         // The store looks for the next page while this one is decrypted.
         let next = match page.items.last() {
             Some(last) if page.more => {
-                request.start = after(&last.key);
+                request.start = key_after(&last.key);
                 request.limit = next_limit(request.limit, &page.items);
                 Some(range(cache, &request))
             }
@@ -138,7 +131,7 @@ async fn follow(cache: &Cache, mut revision: Revision) -> KvError {
 }
 
 async fn follow_once(cache: &Cache, revision: &mut Revision) -> KvError {
-    let RangeRequest { start, end, .. } = everything(cache);
+    let RangeRequest { start, end, .. } = cache.everything();
     let request = WatchRequest {
         start,
         end,
@@ -187,12 +180,4 @@ fn next_limit(limit: i64, page: &[KeyValue]) -> i64 {
     let bytes: usize = page.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
     let average = bytes.div_ceil(page.len().max(1)).max(1);
     i64::try_from(PAGE_BYTES / average).unwrap_or(PAGE).clamp(1, PAGE.min(limit.saturating_mul(GROWTH)))
-}
-
-/// The first key after `key`.
-pub(crate) fn after(key: &[u8]) -> Bytes {
-    let mut next = Vec::with_capacity(key.len() + 1);
-    next.extend_from_slice(key);
-    next.push(0);
-    Bytes::from(next)
 }

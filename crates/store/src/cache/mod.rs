@@ -18,7 +18,6 @@ pub(crate) mod watch;
 pub(crate) mod watchers;
 
 pub use self::consistency::CHECK_PERIOD;
-pub(crate) use self::fill::after as fill_after;
 pub use self::fill::{FIRST_PAGE, PAGE, PAGE_BYTES};
 pub use self::history::{
     HISTORY_WINDOW, MAX_HISTORY, MAX_HISTORY_BYTES, MAX_QUEUED, MAX_QUEUED_BYTES, MAX_UNDONE, MIN_HISTORY,
@@ -39,7 +38,7 @@ use tokio_util::sync::CancellationToken;
 use self::history::{Change, History};
 use self::snapshot::{Slot, Snapshot};
 use self::watchers::Watchers;
-use crate::kv::Revision;
+use crate::kv::{RangeRequest, Revision};
 use crate::registry::Stored;
 use crate::registry::error::{not_ready, too_large_resource_version};
 use crate::registry::objects::{Objects, Unreadable};
@@ -69,6 +68,8 @@ pub(crate) struct Cache {
 pub(crate) struct State {
     /// Whether the cache has been filled and followed since.
     pub(crate) ready: bool,
+    /// The revision that it had before it was last filled: above `revision` after the store was restored.
+    pub(crate) abandoned: Revision,
     /// How often it has been filled.
     fillings: u64,
     /// Since when it is not ready (monotonic).
@@ -101,6 +102,7 @@ impl Cache {
             state: RwLock::new(State {
                 ready: false,
                 fillings: 0,
+                abandoned: 0,
                 unready_since: shared.clock.monotonic(),
                 last_error: None,
                 objects: Snapshot::default(),
@@ -120,6 +122,12 @@ impl Cache {
 
     pub(crate) fn clock(&self) -> &dyn Clock {
         &*self.shared.clock
+    }
+
+    /// All keys of the resource.
+    fn everything(&self) -> RangeRequest {
+        let root = Bytes::copy_from_slice(self.objects.keys.root().as_bytes());
+        RangeRequest { end: crate::kv::prefix_end(&root), start: root, ..RangeRequest::default() }
     }
 
     /// Stops filling and ends all watches.
@@ -244,7 +252,7 @@ impl Cache {
         let mut state = self.state.write();
         state.objects = objects;
         // A store that was restored from a backup may be at a lower revision than before.
-        state.revision = revision;
+        state.abandoned = std::mem::replace(&mut state.revision, revision);
         state.history.reset(revision);
         state.ready = true;
         state.fillings += 1;

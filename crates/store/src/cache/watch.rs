@@ -81,7 +81,8 @@ impl Watch {
             (Some(state.objects.clone()), state.revision, state.history.next_sequence() - 1)
         } else {
             let oldest = state.history.oldest();
-            if start.after < oldest {
+            // Who comes from a history that the store has lost must list again, not wait for that revision.
+            if start.after < oldest || (state.revision < start.after && start.after <= state.abandoned) {
                 return Err(crate::registry::error::watch_too_old(start.after, oldest));
             }
             (None, start.after, state.history.position(start.after))

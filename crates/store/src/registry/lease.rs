@@ -42,6 +42,11 @@ impl Leases {
         Self { kv, clock, reuse, current: Mutex::new(None) }
     }
 
+    /// The store does not know the lease, as after a restore: the next object gets another one.
+    pub(crate) async fn forget(&self) {
+        *self.current.lock().await = None;
+    }
+
     /// A lease that lasts at least `ttl` from now and not much longer.
     pub(crate) async fn lease(&self, ttl: Duration) -> Result<LeaseId, KvError> {
         let slack = slack(ttl, self.reuse.duration);

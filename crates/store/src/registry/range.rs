@@ -8,10 +8,9 @@ use coffer_types::Status;
 use super::error::{UnreadableList, continue_expired, from_kv, list_expired, too_large_resource_version};
 use super::objects::{Objects, Opened};
 use super::{List, Predicate, Stored};
-use crate::cache::fill_after;
 use crate::continue_token::{ContinueToken, LATEST};
 use crate::key::{KeyRange, ObjectKey};
-use crate::kv::{KeyValue, KvError, RangeRequest, Revision};
+use crate::kv::{KeyValue, KvError, RangeRequest, Revision, key_after};
 use crate::shared::Shared;
 use crate::statistics::{Listed, Operation};
 
@@ -148,7 +147,7 @@ async fn pages(
             stopped_at = Some(start);
             break remaining;
         }
-        start = fill_after(&start);
+        start = key_after(&start);
         // A selector has left out objects of the page: fewer, larger pages from here on.
         page_size = page_size.max((page_size * 2).min(MAX_PAGE));
     };

@@ -58,8 +58,7 @@ impl Store {
             success: vec![Op::Put { key: key.bytes(), value: self.objects.seal(&key, &plain)?, lease }],
             failure: Vec::new(),
         };
-        let answer = self.request(Operation::Create, self.shared.kv.txn(txn));
-        match answer.await.map_err(from_kv)? {
+        match self.commit(Operation::Create, txn).await? {
             TxnResponse { succeeded: true, revision, .. } => self.written(&key, plain, revision),
             _ => Err(self.already_exists(&key, name).await),
         }
@@ -273,8 +272,7 @@ impl Store {
                 ..RangeRequest::default()
             })],
         };
-        let answer = self.request(operation, self.shared.kv.txn(txn));
-        let response = answer.await.map_err(from_kv)?;
+        let response = self.commit(operation, txn).await?;
         if response.succeeded {
             return Ok(Outcome::Done(response.revision));
         }
@@ -282,6 +280,14 @@ impl Store {
             Some(OpResponse::Range(range)) => Ok(Outcome::Lost(range.items.into_iter().next())),
             _ => Err(Status::internal("the store answered a read with something else")),
         }
+    }
+
+    async fn commit(&self, operation: Operation, txn: Txn) -> Result<TxnResponse, Status> {
+        let answer = self.request(operation, self.shared.kv.txn(txn)).await;
+        if matches!(answer, Err(KvError::LeaseNotFound)) {
+            self.leases.forget().await;
+        }
+        answer.map_err(from_kv)
     }
 
     fn written(

@@ -89,8 +89,27 @@ pub fn decode_untyped(stored: &[u8]) -> Result<Value, DecodeError> {
         Encoding::Json => Ok(json::decode_untyped(stored)?.object),
         Encoding::Base64 => decode_untyped(unwrapped(stored)?.expose()),
         Encoding::Cbor => with_kind(cbor::decode(stored)),
+        // Upstream's YAML 1.1 indents after them as after line feeds; our parser would take that for content.
+        Encoding::Yaml
+            if std::str::from_utf8(stored).is_ok_and(|text| text.contains(['\u{2028}', '\u{2029}'])) =>
+        {
+            Err(DecodeError::new(
+                "it is YAML with U+2028 or U+2029; have a kube-apiserver store it as JSON or protobuf",
+            ))
+        }
         Encoding::Yaml => with_kind(yaml::decode_untyped(stored).ok().map(|decoded| decoded.object)),
     }
+}
+
+/// The object as YAML; as JSON, which every server reads too, where YAML would not be read back as the same.
+pub fn encode_yaml(kind: &'static Kind, object: &Value) -> Vec<u8> {
+    let (mut as_yaml, mut as_json) = (Vec::new(), Vec::new());
+    yaml::encode(kind.message, object, &mut as_yaml);
+    json::encode_line(kind.message, object, &mut as_json);
+    let same = decode(kind, &as_yaml) == decode(kind, &as_json);
+    let (kept, other) = if same { (as_yaml, as_json) } else { (as_json, as_yaml) };
+    drop(SecretBytes::new(other));
+    kept
 }
 
 /// Whether the bytes hold the very message of `kind`, so that they can be read without being decoded.
@@ -196,5 +215,16 @@ mod tests {
                 "it is of another kind than ConfigMap"
             );
         }
+    }
+
+    #[test]
+    fn no_text_is_changed_by_being_stored_as_yaml() {
+        let mut object = decode(secret(), JSON.as_bytes()).expect("JSON");
+        assert_eq!(Encoding::of(&encode_yaml(secret(), &object)), Encoding::Yaml);
+        for text in ["a\nb\n", "\u{2029}\n", "a\u{2028}b\n", "a\u{85}b", " \t\n"] {
+            object.set_str(&["metadata", "annotations", "a"], text);
+            assert!(decode(secret(), &encode_yaml(secret(), &object)).as_ref() == Ok(&object), "{text:?}");
+        }
+        assert!(decode(secret(), "kind: Secret\ntype: |\n  a\u{2028}  b\n".as_bytes()).is_err());
     }
 }

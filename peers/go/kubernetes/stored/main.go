@@ -44,8 +44,8 @@ func paths(namespace string) {
 
 func versions() {
 	scheme, codecs := legacyscheme.Scheme, legacyscheme.Codecs
-	fill := roundtrip.NewCompatibilityTestOptions(scheme).Complete(&testing.T{}).FillFuncs
-	for kind := range scheme.AllKnownTypes() {
+	filled := roundtrip.NewCompatibilityTestOptions(scheme).Complete(&testing.T{}).FilledObjects
+	for kind, object := range filled {
 		newest := kind.GroupVersion()
 		for _, other := range scheme.VersionsForGroupKind(kind.GroupKind()) {
 			if version.CompareKubeAwareVersionStrings(other.Version, newest.Version) > 0 {
@@ -53,12 +53,12 @@ func versions() {
 			}
 		}
 		isListed := scheme.Recognizes(kind.GroupVersion().WithKind(kind.Kind + "List"))
-		_, isObject := must(scheme.New(kind)).(metav1.Object)
-		if kind.Version == runtime.APIVersionInternal || newest == kind.GroupVersion() || !isListed || !isObject {
+		_, isObject := object.(metav1.Object)
+		if newest == kind.GroupVersion() || !isListed || !isObject {
 			continue
 		}
-		object := must(roundtrip.CompatibilityTestObject(scheme, kind, fill))
-		// Nothing that a controller would act on.
+		// No server stores an object without its defaults. The name tells the version.
+		scheme.Default(object)
 		*object.(metav1.ObjectMetaAccessor).GetObjectMeta().(*metav1.ObjectMeta) = metav1.ObjectMeta{Name: kind.Version}
 		stored := must(runtime.Encode(protobuf.NewSerializer(scheme, scheme), object))
 		read := must(runtime.Decode(codecs.UniversalDecoder(), stored))

@@ -17,7 +17,6 @@ use crate::{client, put};
 
 /// Rewrites, and prints what became of it; 1 when an object could not be rewritten.
 pub(super) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failure> {
-    let mut signals = Signals::listen()?;
     let server = client::connect(global).await?;
     let objects = resources(&server, &flags.resources).await?;
     let mut progress = Progress::new(&server.url, &objects.resources(), flags.dry_run);
@@ -26,6 +25,8 @@ pub(super) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failur
         // Before anything is done that could not be kept.
         save(file, &progress).map_err(|error| unusable("write", file, &error))?;
     }
+    // Until here there is nothing to tell, and a signal just ends it.
+    let mut signals = Signals::listen()?;
     let options = Options { rate: flags.rate, clock: Arc::new(SystemClock::new()) };
     let mut bar = Bar::items("rewriting");
     let mut keep = |progress: &Progress| {

@@ -11,8 +11,8 @@ fn told(etcd: &Etcd, arguments: &[&str]) -> Value {
     serde_json::from_slice(&etcd.ctl(&[arguments, &["-w", "json"]].concat())).expect("JSON")
 }
 
-fn names(kubectl: &Kubectl, resource: &str) -> String {
-    kubectl.ok(&["get", resource, "-o", "jsonpath={.items[*].metadata.name}"])
+fn names(kubectl: &Kubectl, resource: &str, selector: &str) -> String {
+    kubectl.ok(&["get", resource, "--field-selector", selector, "-o", "jsonpath={.items[*].metadata.name}"])
 }
 
 #[test]
@@ -42,9 +42,13 @@ fn overrides_leases_and_compaction_are_those_of_kube_apiserver() {
         let lease = format!("{:x}", lease.expect("a lease"));
         assert_eq!(told(&other, &["lease", "timetolive", &lease])["granted-ttl"], 7207, "{name}");
     }
-    for resource in ["secrets", "events"] {
+    // The stock server may have Events of its own to tell.
+    for (resource, selector) in [("secrets", ""), ("events", "reason=A")] {
         assert!(main.ctl(&["get", "--prefix", &format!("/registry/{resource}/")]).is_empty());
-        assert_eq!([names(&theirs, resource), names(&ours, resource)], ["ours theirs"; 2]);
+        assert_eq!(
+            [names(&theirs, resource, selector), names(&ours, resource, selector)],
+            ["ours theirs"; 2]
+        );
     }
     for path in ["/livez?verbose", "/readyz?verbose", "/readyz?verbose&exclude=etcd"] {
         let checks = |kubectl: &Kubectl| {
@@ -96,9 +100,9 @@ fn a_restored_etcd_is_noticed_by_a_running_server() {
     etcd.kill();
     std::fs::remove_dir_all(&data).and_then(|()| std::fs::rename(&backup, &data)).expect("restored");
     etcd.restart();
-    assert_eq!(names(&kubectl, "secrets"), "before");
+    assert_eq!(names(&kubectl, "secrets", ""), "before");
     kubectl.ok(&["create", "secret", "generic", "next"]);
-    assert_eq!(names(&kubectl, "secrets"), "before next");
+    assert_eq!(names(&kubectl, "secrets", ""), "before next");
     assert!(!kubectl.ok(&["get", "--raw", CACHED]).contains("lost"));
     let resumed = kubectl.ok(&[
         "get",

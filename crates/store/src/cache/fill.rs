@@ -60,6 +60,10 @@ async fn fill_for_ever(cache: &Cache) {
                     error = follow(cache, revision) => error,
                     () = cache.discarded() => KvError::Other(DIFFERS.to_owned()),
                 };
+                // A cache that was closed is not ready either.
+                if cache.stop.is_cancelled() {
+                    return;
+                }
                 tracing::warn!(resource = cache.objects.resource.name, %error, "the watch cache is filled anew");
                 cache.failed(error.to_string());
             }

@@ -13,20 +13,24 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("crypto", &["types"]),
     ("lang", &["types"]),
+    ("template", &["types", "lang"]),
+    ("http", &["types"]),
     ("config", &["types", "crypto", "lang"]),
     ("store", &["types", "crypto"]),
     ("runtime", &["types"]),
     ("server", &["types", "crypto", "lang", "config", "store", "runtime"]),
     ("node", &["types", "runtime"]),
     ("keys", &["types", "crypto", "config", "store", "runtime"]),
-    ("providers", &["types", "lang"]),
-    ("operator", &["types", "lang", "runtime", "providers"]),
+    ("providers", &["types", "lang", "template", "http"]),
+    ("operator", &["types", "lang", "template", "http", "runtime", "providers"]),
     (
         "coffer",
         &[
             "types",
             "crypto",
             "lang",
+            "template",
+            "http",
             "config",
             "store",
             "runtime",
@@ -43,6 +47,8 @@ const ARROWS: &[(&str, &[&str])] = &[
             "types",
             "crypto",
             "lang",
+            "template",
+            "http",
             "config",
             "store",
             "runtime",
@@ -56,7 +62,7 @@ const ARROWS: &[(&str, &[&str])] = &[
 ];
 
 /// Crates without an async runtime, files, clock, network or logging.
-const PURE: &[&str] = &["types", "crypto", "lang"];
+const PURE: &[&str] = &["types", "crypto", "lang", "template"];
 
 /// Dependencies that would bring those in.
 const IMPURE: &[&str] = &[

@@ -50,7 +50,7 @@ pub(crate) fn transform() -> anyhow::Result<()> {
 pub(crate) fn cel() -> anyhow::Result<()> {
     install(&["cel"])?;
     run(cargo()
-        .args(["bench", "--package", "coffer-lang", "--features", "peers"])
+        .args(["bench", "--profile=dist", "--package", "coffer-lang", "--features", "peers"])
         .args(["--bench", "cel", "--bench", "hostile", "--", "cel"])
         .env("COFFER_PEERS", cache()?))
 }
@@ -63,17 +63,28 @@ pub(crate) fn audit() -> anyhow::Result<()> {
 
 fn measure(name: &str) -> anyhow::Result<()> {
     run(cargo()
-        .args(["bench", "--package", "coffer", "--features", "peers", "--bench", name, "--", name])
+        .args([
+            "bench",
+            "--profile=dist",
+            "--package",
+            "coffer",
+            "--features",
+            "peers",
+            "--bench",
+            name,
+            "--",
+            name,
+        ])
         .env("COFFER_PEERS", cache()?))
 }
 
-/// A release build of `coffer demo --once`: its first file, and its memory at its highest.
+/// A `dist` build of `coffer demo --once`: its first file, and its memory at its highest.
 pub(crate) fn demo() -> anyhow::Result<()> {
-    run(cargo().args(["build", "--release", "--package", "coffer"]))?;
+    run(cargo().args(["build", "--profile=dist", "--package", "coffer"]))?;
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from);
     let directory = Scratch::make("demo")?;
     let started = Instant::now();
-    let mut child = Command::new(target.join("release/coffer"))
+    let mut child = Command::new(target.join("dist/coffer"))
         .args(["demo", "--once", "--data-dir"])
         .arg(directory.0.join("data"))
         .env("TMPDIR", &directory.0)

@@ -1,0 +1,1 @@
+//! Go templates with the functions of sprig and External Secrets.

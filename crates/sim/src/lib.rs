@@ -5,6 +5,7 @@ pub mod disk;
 pub mod encryption_configs;
 pub mod history;
 pub mod marks;
+pub mod mocks;
 pub mod peers;
 pub mod pod_fields;
 pub mod random;

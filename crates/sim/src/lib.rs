@@ -3,6 +3,7 @@
 pub mod clock;
 pub mod disk;
 pub mod encryption_configs;
+pub mod golden;
 pub mod history;
 pub mod marks;
 pub mod mocks;

@@ -107,6 +107,13 @@ impl Etcd {
     }
 }
 
+impl Drop for Etcd {
+    /// Skips the graceful shutdown: the data is deleted next.
+    fn drop(&mut self) {
+        self.process.kill();
+    }
+}
+
 fn launch(directory: &TempDir, client: &str, peer: &str) -> Process {
     let mut command = Command::new(program("etcd"));
     command

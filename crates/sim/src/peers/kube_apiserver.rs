@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use tempfile::TempDir;
 
@@ -74,7 +75,8 @@ impl KubeApiserver {
         // A copy of its own: whoever uses the same certificates for another server writes over the file.
         let kubeconfig = directory.path().join("kubeconfig");
         std::fs::copy(pki.kubeconfig("admin", &url), &kubeconfig).expect("copied");
-        let process = launch(&mut command, directory.path(), &kubeconfig);
+        // Starting kubectl in a tight loop would use as much CPU as starting the server.
+        let process = launch(&mut command, directory.path(), &kubeconfig, Duration::from_secs(1));
         Self { process, command, pki, directory, url, kubeconfig }
     }
 
@@ -89,7 +91,8 @@ impl KubeApiserver {
     /// When it does not start.
     pub fn restart(&mut self) {
         self.process.terminate();
-        self.process = launch(&mut self.command, self.directory.path(), &self.kubeconfig);
+        // Benchmarks time restarts, so these probe without a pause.
+        self.process = launch(&mut self.command, self.directory.path(), &self.kubeconfig, Duration::ZERO);
     }
 
     /// Its address.
@@ -118,9 +121,19 @@ impl KubeApiserver {
     }
 }
 
-fn launch(command: &mut Command, directory: &Path, kubeconfig: &Path) -> Process {
+impl Drop for KubeApiserver {
+    /// Skips the graceful shutdown, which waits for open watches.
+    fn drop(&mut self) {
+        self.process.kill();
+    }
+}
+
+fn launch(command: &mut Command, directory: &Path, kubeconfig: &Path, pause: Duration) -> Process {
     let mut process = Process::start("kube-apiserver", command, directory);
     let kubectl = Kubectl::new(kubeconfig);
-    process.wait_until(|| kubectl.run(&["get", "--raw", "/readyz"]).code == 0);
+    process.wait_until(|| {
+        std::thread::sleep(pause);
+        kubectl.run(&["get", "--raw", "/readyz"]).code == 0
+    });
     process
 }

@@ -11,9 +11,9 @@ mod kube_apiserver;
 mod kubectl;
 mod openbao;
 mod pki;
+mod port;
 mod process;
 
-use std::net::TcpListener;
 use std::path::PathBuf;
 
 pub use coffer::Coffer;
@@ -23,6 +23,7 @@ pub use kube_apiserver::{ApiserverOptions, KubeApiserver};
 pub use kubectl::Kubectl;
 pub use openbao::OpenBao;
 pub use pki::Pki;
+pub use port::free_port;
 pub use process::{Output, Process, run, run_into, until};
 
 /// A program of the peers' cache.
@@ -39,13 +40,4 @@ pub fn program(name: &str) -> PathBuf {
     let path = cache.join("bin").join(name);
     assert!(path.exists(), "{} is missing; install it with: cargo xtask peers {name}", path.display());
     path
-}
-
-/// A loopback port that was free a moment ago.
-///
-/// # Panics
-/// When the machine has none.
-pub fn free_port() -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free loopback port");
-    listener.local_addr().expect("a bound address").port()
 }

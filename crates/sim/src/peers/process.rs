@@ -7,12 +7,12 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// How long a peer may take until it is ready, on a busy machine.
-const READY: Duration = Duration::from_secs(120);
+const READY: Duration = Duration::from_secs(300);
 /// How long a peer may take to end by itself.
-const GRACE: Duration = Duration::from_secs(10);
+const GRACE: Duration = Duration::from_secs(30);
 
 /// How long anything else may take, on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_secs(180);
 
 /// What a program printed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,8 +86,14 @@ pub fn until<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
             return answer;
         }
         assert!(started.elapsed() < PATIENCE, "waited too long for {what}");
-        std::thread::sleep(Duration::from_millis(20));
+        back_off(started);
     }
+}
+
+/// Sleeps between two probes, longer as the wait goes on. Many probes start a program, which competes for the
+/// CPU with the server that they wait for.
+fn back_off(started: Instant) {
+    std::thread::sleep((started.elapsed() / 4).clamp(Duration::from_millis(20), Duration::from_secs(5)));
 }
 
 /// A running peer. Dropping it ends it.

@@ -10,8 +10,6 @@
 pub mod audit;
 pub mod encryption;
 mod error;
-mod go_duration;
-mod go_url;
 mod strict;
 
 pub use error::{ConfigError, Problem};

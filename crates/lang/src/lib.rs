@@ -8,3 +8,4 @@ pub mod jsonpath;
 pub mod label_selector;
 pub mod limits;
 pub mod printer_columns;
+pub mod regex;

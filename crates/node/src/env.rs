@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use coffer_types::SecretBytes;
+use coffer_types::go::quote::go_quote;
 use k8s_openapi::api::core::v1::{Container, EnvVarSource, Pod};
 
 /// Variables in a stable order: as declared, a later one of the same name in the earlier one's place.
@@ -177,7 +178,7 @@ fn pod_field(pod: &Pod, path: &str) -> Result<String, EnvError> {
 /// A field as a file of a volume shows it: labels and annotations whole as well.
 pub(crate) fn volume_field(pod: &Pod, path: &str) -> Result<String, EnvError> {
     let lines = |map: &Option<BTreeMap<String, String>>| {
-        let lines = map.iter().flatten().map(|(key, value)| format!("{key}={}", go_quoted(value)));
+        let lines = map.iter().flatten().map(|(key, value)| format!("{key}={}", go_quote(value)));
         lines.collect::<Vec<_>>().join("\n")
     };
     match path {
@@ -185,31 +186,6 @@ pub(crate) fn volume_field(pod: &Pod, path: &str) -> Result<String, EnvError> {
         "metadata.annotations" => Ok(lines(&pod.metadata.annotations)),
         path => pod_field(pod, path),
     }
-}
-
-/// Text in double quotes as Go's `%q` writes it.
-fn go_quoted(text: &str) -> String {
-    let mut out = String::with_capacity(text.len() + 2);
-    out.push('"');
-    for character in text.chars() {
-        match character {
-            '"' => out.push_str("\\\""),
-            '\\' => out.push_str("\\\\"),
-            '\n' => out.push_str("\\n"),
-            '\r' => out.push_str("\\r"),
-            '\t' => out.push_str("\\t"),
-            '\x07' => out.push_str("\\a"),
-            '\x08' => out.push_str("\\b"),
-            '\x0b' => out.push_str("\\v"),
-            '\x0c' => out.push_str("\\f"),
-            control if (control as u32) < 0x20 || control as u32 == 0x7f => {
-                out.push_str(&format!("\\x{:02x}", control as u32));
-            }
-            other => out.push(other),
-        }
-    }
-    out.push('"');
-    out
 }
 
 /// Expands `$(NAME)`; `$$` is `$`; what is unknown stays as it is; the result is not scanned again.

@@ -2,65 +2,18 @@
 
 use std::time::Duration;
 
+use coffer_types::go::duration;
+
 /// Parses a duration as Go's `time.ParseDuration` does; `Err` holds its error text.
 ///
 /// A negative duration is returned with `true`.
 pub fn parse_signed(text: &str) -> Result<(bool, Duration), String> {
-    let invalid = || format!("time: invalid duration {text:?}");
-    let (negative, mut rest) = match text.as_bytes().first() {
-        Some(b'-') => (true, &text[1..]),
-        Some(b'+') => (false, &text[1..]),
-        _ => (false, text),
-    };
-    if rest == "0" {
-        return Ok((false, Duration::ZERO));
-    }
-    if rest.is_empty() {
-        return Err(invalid());
-    }
-    let mut total: u128 = 0;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
-        let (whole, tail) = rest.split_at(digits);
-        let (fraction, tail) = match tail.strip_prefix('.') {
-            Some(tail) => tail.split_at(tail.find(|c: char| !c.is_ascii_digit()).unwrap_or(tail.len())),
-            None => ("", tail),
-        };
-        if whole.is_empty() && fraction.is_empty() {
-            return Err(invalid());
-        }
-        let end = tail.find(|c: char| c == '.' || c.is_ascii_digit()).unwrap_or(tail.len());
-        let (unit, tail) = tail.split_at(end);
-        if unit.is_empty() {
-            return Err(format!("time: missing unit in duration {text:?}"));
-        }
-        let scale: u128 = match unit {
-            "ns" => 1,
-            "us" | "µs" | "μs" => 1_000,
-            "ms" => 1_000_000,
-            "s" => 1_000_000_000,
-            "m" => 60_000_000_000,
-            "h" => 3_600_000_000_000,
-            _ => return Err(format!("time: unknown unit {unit:?} in duration {text:?}")),
-        };
-        let whole: u128 = if whole.is_empty() { 0 } else { whole.parse().map_err(|_| invalid())? };
-        let mut nanos = whole.checked_mul(scale).ok_or_else(invalid)?;
-        // Digits beyond a nanosecond do not count.
-        let mut digit_scale = scale;
-        for digit in fraction.bytes() {
-            digit_scale /= 10;
-            nanos += u128::from(digit - b'0') * digit_scale;
-        }
-        total = total.checked_add(nanos).filter(|total| *total <= i64::MAX as u128).ok_or_else(invalid)?;
-        rest = tail;
-    }
-    let nanos = u64::try_from(total).map_err(|_| invalid())?;
-    Ok((negative && nanos != 0, Duration::from_nanos(nanos)))
+    duration::parse(text).map(|nanos| (nanos < 0, Duration::from_nanos(nanos.unsigned_abs())))
 }
 
 /// Parses a duration that must not be negative; a negative one counts as zero.
 pub fn parse(text: &str) -> Result<Duration, String> {
-    parse_signed(text).map(|(negative, duration)| if negative { Duration::ZERO } else { duration })
+    duration::parse_non_negative(text)
 }
 
 #[cfg(test)]

@@ -12,7 +12,6 @@ pub mod controllers;
 mod conversion;
 pub mod crd;
 mod discovery;
-mod duration;
 pub mod encryption;
 mod gzip;
 mod handlers;

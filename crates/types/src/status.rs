@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use crate::Value;
-use crate::go_quote::go_quote;
+use crate::go::quote::go_quote;
 
 /// A failure (or a success) as a client reads it.
 ///

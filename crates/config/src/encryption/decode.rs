@@ -1,10 +1,10 @@
 //! From a tree to the configuration, strictly, with upstream's defaults.
 
+use coffer_types::go::duration;
 use coffer_types::{SecretBytes, Value};
 
 use super::{EncryptionConfiguration, Key, Keys, Kms, ProviderRule, ResourceRule};
 use crate::Problem;
-use crate::go_duration;
 use crate::strict::{At, Strict};
 
 const GROUP_VERSION: &str = "apiserver.config.k8s.io/v1";
@@ -179,7 +179,7 @@ fn kms(strict: &mut Strict, value: &Value, at: &At) -> Kms {
             "endpoint" => kms.endpoint = strict.text(value, &here),
             "timeout" => match value {
                 Value::Null => {}
-                Value::String(text) => match go_duration::parse(text) {
+                Value::String(text) => match duration::parse(text) {
                     Ok(nanoseconds) => timeout = Some(nanoseconds),
                     Err(text) => strict.fail(text),
                 },

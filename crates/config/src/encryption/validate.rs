@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use base64::Engine as _;
 use base64::alphabet;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use coffer_types::go::duration;
+use coffer_types::go::url::Url;
 use coffer_types::validation::field::{FieldError, FieldErrors, Path, Shown, go_json};
 use coffer_types::{SecretBytes, Value};
 
 use super::resource::GroupResource;
 use super::{EncryptionConfiguration, Key, Keys, Kms, ProviderRule, Reload};
-use crate::{go_duration, go_url};
 
 const AES_KEY_SIZES: &[usize] = &[16, 24, 32];
 const SECRETBOX_KEY_SIZES: &[usize] = &[32];
@@ -155,7 +156,7 @@ fn shown(provider: &ProviderRule) -> Shown {
             text(&kms.name),
             kms.cache_size.map_or(NULL.to_owned(), |size| size.to_string()),
             text(&kms.endpoint),
-            text(&go_duration::format(kms.timeout)),
+            text(&duration::format(kms.timeout)),
         )
     });
     Shown::verbatim(format!(
@@ -232,7 +233,7 @@ fn check_kms(kms: &Kms, path: &Path, reload: Reload, names: &BTreeSet<String>, e
         errors.push(FieldError::invalid(&at, name, detail));
     }
     if kms.timeout <= 0 {
-        let shown = go_duration::format(kms.timeout);
+        let shown = duration::format(kms.timeout);
         errors.push(FieldError::invalid(
             &path.child("timeout"),
             &shown,
@@ -264,7 +265,7 @@ fn endpoint_problem(endpoint: &str) -> Option<String> {
     if endpoint.is_empty() {
         return Some("endpoint is a mandatory field for a kms".to_owned());
     }
-    match go_url::scheme(endpoint) {
+    match Url::parse(endpoint).map(|url| url.scheme) {
         Err(error) => Some(format!("invalid endpoint for kms provider, error: {error}")),
         Ok(scheme) if scheme == "unix" => None,
         Ok(scheme) => Some(format!("unsupported scheme {scheme:?} for KMS provider, only unix is supported")),

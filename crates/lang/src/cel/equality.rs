@@ -3,6 +3,9 @@
 use std::cmp::Ordering;
 use std::collections::VecDeque;
 
+use coffer_types::go::duration;
+use coffer_types::go::float::go_float;
+
 use super::declared::{DeclaredType, ListIdentity, Shape};
 use super::error::Error;
 use super::times;
@@ -301,7 +304,7 @@ fn shown(value: &Value<'_>, room: usize) -> String {
             format!("[{}]", numbers.join(" "))
         }
         Value::Timestamp(instant) => times::go_time(*instant),
-        Value::Duration(nanoseconds) => times::go_duration(*nanoseconds),
+        Value::Duration(nanoseconds) => duration::format(*nanoseconds),
         Value::List(list) => {
             format!("[{}]", listed(list.iter().flatten(), room, |item, room| shown(&item, room)))
         }
@@ -318,22 +321,4 @@ fn shown(value: &Value<'_>, room: usize) -> String {
         Value::Optional(Some(inner)) => format!("optional({})", shown(inner, room)),
         Value::Opaque(inner) => inner.type_of().name().to_owned(),
     }
-}
-
-/// A float as Go's `%g` with the shortest digits prints it.
-pub(crate) fn go_float(number: f64) -> String {
-    if number.is_nan() {
-        return "NaN".to_owned();
-    }
-    if number.is_infinite() {
-        return if number > 0.0 { "+Inf" } else { "-Inf" }.to_owned();
-    }
-    let scientific = format!("{number:e}");
-    let Some((digits, exponent)) = scientific.split_once('e') else { return scientific };
-    let exponent: i32 = exponent.parse().unwrap_or_default();
-    if (-4..6).contains(&exponent) || number == 0.0 {
-        return number.to_string();
-    }
-    let sign = if exponent < 0 { '-' } else { '+' };
-    format!("{digits}e{sign}{:02}", exponent.abs())
 }

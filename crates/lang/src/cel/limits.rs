@@ -62,7 +62,7 @@ impl Memory {
         if self.left == 0 {
             return Err(Error::memory_limit());
         }
-        let (compiled, size) = super::regex::compile(pattern);
+        let (compiled, size) = crate::regex::compile_measured(pattern);
         // Also what fails, or is not kept, took its time; what comes after too much is not even tried.
         if let Err(error) = self.charge(size) {
             self.left = 0;

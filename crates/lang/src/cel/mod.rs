@@ -22,7 +22,6 @@ mod map;
 pub mod mutation;
 pub mod patches;
 pub mod program;
-mod regex;
 pub mod schemas;
 mod standard;
 pub mod syntax;

@@ -2,6 +2,8 @@
 
 use std::cmp::Ordering;
 
+use coffer_types::go::duration;
+
 use super::error::Error;
 
 /// A point in time, with the offset from UTC that it was written with.
@@ -242,71 +244,7 @@ impl Reader<'_> {
 
 /// A duration as Go reads it: `1h30m`, `-1.5s`, `0`.
 pub fn parse_duration(text: &str) -> Option<i64> {
-    let (negative, mut rest) = match text.strip_prefix('-') {
-        Some(rest) => (true, rest),
-        None => (false, text.strip_prefix('+').unwrap_or(text)),
-    };
-    if rest == "0" {
-        return Some(0);
-    }
-    if rest.is_empty() {
-        return None;
-    }
-    let mut total: u128 = 0;
-    while !rest.is_empty() {
-        let whole_length = rest.bytes().take_while(u8::is_ascii_digit).count();
-        let whole: u128 = if whole_length == 0 { 0 } else { rest[..whole_length].parse().ok()? };
-        if whole > 1 << 63 {
-            return None;
-        }
-        rest = &rest[whole_length..];
-        let mut fraction = "";
-        if let Some(after) = rest.strip_prefix('.') {
-            let length = after.bytes().take_while(u8::is_ascii_digit).count();
-            fraction = &after[..length];
-            rest = &after[length..];
-        }
-        if whole_length == 0 && fraction.is_empty() {
-            return None;
-        }
-        let unit_length = rest.bytes().take_while(|byte| *byte != b'.' && !byte.is_ascii_digit()).count();
-        let unit = unit_of(&rest[..unit_length])?;
-        rest = &rest[unit_length..];
-        total += whole * unit;
-        if !fraction.is_empty() {
-            // As Go: as many digits as fit an integer count, then a float product.
-            let mut number: u128 = 0;
-            let mut scale = 1f64;
-            for digit in fraction.bytes() {
-                let next = number * 10 + u128::from(digit - b'0');
-                if next > 1 << 63 {
-                    break;
-                }
-                number = next;
-                scale *= 10.0;
-            }
-            total += (number as f64 * (unit as f64 / scale)) as u128;
-        }
-        if total > 1 << 63 {
-            return None;
-        }
-    }
-    if negative {
-        return i64::try_from(-(total as i128)).ok();
-    }
-    i64::try_from(total).ok()
-}
-
-fn unit_of(unit: &str) -> Option<u128> {
-    Some(match unit {
-        "ns" => 1,
-        "us" | "\u{b5}s" | "\u{3bc}s" => 1_000,
-        "ms" => 1_000_000,
-        "s" => 1_000_000_000,
-        "m" => 60_000_000_000,
-        "h" => 3_600_000_000_000,
-        _ => return None,
-    })
+    duration::parse(text).ok()
 }
 
 /// A schema's `format: duration`: Go's, or numbers with the names of units
@@ -351,44 +289,6 @@ fn long_unit_of(name: &str) -> Option<i64> {
         .iter()
         .find(|(short, long, _)| short.contains(&name) || name.starts_with(long))
         .map(|(_, _, factor)| *factor)
-}
-
-/// A duration as Go prints it: `1h30m0s`, `1.5ms`.
-pub(crate) fn go_duration(nanoseconds: i64) -> String {
-    if nanoseconds == 0 {
-        return "0s".to_owned();
-    }
-    let sign = if nanoseconds < 0 { "-" } else { "" };
-    let total = nanoseconds.unsigned_abs();
-    let with_fraction = |unit: u64, name: &str, digits: usize| {
-        let mut text = format!("{sign}{}", total / unit);
-        let fraction = format!("{:0digits$}", total % unit);
-        let fraction = fraction.trim_end_matches('0');
-        if !fraction.is_empty() {
-            text.push('.');
-            text.push_str(fraction);
-        }
-        text + name
-    };
-    match total {
-        0..1_000 => format!("{sign}{total}ns"),
-        1_000..1_000_000 => with_fraction(1_000, "\u{b5}s", 3),
-        1_000_000..1_000_000_000 => with_fraction(1_000_000, "ms", 6),
-        _ => {
-            let seconds = total / 1_000_000_000;
-            let mut text = sign.to_owned();
-            if seconds >= 3_600 {
-                text.push_str(&format!("{}h", seconds / 3_600));
-            }
-            if seconds >= 60 {
-                text.push_str(&format!("{}m", seconds / 60 % 60));
-            }
-            text.push_str(&(seconds % 60).to_string());
-            push_fraction(&mut text, (total % 1_000_000_000) as u32);
-            text.push('s');
-            text
-        }
-    }
 }
 
 /// Why Go cannot read `text` as a date, or as a date and a time without an offset.
@@ -504,7 +404,7 @@ mod tests {
         for (text, expected, printed) in cases {
             assert_eq!(parse_duration(text), expected, "{text}");
             if let Some(duration) = expected {
-                assert_eq!(go_duration(duration), printed);
+                assert_eq!(duration::format(duration), printed);
             }
         }
     }

@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use coffer_types::go::quote::go_quote as quote;
 use coffer_types::meta::Meta as _;
 use coffer_types::{Status, Value};
 
 use super::forbid;
 use crate::authz::node::{LEASE_NAMESPACE, MIRROR_ANNOTATION, node_name};
-use crate::authz::quote::quote;
 use crate::pod_references::{config_maps, secret_references};
 use crate::ports::{Admission, Admit, GroupResource, Objects, Operation};
 

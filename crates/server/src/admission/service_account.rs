@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use coffer_types::go::quote::go_quote as quote;
 use coffer_types::meta::Meta as _;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
 use coffer_types::{Status, Value};
 
 use super::forbid;
-use crate::authz::quote::quote;
 use crate::pod_references::{Place, SecretReference, secret_references};
 use crate::ports::{Admission, Admit, GroupResource, Objects, Operation};
 use crate::tokens::claims::WARN_ONLY_SECONDS;

@@ -18,13 +18,13 @@ use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use coffer_types::Status;
+use coffer_types::go::quote::aggregate;
 use http::HeaderMap;
 
 pub use self::bootstrap_token::BootstrapTokens;
 pub use self::cache::TokenCache;
 pub use self::token_file::TokenFile;
 pub use self::x509::{CertificateError, X509};
-use crate::authz::quote::aggregate;
 use crate::ports::{Authenticated, AuthenticationSource, Authenticator, Credentials, UserInfo};
 
 /// Who asks without credentials.

@@ -3,6 +3,7 @@
 //! The table is `bootstrap_roles.txt`; its first lines explain it.
 //! Absent on purpose: writing. The controller in `controllers::bootstrap_policy` does that.
 
+use coffer_lang::label_selector::LabelSelector;
 use coffer_types::meta::Meta as _;
 use coffer_types::{Map, Value};
 
@@ -229,22 +230,7 @@ pub fn aggregate<'a>(role: &Value, roles: impl Iterator<Item = &'a Value> + Clon
 
 /// `metav1.LabelSelector`. A malformed requirement selects nothing.
 fn selects(selector: &Value, labels: &Map) -> bool {
-    let by_label = selector.get("matchLabels").and_then(Value::as_object);
-    let all_labels =
-        by_label.is_none_or(|wanted| wanted.iter().all(|(key, text)| labels.get(key) == Some(text)));
-    let by_expression = selector.get("matchExpressions").and_then(Value::as_array).unwrap_or_default();
-    all_labels
-        && by_expression.iter().all(|requirement| {
-            let label = labels.get(requirement.str_at(&["key"]));
-            let values = requirement.get("values").and_then(Value::as_array).unwrap_or_default();
-            match requirement.str_at(&["operator"]) {
-                "In" => label.is_some_and(|label| values.contains(label)),
-                "NotIn" => label.is_none_or(|label| !values.contains(label)),
-                "Exists" => label.is_some(),
-                "DoesNotExist" => label.is_none(),
-                _ => false,
-            }
-        })
+    LabelSelector::from_object(Some(selector)).is_ok_and(|selector| selector.matches(labels))
 }
 
 #[cfg(test)]

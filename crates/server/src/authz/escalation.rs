@@ -1,10 +1,10 @@
 //! Nobody may grant through a role or a binding what they do not hold.
 
+use coffer_types::go::quote::{aggregate, go_quote as quote, quote_list};
 use coffer_types::meta::Meta as _;
 use coffer_types::{Status, Value};
 
 use super::bootstrap::GROUP;
-use super::quote::{quote, quote_list};
 use super::rbac::Rbac;
 use super::rule::{Rule, compact, uncovered};
 use super::{SUPERUSER_GROUP, parse_full_authority};
@@ -124,7 +124,7 @@ fn confirm(rbac: &Rbac, user: &UserInfo, namespace: &str, wanted: &[Rule]) -> Re
         texts.join("\n")
     );
     if !errors.is_empty() {
-        message.push_str(&format!("; resolution errors: [{}]", super::quote::aggregate(&errors)));
+        message.push_str(&format!("; resolution errors: [{}]", aggregate(&errors)));
     }
     Err(message)
 }

@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use coffer_types::Status;
+use coffer_types::go::quote::{go_quote as quote, quote_list};
 use http::HeaderMap;
 
-use super::quote::{quote, quote_list};
 use super::{SUPERUSER_GROUP, forbidden};
 use crate::authn::{
     ALL_AUTHENTICATED, ALL_UNAUTHENTICATED, ANONYMOUS, NODE_PREFIX, NODES_GROUP, service_account_groups,

@@ -7,7 +7,6 @@ pub mod bootstrap;
 pub mod escalation;
 pub mod impersonation;
 pub mod node;
-pub(crate) mod quote;
 pub mod rbac;
 pub mod rule;
 
@@ -15,9 +14,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use coffer_types::Status;
+use coffer_types::go::quote::{aggregate, go_quote as quote};
 
 pub use self::node::NodeAuthorizer;
-use self::quote::{aggregate, quote};
 pub use self::rbac::Rbac;
 use self::rule::Rule;
 use crate::ports::{Attributes, Authorizer, Decision, UserInfo};

@@ -13,11 +13,11 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use coffer_types::Value;
+use coffer_types::go::quote::go_quote as quote;
 use coffer_types::meta::Meta as _;
 use parking_lot::RwLock;
 
 use super::bootstrap;
-use super::quote::quote;
 use super::rule::Rule;
 use crate::pod_references::{config_maps, secret_references};
 use crate::ports::{Attributes, Change, Decision, GroupResource, Objects, UserInfo};

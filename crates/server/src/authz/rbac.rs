@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use coffer_types::go::quote::{aggregate, go_quote as quote};
 use coffer_types::meta::Meta as _;
 use coffer_types::{Status, Value};
 use parking_lot::RwLock;
 
 use super::RuleResolver;
-use super::quote::{aggregate, quote};
 use super::rule::Rule;
 use crate::ports::{Attributes, Authorizer, Change, Decision, UserInfo};
 

@@ -1,8 +1,8 @@
 //! One RBAC rule: what it allows, what it covers, how it reads.
 
 use coffer_types::Value;
+use coffer_types::go::quote::quote_list;
 
-use super::quote::quote_list;
 use crate::ports::Attributes;
 
 /// `rbac.authorization.k8s.io/v1` PolicyRule.

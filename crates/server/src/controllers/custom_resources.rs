@@ -11,11 +11,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coffer_types::Value;
+use coffer_types::go::quote::aggregate;
 use coffer_types::meta::Meta as _;
 use coffer_types::time::Timestamp;
 
 use super::{Action, Condition, Controller, Edit, Event, Mirror, Report, Target};
-use crate::authz::quote::aggregate;
 use crate::crd::names::{self, Verdict};
 use crate::ports::{GroupResource, ServedResource};
 

@@ -1,6 +1,7 @@
 //! Values and types as Go's `%v` and `%T` print those of decoded JSON.
 
 use coffer_types::Value;
+use coffer_types::go::float::go_float;
 
 /// The type that Go decodes a value into.
 pub(crate) fn go_type(value: &Value) -> &'static str {
@@ -21,7 +22,7 @@ pub(crate) fn printed(value: &Value) -> String {
         Value::Null => "<nil>".to_owned(),
         Value::Bool(flag) => flag.to_string(),
         Value::Int(number) => number.to_string(),
-        Value::Float(number) => float(*number),
+        Value::Float(number) => go_float(*number),
         Value::String(text) => text.clone(),
         Value::Bytes(_) => "REDACTED".to_owned(),
         Value::Array(items) => {
@@ -33,21 +34,6 @@ pub(crate) fn printed(value: &Value) -> String {
             format!("map[{}]", members.join(" "))
         }
     }
-}
-
-/// The shortest text that reads as the number; with an exponent below 1e-4 and from 1e21 on.
-fn float(number: f64) -> String {
-    let size = number.abs();
-    if size != 0.0 && !(1e-4..1e21).contains(&size) {
-        let text = format!("{number:e}");
-        let (digits, exponent) = text.split_once('e').unwrap_or((&text, "0"));
-        let (sign, exponent) = match exponent.strip_prefix('-') {
-            Some(exponent) => ('-', exponent),
-            None => ('+', exponent),
-        };
-        return format!("{digits}e{sign}{exponent:0>2}");
-    }
-    number.to_string()
 }
 
 #[cfg(test)]
@@ -63,6 +49,7 @@ mod tests {
             (Value::Bool(true), "bool", "true"),
             (Value::Int(-3), "int64", "-3"),
             (Value::Float(1.0), "float64", "1"),
+            (Value::Float(1e6), "float64", "1e+06"),
             (Value::Float(1e21), "float64", "1e+21"),
             (Value::Float(0.000_012_5), "float64", "1.25e-05"),
             (Value::from("x y"), "string", "x y"),

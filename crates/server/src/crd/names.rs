@@ -11,9 +11,9 @@
 use std::collections::BTreeSet;
 
 use coffer_types::Value;
+use coffer_types::go::quote::{aggregate, go_quote as quote};
 use coffer_types::validation::field::Path;
 
-use crate::authz::quote::{aggregate, quote};
 use crate::webhook;
 
 /// The condition that says whether all names are a definition's own.

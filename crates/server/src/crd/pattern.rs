@@ -1,13 +1,10 @@
 //! Go's regular expressions, compiled once per text.
 
 use std::collections::HashMap;
-use std::fmt::Write as _;
 use std::sync::{Arc, OnceLock};
 
-use regex::{Regex, RegexBuilder};
-
-/// How large a compiled expression may get; Go has a like limit on repetition.
-const COMPILED_BYTES: usize = 1 << 20;
+use coffer_lang::regex::compile;
+use regex::Regex;
 
 /// An expression that is compiled when it is first used.
 ///
@@ -40,89 +37,6 @@ impl Patterns {
         let make = || Arc::new(Pattern { text: text.to_owned(), compiled: OnceLock::new() });
         Arc::clone(self.0.entry(text.to_owned()).or_insert_with(make))
     }
-}
-
-fn compile(text: &str) -> Result<Regex, String> {
-    RegexBuilder::new(&translate(text)).size_limit(COMPILED_BYTES).build().map_err(|error| match error {
-        regex::Error::Syntax(_) => format!("error parsing regexp: `{text}`"),
-        regex::Error::CompiledTooBig(_) => format!("error parsing regexp: expression too large: `{text}`"),
-        other => other.to_string(),
-    })
-}
-
-/// Perl classes are ASCII in Go, and a class knows neither sets in sets nor `&&`.
-fn translate(text: &str) -> String {
-    let mut out = String::with_capacity(text.len() + 16);
-    let mut characters = text.chars().peekable();
-    let mut in_class = false;
-    while let Some(character) = characters.next() {
-        match character {
-            '\\' => match characters.next() {
-                Some(escaped) => push_escape(&mut out, escaped, in_class),
-                None => out.push('\\'),
-            },
-            '[' if in_class => {
-                // `[:alpha:]` is the one thing that a bracket inside may start.
-                if characters.peek() == Some(&':') {
-                    out.push('[')
-                } else {
-                    out.push_str("\\[")
-                }
-                if characters.peek() == Some(&':') {
-                    for inner in characters.by_ref() {
-                        out.push(inner);
-                        if inner == ']' {
-                            break;
-                        }
-                    }
-                }
-            }
-            '[' => {
-                in_class = true;
-                out.push('[');
-                if characters.next_if_eq(&'^').is_some() {
-                    out.push('^');
-                }
-                if characters.next_if_eq(&']').is_some() {
-                    out.push_str("\\]");
-                }
-            }
-            ']' if in_class => {
-                in_class = false;
-                out.push(']');
-            }
-            '&' | '~' if in_class => {
-                out.push('\\');
-                out.push(character);
-            }
-            '-' if in_class && characters.peek() == Some(&'-') => out.push_str("\\-"),
-            other => out.push(other),
-        }
-    }
-    out
-}
-
-fn push_escape(out: &mut String, escaped: char, in_class: bool) {
-    let set = match escaped.to_ascii_lowercase() {
-        'd' => "0-9",
-        'w' => "0-9A-Za-z_",
-        's' => "\\t\\n\\x0c\\r ",
-        'b' if !in_class => {
-            // Writing to a String cannot fail.
-            let _ = write!(out, "(?-u:\\{escaped})");
-            return;
-        }
-        _ => {
-            out.push('\\');
-            out.push(escaped);
-            return;
-        }
-    };
-    let negated = if escaped.is_ascii_uppercase() { "^" } else { "" };
-    let _ = match (in_class, negated) {
-        (true, "") => write!(out, "{set}"),
-        _ => write!(out, "[{negated}{set}]"),
-    };
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_types::go::duration;
 use coffer_types::{Status, random};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -23,12 +24,12 @@ use crate::authz::{self, impersonation};
 use crate::body::{self, Body};
 use crate::handlers::call::Call;
 use crate::handlers::dispatch::dispatch;
+use crate::negotiate;
 use crate::ports::{Attributes, Authenticated, AuthenticationSource, Credentials, Decision, Trail, UserInfo};
 use crate::query::{self, Query};
 use crate::respond;
 use crate::route::RequestInfo;
 use crate::state::Server;
-use crate::{duration, negotiate};
 
 /// Longest that any request but a watch may take.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(60);
@@ -487,7 +488,7 @@ fn request_deadline(method: &Method, query: &Query) -> Result<(Duration, &'stati
         "Timeout: request did not complete within requested timeout - context deadline exceeded";
     let asked = match query.text("timeout") {
         "" => REQUEST_DEADLINE,
-        text => duration::parse(text).map_err(|error| {
+        text => duration::parse_non_negative(text).map_err(|error| {
             Status::bad_request(format!("invalid timeout specified in the request URL - {error}"))
         })?,
     };

@@ -13,6 +13,7 @@ mod tests;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use coffer_types::go::quote::{aggregate, go_quote as quote, quote_list};
 use coffer_types::meta::Meta as _;
 use coffer_types::time::{Clock, Timestamp};
 use coffer_types::{SecretBytes, Value};
@@ -24,7 +25,6 @@ use crate::authn::{
     CREDENTIAL_ID, TokenAuthenticator, TokenUser, service_account_groups, service_account_username,
     split_service_account_username,
 };
-use crate::authz::quote::{aggregate, quote, quote_list};
 use crate::ports::{AuthenticationSource, GroupResource, Objects, UserInfo};
 
 /// Issuer of the tokens that live in Secrets.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use coffer_types::go::quote::go_quote as quote;
 use coffer_types::meta::{Meta as _, split_api_version};
 use coffer_types::random::{Random, uuid};
 use coffer_types::time::{Clock, Timestamp, rfc3339};
@@ -12,7 +13,6 @@ use coffer_types::{Status, Value};
 use super::claims::{self, Bound, EXTENDED_SECONDS, Private, Public, WARN_ONLY_SECONDS};
 use super::jws::SigningKey;
 use crate::authn::service_account_username;
-use crate::authz::quote::quote;
 use crate::ports::{Attributes, CreateOnly, GroupResource, Objects};
 
 const GROUP: &str = "authentication.k8s.io";

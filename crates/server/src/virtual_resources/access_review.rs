@@ -5,12 +5,12 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use coffer_lang::field_selector::FieldSelector;
 use coffer_lang::label_selector::LabelSelector;
+use coffer_types::go::quote::aggregate;
 use coffer_types::meta::Meta as _;
 use coffer_types::validation::field::{FieldError, Path, Shown, to_status};
 use coffer_types::{Map, Status, Value};
 
 use crate::authz::RuleResolver;
-use crate::authz::quote::aggregate;
 use crate::ports::{Attributes, Authorizer, CreateOnly, Decision, UserInfo};
 
 const GROUP: &str = "authorization.k8s.io";

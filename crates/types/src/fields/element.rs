@@ -8,6 +8,7 @@ use crate::codec::{json, text};
 use crate::fields::error::SetError;
 use crate::fields::name::Name;
 use crate::fields::numbers::read_numbers;
+use crate::go::float::go_float;
 use crate::validation::field::go_quote;
 
 /// One step of a field path. The order is that in which Go prints them.
@@ -183,21 +184,6 @@ fn shown(value: &Value) -> String {
             members.iter().map(|(key, value)| format!("{key}={}", shown(value))).collect()
         }
     }
-}
-
-/// Go's `%v` of a float: shortest, with an exponent below 1e-4 and from 1e6 on.
-pub(crate) fn go_float(number: f64) -> String {
-    if number == 0.0 {
-        return if number.is_sign_negative() { "-0".to_owned() } else { "0".to_owned() };
-    }
-    let scientific = format!("{number:e}");
-    let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
-    let exponent: i32 = exponent.parse().unwrap_or(0);
-    if (-4..6).contains(&exponent) {
-        return number.to_string();
-    }
-    let sign = if exponent < 0 { '-' } else { '+' };
-    format!("{digits}e{sign}{:02}", exponent.abs())
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! original library's leniency (`replace` and `test` of a missing member work as on null).
 
 use crate::codec::limits::MAX_DEPTH;
-use crate::go_quote::go_quote;
+use crate::go::quote::go_quote;
 use crate::{Map, Value};
 
 /// Most operations of one patch.

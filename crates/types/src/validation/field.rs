@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
 
-pub use crate::go_quote::{go_quote, is_print};
+pub use crate::go::quote::{go_quote, is_print};
 use crate::status::{Cause, Details, Status};
 use crate::{Map, Value};
 

@@ -1,7 +1,8 @@
 //! Where a webhook is: the `url` or `service` of a `clientConfig`, for admission and for conversion.
 
-use super::field::{FieldError, FieldErrors, Path, go_quote};
+use super::field::{FieldError, FieldErrors, Path};
 use crate::Value;
+use crate::go::url::Url;
 use crate::names::is_dns1123_subdomain;
 
 /// The parts of an address.
@@ -22,19 +23,10 @@ pub struct Parts<'a> {
 impl<'a> Parts<'a> {
     /// Splits an address; the error is that of Go's `url.Parse`.
     pub fn of(url: &'a str) -> Result<Self, String> {
-        let fault = |why: &str| Err(format!("parse {}: {why}", go_quote(url)));
-        if url.chars().any(|character| character.is_ascii_control()) {
-            return fault("net/url: invalid control character in URL");
-        }
+        let scheme_length = Url::parse(url)?.scheme.len();
         let (rest, fragment) = url.split_once('#').unwrap_or((url, ""));
-        let (scheme, rest) = match rest.split_once(':') {
-            Some(("", _)) => return fault("missing protocol scheme"),
-            Some((scheme, after)) if is_scheme(scheme) => (scheme, after),
-            Some((scheme, _)) if !scheme.contains('/') => {
-                return fault("first path segment in URL cannot contain colon");
-            }
-            _ => ("", rest),
-        };
+        let (scheme, rest) = rest.split_at(scheme_length);
+        let rest = rest.strip_prefix(':').unwrap_or(rest);
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let Some(rest) = rest.strip_prefix("//") else {
             return Ok(Self { scheme, path: rest, query, fragment, ..Self::default() });
@@ -47,24 +39,8 @@ impl<'a> Parts<'a> {
             Some((user, host)) => (user, host, true),
             None => ("", authority, false),
         };
-        if let Some(bad) = host
-            .chars()
-            .find(|character| matches!(character, ' ' | '"' | '<' | '>' | '\\' | '^' | '`' | '{' | '|' | '}'))
-        {
-            return fault(&format!("invalid character {} in host name", go_quote(&bad.to_string())));
-        }
-        let port = host.rsplit_once(':').map(|(_, port)| port).filter(|port| !port.ends_with(']'));
-        if port.is_some_and(|port| !port.bytes().all(|byte| byte.is_ascii_digit())) {
-            let port = port.unwrap_or_default();
-            return fault(&format!("invalid port {} after host", go_quote(&format!(":{port}"))));
-        }
         Ok(Self { scheme, user, has_user, host, path, query, fragment })
     }
-}
-
-fn is_scheme(text: &str) -> bool {
-    text.starts_with(|first: char| first.is_ascii_alphabetic())
-        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.'))
 }
 
 /// What is wrong with the `url` of a webhook.
@@ -92,6 +68,15 @@ pub fn check_url(path: &Path, url: &str) -> FieldErrors {
         }
     }
     errors
+}
+
+/// The bytes of a `caBundle`, which typed objects hold decoded and untyped ones as base64.
+pub fn bundle_bytes(bundle: &Value) -> Option<Vec<u8>> {
+    match bundle {
+        Value::Bytes(bytes) => Some(bytes.expose().to_vec()),
+        Value::String(text) => base64_simd::STANDARD.decode_to_vec(text).ok(),
+        _ => None,
+    }
 }
 
 /// What is wrong with the `service` of a webhook.

@@ -1,6 +1,6 @@
 //! Functions of URLs.
 
-use super::url::{Url, is_request_uri};
+use super::url::{Url, is_request_uri, url_type};
 use super::{made, made_list};
 use crate::cel::error::Error;
 use crate::cel::functions::{Context, Evaluate, Function, Library, Overload};
@@ -9,15 +9,12 @@ use crate::cel::value::{Entries, Map, Value};
 
 pub(super) fn library() -> Library {
     let part = |name: &'static str, id: &'static str, evaluate: Evaluate| {
-        Function::new(name, vec![Overload::member(id, [Url::declared()], Type::String, evaluate)])
+        Function::new(name, vec![Overload::member(id, [url_type()], Type::String, evaluate)])
     };
     Library {
         name: "kubernetes.urls",
         functions: vec![
-            Function::new(
-                "url",
-                vec![Overload::global("string_to_url", [Type::String], Url::declared(), parse)],
-            ),
+            Function::new("url", vec![Overload::global("string_to_url", [Type::String], url_type(), parse)]),
             part("getScheme", "url_get_scheme", |context, arguments| {
                 made(context, url(arguments)?.scheme.clone())
             }),
@@ -35,7 +32,7 @@ pub(super) fn library() -> Library {
                 "getQuery",
                 vec![Overload::member(
                     "url_get_query",
-                    [Url::declared()],
+                    [url_type()],
                     Type::map(Type::String, Type::list(Type::String)),
                     query,
                 )],

@@ -1,6 +1,7 @@
 //! Conversions between types.
 
-use crate::cel::equality::go_float;
+use coffer_types::go::float::go_float;
+
 use crate::cel::error::Error;
 use crate::cel::functions::{Context, Function, Overload};
 use crate::cel::times::{self, Instant};

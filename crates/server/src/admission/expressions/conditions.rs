@@ -8,12 +8,12 @@ use coffer_lang::cel::limits;
 use coffer_lang::cel::types::Type;
 use coffer_lang::cel::value::Value as CelValue;
 use coffer_runtime::metrics::{Family, Registry};
+use coffer_types::go::quote::aggregate;
 use coffer_types::validation::field::{FieldError, FieldErrors, Path};
 use coffer_types::{Value, names};
 
 use super::compile::{Purpose, compile, environment, refused};
 use super::evaluation::{Scope, Seen, Set};
-use crate::authz::quote::aggregate;
 
 /// Most conditions of one webhook or policy.
 const MAX_CONDITIONS: usize = 64;

@@ -15,8 +15,13 @@ const REPETITIONS: u32 = 1000;
 /// Deepest nesting of groups.
 const NESTING: usize = 250;
 
+/// Compiles a pattern in Go's dialect; the error is Go's message.
+pub fn compile(pattern: &str) -> Result<Regex, String> {
+    compile_measured(pattern).0
+}
+
 /// Compiles `pattern`, and tells what that counts for, in bytes; the error is Go's text.
-pub(crate) fn compile(pattern: &str) -> (Result<Regex, String>, usize) {
+pub(crate) fn compile_measured(pattern: &str) -> (Result<Regex, String>, usize) {
     let translated = match Translator::new(pattern).run() {
         Ok(translated) => translated,
         Err(error) => return (Err(format!("error parsing regexp: {error}")), SIZES[0]),
@@ -289,7 +294,7 @@ impl<'p> Translator<'p> {
                 self.skip(digits.len() - 1);
                 format!("\\x{{{:x}}}", u32::from_str_radix(&digits, 8).unwrap_or(0))
             }
-            other if other.is_ascii_punctuation() && other != '_' => regex::escape(&other.to_string()),
+            other if other.is_ascii() && !other.is_ascii_alphanumeric() => regex::escape(&other.to_string()),
             _ => return Err(invalid(after)),
         }))
     }
@@ -414,10 +419,11 @@ mod tests {
             (r"\bfoo\b", "a foo b", true),
             (r"^\pL+$", "\u{e9}", true),
             (r"^\x41\101$", "AA", true),
+            (r"^\_\ $", "_ ", true),
             (r"^[a-]$", "-", true),
         ];
         for (pattern, text, expected) in cases {
-            let regex = compile(pattern).0.unwrap_or_else(|error| panic!("{pattern}: {error}"));
+            let regex = compile(pattern).unwrap_or_else(|error| panic!("{pattern}: {error}"));
             assert_eq!(regex.is_match(text), expected, "{pattern} {text}");
         }
     }
@@ -440,10 +446,10 @@ mod tests {
             ("(?=a)", "invalid or unsupported Perl syntax: `(?=`"),
         ];
         for (pattern, expected) in cases {
-            let found = compile(pattern).0.expect_err(pattern);
+            let found = compile(pattern).expect_err(pattern);
             assert_eq!(found, format!("error parsing regexp: {expected}"), "{pattern}");
         }
-        let large = compile("((a{100}){100}){100}").0.expect_err("too large");
+        let large = compile("((a{100}){100}){100}").expect_err("too large");
         assert!(large.starts_with("error parsing regexp: "), "{large}");
     }
 }

@@ -45,6 +45,26 @@ pub fn is_print(character: char) -> bool {
     pair.escape_debug().nth(1) == Some(character)
 }
 
+/// A list as Go's `%q` prints `[]string`: `["a" "b"]`.
+pub fn quote_list<S: AsRef<str>>(items: &[S]) -> String {
+    let quoted: Vec<String> = items.iter().map(|item| go_quote(item.as_ref())).collect();
+    format!("[{}]", quoted.join(" "))
+}
+
+/// Several errors as upstream aggregates them: one alone bare, more in brackets, each text once.
+pub fn aggregate(errors: &[String]) -> String {
+    let mut distinct: Vec<&str> = Vec::new();
+    for error in errors {
+        if !distinct.contains(&error.as_str()) {
+            distinct.push(error);
+        }
+    }
+    match distinct.as_slice() {
+        [one] => (*one).to_owned(),
+        many => format!("[{}]", many.join(", ")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -60,5 +80,19 @@ mod tests {
         check("\u{a0}\u{200b}\u{feff}", "\"\\u00a0\\u200b\\ufeff\"");
         check("e\u{301}", "\"e\u{301}\"");
         check("\u{e0001}", "\"\\U000e0001\"");
+    }
+
+    #[test]
+    fn quotes_as_go_does() {
+        assert_eq!(quote_list(&["a", "b"]), r#"["a" "b"]"#);
+        assert_eq!(quote_list::<&str>(&[]), "[]");
+    }
+
+    #[test]
+    fn aggregates_as_apimachinery_does() {
+        let texts = |items: &[&str]| items.iter().map(|item| (*item).to_owned()).collect::<Vec<_>>();
+        assert_eq!(aggregate(&texts(&["a"])), "a");
+        assert_eq!(aggregate(&texts(&["a", "a"])), "a");
+        assert_eq!(aggregate(&texts(&["a", "b", "a"])), "[a, b]");
     }
 }

@@ -1,5 +1,9 @@
 //! Durations as Go writes them: `1h2m3.5s`.
 
+use std::time::Duration;
+
+use super::quote::go_quote;
+
 const UNITS: [(&str, u64); 8] = [
     ("ns", 1),
     ("us", 1_000),
@@ -15,8 +19,7 @@ const UNITS: [(&str, u64); 8] = [
 const LIMIT: u64 = 1 << 63;
 
 /// Nanoseconds, or Go's error.
-pub(crate) fn parse(text: &str) -> Result<i64, String> {
-    use coffer_types::validation::field::go_quote;
+pub fn parse(text: &str) -> Result<i64, String> {
     let invalid = || format!("time: invalid duration {}", go_quote(text));
     let (negative, mut rest) = match text.as_bytes().first() {
         Some(b'-') => (true, &text[1..]),
@@ -63,21 +66,29 @@ pub(crate) fn parse(text: &str) -> Result<i64, String> {
     }
 }
 
+/// Like [`parse`], for timeouts and intervals: a negative duration counts as zero.
+pub fn parse_non_negative(text: &str) -> Result<Duration, String> {
+    parse(text).map(|nanoseconds| Duration::from_nanos(nanoseconds.try_into().unwrap_or(0)))
+}
+
 fn digits(text: &str) -> (&str, &str) {
     text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()))
 }
 
 /// What the digits after the point are worth in nanoseconds, cut off like Go does.
 fn fraction_of(digits: &str, scale: u64) -> u64 {
-    // No unit has more than 13 digits of nanoseconds; further ones are worth nothing.
-    let digits = &digits[..digits.len().min(18)];
-    let Ok(number) = digits.parse::<u128>() else { return 0 };
-    let worth = number * u128::from(scale) / 10_u128.pow(digits.len() as u32);
-    u64::try_from(worth).unwrap_or(0)
+    // Go keeps the digits that fit an integer, then multiplies in floating point.
+    let (mut number, mut divisor) = (0_u64, 1.0_f64);
+    for digit in digits.bytes() {
+        let next = number.checked_mul(10).and_then(|tens| tens.checked_add(u64::from(digit - b'0')));
+        let Some(next) = next.filter(|next| *next <= LIMIT) else { break };
+        (number, divisor) = (next, divisor * 10.0);
+    }
+    (number as f64 * (scale as f64 / divisor)) as u64
 }
 
 /// As Go prints it: `1m0s`, `1.5s`, `100ms`, `0s`.
-pub(crate) fn format(nanoseconds: i64) -> String {
+pub fn format(nanoseconds: i64) -> String {
     let sign = if nanoseconds < 0 { "-" } else { "" };
     let total = nanoseconds.unsigned_abs();
     if total == 0 {
@@ -146,5 +157,24 @@ mod tests {
         check("3", Err("time: missing unit in duration \"3\""));
         check("3x", Err("time: unknown unit \"x\" in duration \"3x\""));
         check("1d", Err("time: unknown unit \"d\" in duration \"1d\""));
+    }
+
+    #[test]
+    fn durations_parse_as_in_go() {
+        for (text, expected) in [
+            ("30s", Ok(Duration::from_secs(30))),
+            ("1m30s", Ok(Duration::from_secs(90))),
+            ("1.5h", Ok(Duration::from_secs(5400))),
+            ("100ms", Ok(Duration::from_millis(100))),
+            ("0", Ok(Duration::ZERO)),
+            ("-1s", Ok(Duration::ZERO)),
+            ("", Err("time: invalid duration \"\"")),
+            ("3000000h", Err("time: invalid duration \"3000000h\"")),
+            ("abc", Err("time: invalid duration \"abc\"")),
+            ("10", Err("time: missing unit in duration \"10\"")),
+            ("10x", Err("time: unknown unit \"x\" in duration \"10x\"")),
+        ] {
+            assert_eq!(parse_non_negative(text), expected.map_err(str::to_owned), "{text}");
+        }
     }
 }

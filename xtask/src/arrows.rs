@@ -20,45 +20,30 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("runtime", &["types"]),
     ("server", &["types", "crypto", "lang", "config", "store", "runtime"]),
     ("node", &["types", "runtime"]),
-    ("keys", &["types", "crypto", "config", "store", "runtime"]),
+    ("keys", &["types", "crypto", "http", "config", "store", "runtime"]),
     ("providers", &["types", "lang", "template", "http"]),
     ("operator", &["types", "lang", "template", "http", "runtime", "providers"]),
-    (
-        "coffer",
-        &[
-            "types",
-            "crypto",
-            "lang",
-            "template",
-            "http",
-            "config",
-            "store",
-            "runtime",
-            "server",
-            "node",
-            "keys",
-            "providers",
-            "operator",
-        ],
-    ),
-    (
-        "sim",
-        &[
-            "types",
-            "crypto",
-            "lang",
-            "template",
-            "http",
-            "config",
-            "store",
-            "runtime",
-            "server",
-            "node",
-            "keys",
-            "providers",
-            "operator",
-        ],
-    ),
+    ("trace", &["types", "http", "runtime", "node", "keys", "providers", "operator"]),
+    ("coffer", LIBRARIES),
+    ("sim", LIBRARIES),
+];
+
+/// Every crate except the binary and the test support.
+const LIBRARIES: &[&str] = &[
+    "types",
+    "crypto",
+    "lang",
+    "template",
+    "http",
+    "config",
+    "store",
+    "runtime",
+    "server",
+    "node",
+    "keys",
+    "providers",
+    "operator",
+    "trace",
 ];
 
 /// Crates without an async runtime, files, clock, network or logging.
@@ -95,7 +80,11 @@ const HABITS: &[(&str, &[&str], &str)] = &[
     ("rand::rng", &[], "randomness comes in through Random"),
     ("thread_rng", &[], "randomness comes in through Random"),
     // Field case S19: a controller of one namespace must not list all of them.
-    ("Api::all_with", &["runtime", "coffer", "keys"], "reflectors list, with the scope that they are given"),
+    (
+        "Api::all_with",
+        &["runtime", "coffer", "keys", "trace"],
+        "reflectors list, with the scope that they are given",
+    ),
     ("Api<Secret> = Api::all", &[], "nobody lists the Secrets of all namespaces"),
     ("Api::<Secret>::all", &[], "nobody lists the Secrets of all namespaces"),
 ];

@@ -5,11 +5,9 @@ mod client;
 mod cmd;
 mod control_plane;
 mod exit;
-mod kms_plugin;
 mod logging;
 mod print;
 mod signals;
-mod trace;
 mod vault;
 mod watched_file;
 

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use coffer_runtime::clock::SystemClock;
+use coffer_trace::gather::{self, Ask};
 use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
 use k8s_openapi::ByteString;
@@ -19,8 +20,6 @@ use crate::exit::{Exit, Failure};
 use crate::print::Paint;
 use crate::put;
 use crate::signals::{self, Signals};
-use crate::trace::gather::Ask;
-use crate::trace::{gather, table};
 use crate::vault::Vault;
 
 const NAMESPACE: &str = "default";
@@ -111,7 +110,7 @@ async fn story(
     show.step("The stored copy is encrypted")?;
     let copy = life(client, Ask::Nobody).await?.at_rest;
     match copy {
-        crate::trace::AtRest::Encrypted { provider, key, stale: false, .. } => {
+        coffer_trace::AtRest::Encrypted { provider, key, stale: false, .. } => {
             show.line(&format!(
                 "{} of the store begins k8s:enc:{provider}:v1:{key}:",
                 "/registry/secrets/default/db"
@@ -134,7 +133,7 @@ async fn story(
     show.step("Who has the new value, and who still has the old one?")?;
     wait_for_stale_environment(client, clock).await?;
     let life = life(client, Ask::Source).await?;
-    let text = table::render(&life, clock.now(), show.paint);
+    let text = crate::print::trace::render(&life, clock.now(), show.paint);
     for line in text.lines() {
         show.line(line)?;
     }
@@ -280,7 +279,7 @@ fn refused(what: &str, error: &kube::Error) -> Failure {
     }
 }
 
-async fn life(client: &Client, ask: Ask) -> Result<crate::trace::Life, Failure> {
+async fn life(client: &Client, ask: Ask) -> Result<coffer_trace::Life, Failure> {
     gather::life(client, NAMESPACE, "db", ask)
         .await
         .map_err(|error| refused("reading the Secret's life", &error))
@@ -319,8 +318,8 @@ async fn wait_for_stale_environment(client: &Client, clock: &SystemClock) -> Res
         let state = |kind: &str| {
             life.consumers.iter().find(|consumer| consumer.kind == kind).map(|found| found.state)
         };
-        if state("file") == Some(crate::trace::State::Current)
-            && state("environment") == Some(crate::trace::State::Stale)
+        if state("file") == Some(coffer_trace::State::Current)
+            && state("environment") == Some(coffer_trace::State::Stale)
         {
             return Ok(());
         }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use coffer_keys::kms_plugin::transit::{Transit, TransitConfig, TransitError};
 use coffer_keys::kms_plugin::{Backend, BackendError, KeyFileError, LocalKeys, Socket, SocketError, serve};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
@@ -12,7 +13,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cli::KmsPlugin;
 use crate::exit::{Exit, Failure};
-use crate::kms_plugin::transit::{Transit, TransitConfig};
 use crate::say;
 use crate::signals::{self, Signals};
 
@@ -83,7 +83,19 @@ async fn backend(flags: &KmsPlugin, random: &Arc<dyn Random>) -> Result<Arc<dyn 
         authority,
         clock: Arc::new(SystemClock::new()),
     };
-    Ok(Arc::new(Transit::new(config)?))
+    Ok(Arc::new(Transit::new(config).map_err(invalid_transit)?))
+}
+
+fn invalid_transit(error: TransitError) -> Failure {
+    let usage = Failure::usage(format!("--transit-{error}"));
+    match error {
+        TransitError::Address(_) => usage.next("write it as http://HOST:PORT or https://HOST:PORT"),
+        TransitError::Name { .. } => usage.next("use only letters, digits, '-', '_', '.' and '/'"),
+        TransitError::Token(_) => {
+            Failure::unreachable(error).next("set --transit-token-file to a readable file")
+        }
+        TransitError::Tls(_) => Failure::problem(error),
+    }
 }
 
 #[cfg(feature = "pkcs11")]
@@ -91,7 +103,7 @@ fn token(
     flags: &crate::cli::Pkcs11Flags,
     random: &Arc<dyn Random>,
 ) -> Result<Option<Arc<dyn Backend>>, Failure> {
-    use crate::kms_plugin::pkcs11::{Pkcs11Config, Token};
+    use coffer_keys::kms_plugin::pkcs11::{Pkcs11Config, Token};
 
     let (Some(module), Some(token), Some(key), Some(pin_file)) =
         (&flags.pkcs11_module, &flags.pkcs11_token, &flags.pkcs11_key, &flags.pkcs11_pin_file)
@@ -104,6 +116,9 @@ fn token(
         key: key.clone(),
         pin_file: pin_file.clone(),
         random: random.clone(),
+    })
+    .map_err(|error| {
+        Failure::unreachable(error).next("set --pkcs11-module to the vendor's PKCS#11 library")
     })?;
     Ok(Some(Arc::new(token)))
 }

@@ -1,13 +1,13 @@
 //! `coffer trace secret/NAME`.
 
 use coffer_runtime::clock::SystemClock;
+use coffer_trace::Life;
+use coffer_trace::gather::{self, Ask};
 use coffer_types::time::Clock;
 
 use crate::cli::{Global, Output, Trace};
 use crate::exit::{Exit, Failure};
 use crate::print::{Paint, document};
-use crate::trace::gather::Ask;
-use crate::trace::{Life, gather, table};
 use crate::{client, put};
 
 /// Prints the life; 1 when something is broken or stale.
@@ -28,7 +28,9 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
 
 fn rendered(life: &Life, global: &Global) -> Result<String, Failure> {
     match global.output {
-        Output::Table => Ok(table::render(life, SystemClock::new().now(), Paint::new(global.color))),
+        Output::Table => {
+            Ok(crate::print::trace::render(life, SystemClock::new().now(), Paint::new(global.color)))
+        }
         Output::Json | Output::Yaml => document(life, global.output),
         Output::Name => Ok(format!("secret/{}\n", life.name)),
     }

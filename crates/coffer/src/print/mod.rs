@@ -3,6 +3,7 @@
 pub(crate) mod audit;
 pub(crate) mod inspect;
 pub(crate) mod progress;
+pub(crate) mod trace;
 
 use std::io::IsTerminal;
 

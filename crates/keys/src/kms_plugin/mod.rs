@@ -1,10 +1,13 @@
 //! A KMS plugin: serves version 2 of the plugin protocol on a Unix socket.
 //!
-//! What encrypts is a [`Backend`]: a local key file here, others in the binary.
+//! A [`Backend`] holds the keys: a local file, a transit engine or a PKCS#11 token.
 
 mod local;
+#[cfg(feature = "pkcs11")]
+pub mod pkcs11;
 mod serve;
 mod socket;
+pub mod transit;
 
 use async_trait::async_trait;
 use coffer_crypto::kms::KmsEncrypted;

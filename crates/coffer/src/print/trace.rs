@@ -2,7 +2,8 @@
 
 use std::fmt::Write as _;
 
-use super::{AtRest, Entry, Life, State};
+use coffer_trace::{AtRest, Entry, Life, State};
+
 use crate::print::{Paint, columns};
 
 /// The text, line by line.

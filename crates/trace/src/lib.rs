@@ -1,92 +1,108 @@
-//! `coffer trace`: the whole life of one Secret.
+//! Traces one Secret from its external source to its consumers.
 //!
-//! [`gather`] reads over the Kubernetes API, and [`source`] asks the external store; [`judge`] is pure and finds what is broken;
-//! [`table`] prints for people.
+//! [`gather`] reads the Kubernetes API, `source` queries the external store, and `judge` is the pure
+//! evaluation. This crate prints nothing.
 
-pub(crate) mod gather;
-pub(crate) mod judge;
-pub(crate) mod source;
-pub(crate) mod table;
+pub mod gather;
+mod judge;
+mod source;
 
 use serde::Serialize;
 
 /// Everything that is known of one Secret. No value, and no digest of one.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Life {
-    pub(crate) namespace: String,
-    pub(crate) name: String,
+pub struct Life {
+    /// The Secret's namespace.
+    pub namespace: String,
+    /// The Secret's name.
+    pub name: String,
     /// `None` when it does not exist.
-    pub(crate) secret: Option<SecretFacts>,
+    pub secret: Option<SecretFacts>,
     /// `None` when nothing outside owns the value.
-    pub(crate) source: Option<Source>,
-    pub(crate) at_rest: AtRest,
-    pub(crate) consumers: Vec<Consumer>,
+    pub source: Option<Source>,
+    /// Encryption of the stored copy.
+    pub at_rest: AtRest,
+    /// Each use by a pod.
+    pub consumers: Vec<Consumer>,
     /// What is broken, first link first.
-    pub(crate) broken: Vec<String>,
+    pub broken: Vec<String>,
 }
 
+/// The Secret's metadata.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct SecretFacts {
-    pub(crate) secret_type: String,
-    pub(crate) resource_version: String,
-    pub(crate) keys: Vec<String>,
-    pub(crate) immutable: bool,
-    pub(crate) deleting: bool,
+pub struct SecretFacts {
+    /// Its `type`.
+    pub secret_type: String,
+    /// Its current resource version.
+    pub resource_version: String,
+    /// The names of its data keys.
+    pub keys: Vec<String>,
+    /// Whether it is immutable.
+    pub immutable: bool,
+    /// Whether it has a deletion timestamp.
+    pub deleting: bool,
 }
 
 /// Where the value comes from.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Source {
-    pub(crate) external_secret: String,
+pub struct Source {
+    /// The ExternalSecret's name.
+    pub external_secret: String,
     /// `SecretStore/NAME` or `ClusterSecretStore/NAME`.
-    pub(crate) store: String,
+    pub store: String,
     /// Provider and address.
-    pub(crate) provider: String,
-    pub(crate) entries: Vec<Entry>,
-    pub(crate) ready: bool,
-    pub(crate) reason: String,
-    pub(crate) message: String,
+    pub provider: String,
+    /// The remote values that it reads.
+    pub entries: Vec<Entry>,
+    /// Whether its Ready condition is true.
+    pub ready: bool,
+    /// The reason of that condition.
+    pub reason: String,
+    /// The message of that condition.
+    pub message: String,
     /// RFC 3339, or "" when never.
-    pub(crate) last_sync: String,
+    pub last_sync: String,
     /// Whether the ExternalSecret was changed after its last sync.
-    pub(crate) outdated: bool,
+    pub outdated: bool,
     /// How often it is refreshed, as the ExternalSecret says it.
-    pub(crate) refresh_interval: String,
+    pub refresh_interval: String,
     /// Why the external store was not asked which versions it holds now, or "" when it was.
-    pub(crate) not_asked: String,
+    pub not_asked: String,
 }
 
 /// One remote value.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Entry {
+pub struct Entry {
     /// Key of the Secret, or "*" when the remote side decides.
-    pub(crate) key: String,
+    pub key: String,
     /// `path` or `path#property`.
-    pub(crate) remote: String,
+    pub remote: String,
     /// Version at the last sync, or "".
-    pub(crate) version: String,
+    pub version: String,
     /// Version that the store holds now, or "" when it was not asked or tells none.
-    pub(crate) current: String,
+    pub current: String,
     /// Whether the store holds nothing there any more.
-    pub(crate) gone: bool,
+    pub gone: bool,
     /// `KIND/NAME` of the store that it comes from.
-    pub(crate) store: String,
+    pub store: String,
     /// What the store is asked for, or "" when the version is pinned or found.
     #[serde(skip)]
-    pub(crate) asked_for: String,
+    pub asked_for: String,
 }
 
 /// How the stored copy is encrypted.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", tag = "state")]
-pub(crate) enum AtRest {
+pub enum AtRest {
     /// By a provider with a key.
     Encrypted {
+        /// The encryption provider.
         provider: String,
+        /// The key's name.
         key: String,
         /// Whether a write would use another one now.
         stale: bool,
@@ -96,33 +112,45 @@ pub(crate) enum AtRest {
     /// Not at all.
     Plaintext,
     /// The server does not say; why.
-    Unknown { why: String },
+    Unknown {
+        /// The reason.
+        why: String,
+    },
 }
 
 /// Who uses it.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Consumer {
-    pub(crate) pod: String,
-    pub(crate) node: String,
+pub struct Consumer {
+    /// The pod's name.
+    pub pod: String,
+    /// The pod's node.
+    pub node: String,
     /// `file`, `subPath`, `environment`, `pull credential`, or `pod` when its node does not report.
-    pub(crate) kind: String,
-    pub(crate) place: String,
+    pub kind: String,
+    /// The volume or variable.
+    pub place: String,
     /// Where the files are.
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) path: String,
-    pub(crate) resource_version: String,
-    pub(crate) state: State,
+    pub path: String,
+    /// The resource version that it holds.
+    pub resource_version: String,
+    /// Whether that version is current.
+    pub state: State,
+    /// Details of the state.
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) message: String,
+    pub message: String,
 }
 
 /// What a consumer holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum State {
+pub enum State {
+    /// The current value.
     Current,
+    /// An older value.
     Stale,
+    /// No value.
     Missing,
     /// The pod's node reports no more: the message says why.
     Silent,
@@ -202,7 +230,7 @@ mod tests {
         ] {
             keys(&serde_json::to_value(life(at_rest)).expect("JSON"), &mut found);
         }
-        let document = include_str!("../../../../docs/reference/trace.md");
+        let document = include_str!("../../../docs/reference/trace.md");
         let documented = document
             .lines()
             .filter_map(|line| line.strip_prefix("| `"))

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use coffer_crypto::kms::{Annotations, KmsEncrypted};
-use coffer_keys::kms_plugin::{Backend, BackendError};
 use coffer_types::SecretBytes;
 use coffer_types::random::Random;
 use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};
@@ -20,25 +19,38 @@ use cryptoki::session::{Session, UserType};
 use cryptoki::types::AuthPin;
 use parking_lot::Mutex;
 
-use crate::exit::Failure;
+use super::{Backend, BackendError};
 
 const NONCE: usize = 12;
 const TAG_BITS: u64 = 128;
 
 /// What leads to a key.
-pub(crate) struct Pkcs11Config {
+pub struct Pkcs11Config {
     /// The vendor's library.
-    pub(crate) module: PathBuf,
+    pub module: PathBuf,
     /// Label of the token.
-    pub(crate) token: String,
+    pub token: String,
     /// Label of the keys.
-    pub(crate) key: String,
-    pub(crate) pin_file: PathBuf,
-    pub(crate) random: Arc<dyn Random>,
+    pub key: String,
+    /// The file that holds the PIN.
+    pub pin_file: PathBuf,
+    /// The source of nonces.
+    pub random: Arc<dyn Random>,
+}
+
+/// Why the vendor's library, named by its path, cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ModuleError {
+    /// The file is not a PKCS#11 library.
+    #[error("cannot load {0}: {1}")]
+    Load(String, Error),
+    /// The library failed to start.
+    #[error("{0} cannot be initialized: {1}")]
+    Initialize(String, Error),
 }
 
 /// The backend.
-pub(crate) struct Token(Arc<Inner>);
+pub struct Token(Arc<Inner>);
 
 struct Inner {
     config: Pkcs11Config,
@@ -56,15 +68,12 @@ struct Version {
 
 impl Token {
     /// Loads the library.
-    pub(crate) fn new(config: Pkcs11Config) -> Result<Self, Failure> {
+    pub fn new(config: Pkcs11Config) -> Result<Self, ModuleError> {
         let shown = config.module.display().to_string();
-        let library = Pkcs11::new(&config.module).map_err(|error| {
-            Failure::unreachable(format!("cannot load {shown}: {error}"))
-                .next("name the PKCS#11 library of the token's vendor with --pkcs11-module")
-        })?;
+        let library = Pkcs11::new(&config.module).map_err(|error| ModuleError::Load(shown.clone(), error))?;
         library
             .initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK))
-            .map_err(|error| Failure::unreachable(format!("{shown} cannot be initialized: {error}")))?;
+            .map_err(|error| ModuleError::Initialize(shown, error))?;
         Ok(Self(Arc::new(Inner { config, library, refused: Mutex::new(None) })))
     }
 

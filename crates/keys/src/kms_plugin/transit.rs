@@ -10,8 +10,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use coffer_keys::kms_plugin::{Backend, BackendError};
-use coffer_providers::https::{Answer, Https, Tls};
+use coffer_http::{Answer, Https, HttpsError, Tls};
 use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
 use http::{Method, Request};
@@ -20,22 +19,50 @@ use serde_json::{Value, json};
 
 use coffer_crypto::kms::{Annotations, KmsEncrypted};
 
-use crate::exit::Failure;
+use super::{Backend, BackendError};
 
 /// What leads to a key.
-pub(crate) struct TransitConfig {
-    pub(crate) address: String,
-    pub(crate) mount: String,
-    pub(crate) key: String,
-    pub(crate) namespace: Option<String>,
-    pub(crate) token_file: PathBuf,
+pub struct TransitConfig {
+    /// The server's URL.
+    pub address: String,
+    /// Mount path of the transit engine.
+    pub mount: String,
+    /// The key's name.
+    pub key: String,
+    /// The Vault namespace.
+    pub namespace: Option<String>,
+    /// The file that holds the token.
+    pub token_file: PathBuf,
     /// PEM of the CA; the system's unless given.
-    pub(crate) authority: Option<Vec<u8>>,
-    pub(crate) clock: Arc<dyn Clock>,
+    pub authority: Option<Vec<u8>>,
+    /// The clock for deadlines.
+    pub clock: Arc<dyn Clock>,
+}
+
+/// Why a [`TransitConfig`] cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum TransitError {
+    /// The address is not an HTTP or HTTPS URL.
+    #[error("address {0:?} is not a URL")]
+    Address(String),
+    /// A name cannot be part of a URL path.
+    #[error("{setting} {name:?} is not a valid name")]
+    Name {
+        /// `mount` or `key`.
+        setting: &'static str,
+        /// The invalid name.
+        name: String,
+    },
+    /// The token file cannot be read.
+    #[error("{0}")]
+    Token(String),
+    /// The CA is invalid.
+    #[error(transparent)]
+    Tls(HttpsError),
 }
 
 /// The backend.
-pub(crate) struct Transit {
+pub struct Transit {
     config: TransitConfig,
     https: Https,
     credential: RwLock<Credential>,
@@ -50,26 +77,21 @@ struct Credential {
 
 impl Transit {
     /// Reads the token; asks nobody yet.
-    pub(crate) fn new(mut config: TransitConfig) -> Result<Self, Failure> {
+    pub fn new(mut config: TransitConfig) -> Result<Self, TransitError> {
         if !config.address.starts_with("http://") && !config.address.starts_with("https://") {
-            return Err(Failure::usage(format!("--transit-address {:?} is not a URL", config.address))
-                .next("write it as http://HOST:PORT or https://HOST:PORT"));
+            return Err(TransitError::Address(config.address));
         }
-        for (flag, name) in [("--transit-mount", &config.mount), ("--transit-key", &config.key)] {
+        for (setting, name) in [("mount", &config.mount), ("key", &config.key)] {
             let usable = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b'/');
             if name.is_empty() || !name.bytes().all(usable) || name.contains("..") {
-                return Err(Failure::usage(format!("{flag} {name:?} is no name"))
-                    .next("names are made of letters, digits, '-', '_', '.' and '/'"));
+                return Err(TransitError::Name { setting, name: name.clone() });
             }
         }
         config.address = config.address.trim_end_matches('/').to_owned();
         config.mount = config.mount.trim_matches('/').to_owned();
-        let token = token(&config.token_file).map_err(|error| {
-            Failure::unreachable(error)
-                .next("name a file that is there and that this user may read with --transit-token-file")
-        })?;
+        let token = token(&config.token_file).map_err(TransitError::Token)?;
         let tls = Tls { authority: config.authority.take(), identity: None };
-        let https = Https::new(tls, config.clock.clone()).map_err(Failure::problem)?;
+        let https = Https::new(tls, config.clock.clone()).map_err(TransitError::Tls)?;
         let identity = "unknown identity".to_owned();
         Ok(Self { config, https, credential: RwLock::new(Credential { token, identity }) })
     }

@@ -12,7 +12,7 @@ use super::{AtRest, Consumer, Life, SecretFacts, State, judge, source};
 
 /// Whom to ask beside the API server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ask {
+pub enum Ask {
     /// The external store, for the version that it holds now.
     Source,
     /// Nobody.
@@ -20,7 +20,7 @@ pub(crate) enum Ask {
 }
 
 /// Everything that can be learned.
-pub(crate) async fn life(client: &Client, namespace: &str, name: &str, ask: Ask) -> Result<Life, Error> {
+pub async fn life(client: &Client, namespace: &str, name: &str, ask: Ask) -> Result<Life, Error> {
     let secrets: Api<Secret> = Api::namespaced(client.clone(), namespace);
     let mut unreadable = false;
     let secret = match secrets.get_opt(name).await {

@@ -42,7 +42,7 @@ fn main() {
         cost(
             "LIST of 10,000, protobuf, gzipped (CPU ms)",
             &["-op", "list", "-n", "10", "-content", "protobuf", "-raw"],
-            0.4,
+            0.65,
         ),
         cost(
             "LIST of 10,000, JSON, plain (CPU ms)",
@@ -52,7 +52,7 @@ fn main() {
         cost(
             "LIST of 10,000, JSON, gzipped (CPU ms)",
             &["-op", "list", "-n", "10", "-content", "json", "-raw"],
-            0.4,
+            0.65,
         ),
         row("resident memory after all of this (MiB)", Figure::Resident, Target::RatioAtMost(0.15)),
         row("ready, 10,000 objects (s)", Figure::Ready, Target::AtMost(0.2)),

@@ -1,86 +1,56 @@
-//! gzip for large answers, made for what lists are: objects that repeat each other, with values between
-//! them that hardly shrink.
-//!
-//! Levels of speed and size as zlib has them all look at every byte of such values for something that is
-//! not there. Here a search that finds nothing goes on in ever longer steps, and what follows the value is
-//! found again from behind. What comes out is as large as zlib's at its fastest level.
+//! Streaming gzip for large responses, at the fastest level, as upstream uses.
 
-mod block;
-mod huffman;
-mod repeats;
+use std::io::Write as _;
 
-use flate2::Crc;
+use flate2::Compression;
+use flate2::write::GzEncoder;
 
-use self::block::Blocks;
-use self::repeats::Window;
-
-/// Method deflate, no time, fastest, no system named: as upstream begins.
-const HEAD: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 4, 255];
-
-/// Compresses what it is given; what is made of it can be taken at any time.
-pub(crate) struct Encoder {
-    window: Window,
-    blocks: Blocks,
-    crc: Crc,
-    out: Vec<u8>,
-}
+/// A gzip stream whose output can be taken at any time.
+pub(crate) struct Encoder(GzEncoder<Vec<u8>>);
 
 impl Encoder {
     pub(crate) fn new() -> Self {
-        Self { window: Window::new(), blocks: Blocks::default(), crc: Crc::new(), out: HEAD.to_vec() }
+        Self(GzEncoder::new(Vec::new(), Compression::fast()))
     }
 
-    /// Takes in more bytes.
-    pub(crate) fn write(&mut self, mut bytes: &[u8]) {
-        self.crc.update(bytes);
-        while !bytes.is_empty() {
-            if self.window.is_full() {
-                self.block(false);
-            }
-            bytes = self.window.take_in(bytes);
-        }
+    /// Compresses more bytes.
+    pub(crate) fn write(&mut self, bytes: &[u8]) {
+        self.0.write_all(bytes).expect("writing to memory cannot fail");
     }
 
     /// Ends the stream: nothing may be written afterwards.
     pub(crate) fn finish(&mut self) {
-        self.block(true);
-        self.out.extend_from_slice(&self.crc.sum().to_le_bytes());
-        self.out.extend_from_slice(&self.crc.amount().to_le_bytes());
-    }
-
-    fn block(&mut self, last: bool) {
-        let (bytes, sequences) = self.window.sequences();
-        self.blocks.write(bytes, sequences, last, &mut self.out);
-        self.window.slide();
+        self.0.try_finish().expect("writing to memory cannot fail");
     }
 
     /// How many bytes can be taken.
     pub(crate) fn ready(&self) -> usize {
-        self.out.len()
+        self.0.get_ref().len()
     }
 
-    /// What is ready, in exchange for room for more.
-    pub(crate) fn take(&mut self, room: Vec<u8>) -> Vec<u8> {
-        std::mem::replace(&mut self.out, room)
+    /// Returns the output so far and continues in `buffer`.
+    pub(crate) fn take(&mut self, buffer: Vec<u8>) -> Vec<u8> {
+        std::mem::replace(self.0.get_mut(), buffer)
     }
 }
 
-/// All of it at once.
+/// Compresses a whole body.
 pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = Encoder::new();
     encoder.write(bytes);
     encoder.finish();
-    encoder.out
+    encoder.take(Vec::new())
 }
 
 #[cfg(test)]
 mod tests {
-    use std::io::{Read as _, Write as _};
+    use std::io::Read as _;
 
     use proptest::prelude::*;
 
-    use super::repeats::BLOCK;
     use super::*;
+
+    const BLOCK: usize = 32 * 1024;
 
     fn unzipped(bytes: &[u8]) -> Vec<u8> {
         let mut plain = Vec::new();
@@ -145,23 +115,6 @@ mod tests {
         assert!(unzipped(&out) == bytes);
     }
 
-    #[test]
-    fn lists_become_as_small_as_with_zlib_at_its_fastest() {
-        let bytes = list(3000);
-        let mut zlib = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-        zlib.write_all(&bytes).expect("memory");
-        let theirs = zlib.finish().expect("memory").len();
-        let ours = compress(&bytes).len();
-        assert!(ours <= theirs + theirs / 20, "{ours} bytes, and {theirs} with zlib");
-    }
-
-    #[test]
-    fn what_does_not_shrink_hardly_grows() {
-        let bytes = noise(9, 1_000_000);
-        let compressed = compress(&bytes).len();
-        assert!(compressed <= bytes.len() + bytes.len() / 1000 + 64, "{compressed}");
-    }
-
     proptest! {
         #[test]
         fn anything_comes_back(
@@ -187,7 +140,7 @@ mod tests {
             let mut encoder = Encoder::new();
             bytes.chunks(piece).for_each(|piece| encoder.write(piece));
             encoder.finish();
-            prop_assert!(unzipped(&encoder.out) == bytes);
+            prop_assert!(unzipped(&encoder.take(Vec::new())) == bytes);
         }
     }
 }

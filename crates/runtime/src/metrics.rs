@@ -2,12 +2,16 @@
 //!
 //! Absent on purpose: global state. A registry is made in the binary and handed
 //! to whoever counts.
+//!
+//! The `prometheus` crate encodes the output. The series are stored here because its collectors cannot
+//! take over counts that were made elsewhere ([`Family::replace`]).
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::sync::{Arc, OnceLock};
 
+use coffer_types::go::float::go_float;
 use parking_lot::{Mutex, RwLock};
+use prometheus::{TextEncoder, proto};
 
 /// The content type of [`Registry::render`].
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -56,6 +60,22 @@ struct Series {
 }
 
 impl Series {
+    fn histogram(&self, bounds: &[f64]) -> proto::Histogram {
+        let mut cumulative = 0;
+        let buckets = bounds.iter().enumerate().map(|(index, bound)| {
+            cumulative += self.buckets.get(index).unwrap_or(&0);
+            let mut bucket = proto::Bucket::default();
+            bucket.set_upper_bound(*bound);
+            bucket.set_cumulative_count(cumulative);
+            bucket
+        });
+        let mut histogram = proto::Histogram::default();
+        histogram.set_bucket(buckets.collect());
+        histogram.set_sample_count(self.count);
+        histogram.set_sample_sum(self.value);
+        histogram
+    }
+
     fn observe(&mut self, bounds: &[f64], value: f64) {
         self.count += 1;
         self.value += value;
@@ -232,69 +252,62 @@ impl Family {
     }
 
     fn render(&self, out: &mut String) {
-        let kind = match self.kind {
-            Kind::Counter => "counter",
-            Kind::Gauge => "gauge",
-            Kind::Histogram(_) => "histogram",
-        };
-        let name = self.name;
-        let all = self.series.lock();
-        let mut all: Vec<(Vec<String>, Series)> =
-            all.iter().map(|(labels, series)| (labels.clone(), series.lock().clone())).collect();
-        if all.is_empty() {
+        let mut metrics: Vec<_> =
+            self.series.lock().iter().map(|(labels, series)| self.metric(labels, &series.lock())).collect();
+        if metrics.is_empty() {
             // As the originals: a metric with labels is not shown before it has a series, one without is.
             if !self.labels.is_empty() {
                 return;
             }
-            let buckets = if let Kind::Histogram(bounds) = self.kind { bounds.len() } else { 0 };
-            all.push((Vec::new(), Series { buckets: vec![0; buckets], ..Series::default() }));
+            metrics.push(self.metric(&[], &Series::default()));
         }
-        // Writing to a string does not fail.
-        let _ = writeln!(out, "# HELP {name} {}\n# TYPE {name} {kind}", self.help);
-        for (labels, series) in &all {
-            let Kind::Histogram(bounds) = self.kind else {
-                let _ = writeln!(out, "{name}{} {}", self.label_text(labels, None), series.value);
-                continue;
-            };
-            let mut up_to = 0;
-            for (bound, bucket) in bounds.iter().zip(&series.buckets) {
-                let bound = float_text(*bound);
-                up_to += bucket;
-                let _ = writeln!(out, "{name}_bucket{} {up_to}", self.label_text(labels, Some(&bound)));
-            }
-            let count = series.count;
-            let _ = writeln!(out, "{name}_bucket{} {count}", self.label_text(labels, Some("+Inf")));
-            let labels = self.label_text(labels, None);
-            let _ = writeln!(out, "{name}_sum{labels} {}\n{name}_count{labels} {count}", series.value);
+        let mut family = proto::MetricFamily::default();
+        family.set_name(self.name.to_owned());
+        family.set_help(self.help.to_owned());
+        family.set_field_type(match self.kind {
+            Kind::Counter => proto::MetricType::COUNTER,
+            Kind::Gauge => proto::MetricType::GAUGE,
+            Kind::Histogram(_) => proto::MetricType::HISTOGRAM,
+        });
+        family.set_metric(metrics);
+        match (TextEncoder::new().encode_to_string(&[family]), self.kind) {
+            (Ok(text), Kind::Histogram(bounds)) => out.push_str(&with_go_bounds(text, bounds)),
+            (Ok(text), _) => out.push_str(&text),
+            (Err(error), _) => tracing::warn!(metric = self.name, %error, "cannot encode a metric"),
         }
     }
 
-    fn label_text(&self, values: &[String], bound: Option<&str>) -> String {
-        let pairs = self.labels.iter().copied().zip(values.iter().map(String::as_str));
-        let pairs: Vec<String> = pairs
-            .chain(bound.map(|bound| ("le", bound)))
-            .map(|(name, value)| {
-                let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-                format!("{name}=\"{value}\"")
-            })
-            .collect();
-        if pairs.is_empty() { String::new() } else { format!("{{{}}}", pairs.join(",")) }
+    fn metric(&self, values: &[String], series: &Series) -> proto::Metric {
+        let labels = self.labels.iter().zip(values).map(|(name, value)| {
+            let mut label = proto::LabelPair::default();
+            label.set_name((*name).to_owned());
+            label.set_value(value.clone());
+            label
+        });
+        let mut metric = proto::Metric::from_label(labels.collect());
+        match self.kind {
+            Kind::Counter => {
+                let mut counter = proto::Counter::default();
+                counter.set_value(series.value);
+                metric.set_counter(counter);
+            }
+            Kind::Gauge => {
+                let mut gauge = proto::Gauge::default();
+                gauge.set_value(series.value);
+                metric.set_gauge(gauge);
+            }
+            Kind::Histogram(bounds) => metric.set_histogram(series.histogram(bounds)),
+        }
+        metric
     }
 }
 
-/// A bound as the originals write it, since it is part of a series' name: as Go's `%g`.
-fn float_text(value: f64) -> String {
-    if value == 0.0 || (1e-4..1e21).contains(&value.abs()) {
-        return value.to_string();
-    }
-    let scientific = format!("{value:e}");
-    match scientific.split_once('e') {
-        Some((mantissa, exponent)) => match exponent.strip_prefix('-') {
-            Some(digits) => format!("{mantissa}e-{digits:0>2}"),
-            None => format!("{mantissa}e+{exponent:0>2}"),
-        },
-        None => scientific,
-    }
+/// A bound is part of a series' identity, so it needs Go's spelling: `5e-06`, not `0.000005`.
+fn with_go_bounds(text: String, bounds: &[f64]) -> String {
+    let spellings = bounds.iter().map(|bound| (bound.to_string(), go_float(*bound)));
+    spellings
+        .filter(|(rust, go)| rust != go)
+        .fold(text, |text, (rust, go)| text.replace(&format!("le=\"{rust}\"}}"), &format!("le=\"{go}\"}}")))
 }
 
 /// Where the series with these label values is, or belongs.
@@ -403,7 +416,9 @@ took_seconds_count{verb="get"} 2
             (2.5, "2.5"),
             (1e21, "1e+21"),
         ] {
-            assert_eq!(float_text(bound), expected);
+            let registry = Registry::default();
+            registry.histogram("h", "H.", &[], vec![bound].leak());
+            assert!(registry.render().contains(&format!("h_bucket{{le=\"{expected}\"}} 0")), "{expected}");
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Query strings and percent-encoding as Go's `net/url` reads them.
 
+use coffer_types::go::url::path_unescape;
+
 /// A decoded query string, in the order of the URL.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Query(Vec<(String, String)>);
@@ -60,26 +62,11 @@ pub(crate) fn escape(text: &str) -> String {
 
 /// Decodes percent escapes; `None` when one is malformed. Bytes that are no UTF-8 become U+FFFD.
 pub(crate) fn unescape(text: &str, plus_is_space: bool) -> Option<String> {
-    if !text.contains(['%', '+']) {
-        return Some(text.to_owned());
+    if plus_is_space && text.contains('+') {
+        path_unescape(&text.replace('+', " "))
+    } else {
+        path_unescape(text)
     }
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes().iter();
-    while let Some(byte) = rest.next() {
-        match byte {
-            b'%' => {
-                let high = char::from(*rest.next()?).to_digit(16)?;
-                let low = char::from(*rest.next()?).to_digit(16)?;
-                bytes.push(u8::try_from(high * 16 + low).ok()?);
-            }
-            b'+' if plus_is_space => bytes.push(b' '),
-            other => bytes.push(*other),
-        }
-    }
-    Some(match String::from_utf8(bytes) {
-        Ok(text) => text,
-        Err(error) => String::from_utf8_lossy(error.as_bytes()).into_owned(),
-    })
 }
 
 #[cfg(test)]

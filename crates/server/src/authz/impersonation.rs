@@ -257,26 +257,8 @@ async fn require(authorizer: &dyn Authorizer, attributes: &Attributes) -> Result
 }
 
 fn percent_decode(text: &str) -> String {
-    let bytes = text.as_bytes();
-    let mut decoded = Vec::with_capacity(bytes.len());
-    let mut index = 0;
-    while index < bytes.len() {
-        let hex = (bytes[index] == b'%').then(|| text.get(index + 1..index + 3)).flatten();
-        match hex.map(|hex| u8::from_str_radix(hex, 16)) {
-            Some(Ok(byte)) => {
-                decoded.push(byte);
-                index += 3;
-            }
-            // Go keeps the whole key as it was when any escape is broken.
-            Some(Err(_)) => return text.to_owned(),
-            None if bytes[index] == b'%' => return text.to_owned(),
-            None => {
-                decoded.push(bytes[index]);
-                index += 1;
-            }
-        }
-    }
-    String::from_utf8_lossy(&decoded).into_owned()
+    // Go keeps the whole key as it was when any escape is broken.
+    coffer_types::go::url::path_unescape(text).unwrap_or_else(|| text.to_owned())
 }
 
 /// Go's `%#v` of the wanted user, which upstream's 400 shows.

@@ -40,6 +40,13 @@ pub fn is_request_uri(text: &str) -> Result<(), String> {
     read(text, true).map(drop).map_err(|why| format!("parse {}: {why}", go_quote(text)))
 }
 
+/// `url.PathUnescape`; `None` for a malformed escape. Invalid UTF-8 is replaced.
+pub fn path_unescape(escaped: &str) -> Option<String> {
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    let well_formed = escaped.split('%').skip(1).all(is_escape);
+    well_formed.then(|| percent_encoding::percent_decode_str(escaped).decode_utf8_lossy().into_owned())
+}
+
 impl Url {
     /// Reads any URL: `url.Parse`.
     pub fn parse(text: &str) -> Result<Self, String> {
@@ -321,7 +328,7 @@ fn escape(bytes: &[u8], part: Part) -> String {
     let mut escaped = String::with_capacity(bytes.len());
     for byte in bytes {
         if is_escaped(*byte, part) {
-            escaped.push_str(&format!("%{byte:02X}"));
+            escaped.push_str(percent_encoding::percent_encode_byte(*byte));
         } else {
             escaped.push(char::from(*byte));
         }

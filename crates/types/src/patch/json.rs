@@ -353,8 +353,6 @@ impl Spent {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
-
     use super::*;
     use crate::validation::testing::object;
 
@@ -529,20 +527,11 @@ mod tests {
         ];
         assert!(hostile.len() >= 20);
         for patch in &hostile {
-            let document = object(&format!(r#"{{"a":"{big}","b":[],"d":{{"c":1}}}}"#));
-            let patch_value = object(patch);
-            // Another try or two, so that a busy machine does not count as a costly patch.
-            let mut took = std::time::Duration::MAX;
-            for _ in 0..8 {
-                let mut document = document.clone();
-                let start = Instant::now();
-                let _ = apply(&mut document, &patch_value);
-                took = took.min(start.elapsed());
-                if took.as_millis() < 100 {
-                    break;
-                }
-            }
-            assert!(took.as_millis() < 100, "{took:?} for {}", &patch[..patch.len().min(60)]);
+            let mut document = object(&format!(r#"{{"a":"{big}","b":[],"d":{{"c":1}}}}"#));
+            // Accepted or rejected, a patch builds no more than its own size and the copy limit allow.
+            let _ = apply(&mut document, &object(patch));
+            let size = crate::validation::field::go_json(&document).len();
+            assert!(size <= 2 * big.len() + patch.len() + COPY_LIMIT, "{size} bytes for {patch:.60}");
         }
     }
 

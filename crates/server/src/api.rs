@@ -14,6 +14,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::audit_log::AuditLog;
+use crate::handlers::objects::StoredObjects;
 use crate::health::HealthCheck;
 use crate::kubelet::Kubelets;
 use crate::metrics::Metrics;
@@ -21,7 +22,6 @@ pub use crate::negotiate::Media;
 use crate::ports::{AdmissionChain, Authenticator, Authorizer, CreateOnly, Objects, Startup, UserInfo};
 use crate::resources::builtin;
 use crate::resources::custom::CustomResources;
-use crate::resources::objects::StoredObjects;
 use crate::resources::printer::Printer;
 use crate::resources::row::Built;
 use crate::resources::scale::Scale;

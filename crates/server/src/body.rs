@@ -1,6 +1,7 @@
 //! Bodies of requests and answers.
 
 use bytes::{Bytes, BytesMut};
+pub use coffer_auth::ports::MAX_BODY;
 use coffer_types::Status;
 use http_body::Body as _;
 use http_body_util::combinators::UnsyncBoxBody;
@@ -11,9 +12,6 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// A body on its way in or out.
 pub type Body = UnsyncBoxBody<Bytes, BoxError>;
-
-/// Size of one request body, upstream's limit.
-pub const MAX_BODY: usize = 3 * 1024 * 1024;
 
 /// A whole body.
 pub(crate) fn full(bytes: impl Into<Bytes>) -> Body {

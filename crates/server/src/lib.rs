@@ -2,15 +2,11 @@
 //!
 //! Absent on purpose: printing, arguments, environment, and any use of `node`, `keys` or `operator`.
 
-pub mod admission;
 pub mod api;
 pub mod audit_log;
-pub mod authn;
-pub mod authz;
 pub mod body;
 pub mod controllers;
 mod conversion;
-pub mod crd;
 mod discovery;
 pub mod encryption;
 mod gzip;
@@ -18,15 +14,11 @@ mod handlers;
 pub mod health;
 pub mod kms;
 pub mod kubelet;
+mod list_body;
 mod metrics;
 mod negotiate;
 mod openapi;
-pub mod pki;
-pub mod pod_references;
-pub mod ports;
 mod query;
-mod quota;
-mod reinvocation;
 mod resources;
 mod respond;
 mod route;
@@ -35,13 +27,9 @@ pub mod serve;
 pub mod service_addresses;
 mod standard_checks;
 mod state;
-pub mod tokens;
-mod trail;
-pub mod virtual_resources;
-mod webhook;
 mod wire;
 
-#[cfg(test)]
-mod testing;
-
+pub use coffer_admission as admission;
+pub use coffer_auth::{authn, authz, pki, pod_references, ports, tokens, virtual_resources};
+pub use coffer_crd as crd;
 pub(crate) use coffer_types::validation::field::go_quote as quote;

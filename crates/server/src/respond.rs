@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::body::{self, Body};
 use crate::gzip;
-use crate::handlers::list_body::ListBody;
+use crate::list_body::ListBody;
 use crate::negotiate::{self, Accepted, Media, Offers};
 use crate::query::Query;
 use crate::wire::{self, Pieces};

@@ -281,7 +281,7 @@ mod tests {
     use crate::authz::rbac::PolicyKind;
     use crate::pki::{self, Client, Files, Wanted};
     use crate::ports::{Attributes, Authenticator as _, Authorizer as _, Change, Credentials, Decision};
-    use crate::testing::{FixedRandom, MemoryObjects, TestClock, block_on};
+    use coffer_auth::testing::{FixedRandom, MemoryObjects, TestClock, block_on};
 
     const NOW: &str = "2026-01-02T03:04:05Z";
 
@@ -362,7 +362,7 @@ mod tests {
             let kind = PolicyKind::ALL.into_iter().find(|kind| kind.kind() == object.kind());
             security.rbac.apply(kind.expect("a kind"), &Change::Applied(Box::new(object)));
         }
-        let user = |name: &str, groups: &[&str]| crate::authz::rbac::tests::user(name, groups);
+        let user = |name: &str, groups: &[&str]| coffer_auth::testing::user(name, groups);
         let node = user("system:node:n1", &["system:nodes"]);
         let stranger = user("system:node:n2", &["system:nodes"]);
         let operator = user("system:serviceaccount:kube-system:coffer-operator", &["system:serviceaccounts"]);

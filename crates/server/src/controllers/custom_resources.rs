@@ -19,8 +19,8 @@ use super::{Action, Condition, Controller, Edit, Event, Mirror, Report, Target};
 use crate::crd::names::{self, Verdict};
 use crate::ports::{GroupResource, ServedResource};
 
-/// The finalizer that keeps a definition until its objects are gone.
-pub const FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
+pub use coffer_crd::definition::FINALIZER;
+
 const GROUP: &str = "apiextensions.k8s.io";
 /// How long objects with finalizers are waited for.
 const RETRY: Duration = Duration::from_secs(5);

@@ -16,6 +16,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use coffer_admission::quota::amounts::{Amounts, add, amounts};
+use coffer_admission::quota::usage::Counted;
 use coffer_types::Value;
 use coffer_types::codec::quantity::Fixed as Quantity;
 use coffer_types::meta::Meta as _;
@@ -23,8 +25,6 @@ use coffer_types::time::Timestamp;
 
 use super::{Action, Controller, Edit, Event, Mirror, Target, core};
 use crate::ports::{Change, GroupResource, Interest, ServedResource};
-use crate::quota::amounts::{Amounts, add, amounts};
-use crate::quota::usage::Counted;
 
 /// How long deletions are gathered.
 const SOON: Duration = Duration::from_millis(250);

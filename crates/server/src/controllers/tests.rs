@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use coffer_auth::testing::{MemoryObjects, TestClock};
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
 use super::*;
 use crate::ports::{Change, GroupResource, Objects as _, Propagation, ServedResource};
-use crate::testing::{MemoryObjects, TestClock};
 
 const NOW: &str = "2026-01-02T03:04:05Z";
 
@@ -95,7 +95,7 @@ fn show(actions: &[Action]) -> Vec<String> {
 /// The members of a status in short.
 fn status_text(object: &Value) -> String {
     let member = |field: &str| {
-        let amounts = crate::quota::amounts::amounts(object, &["status", field]);
+        let amounts = coffer_admission::quota::amounts::amounts(object, &["status", field]);
         let shown: Vec<String> =
             amounts.iter().map(|(name, quantity)| format!("{name}={quantity}")).collect();
         format!("{field}:{}", shown.join(","))
@@ -456,7 +456,7 @@ fn orphans_are_let_go_before_their_owner() {
 }
 
 fn signing_key() -> crate::tokens::jws::SigningKey {
-    crate::tokens::jws::SigningKey::from_pem(include_bytes!("../../testdata/tokens/es256.pem"))
+    crate::tokens::jws::SigningKey::from_pem(include_bytes!("../../../auth/testdata/tokens/es256.pem"))
         .expect("a key")
 }
 

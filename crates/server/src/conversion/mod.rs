@@ -9,13 +9,13 @@ mod review;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_admission::webhook::{Resolve, ReviewVersion, Target, WebhookClient};
 use coffer_types::codec::json;
 use coffer_types::meta::Meta as _;
 use coffer_types::random::{self, Random};
 use coffer_types::time::Clock;
 use coffer_types::{Status, Value};
 
-use crate::webhook::{Resolve, ReviewVersion, Target, WebhookClient};
 use crate::wire::schemas::Schemas;
 
 /// How long one call may take: upstream's.
@@ -119,10 +119,10 @@ impl Converter {
             Status::plain(format!("conversion webhook for {of} failed: {why}"))
         };
         let client = self.client.as_ref().map_err(|why| failed(why.clone()))?;
-        let body = review.request(&uid, api_version, &encoded).into();
+        let body = review::request(review, &uid, api_version, &encoded).into();
         let answer = client.post(body, CALL_LIMIT).await.map_err(|error| failed(error.text))?;
         drop(encoded);
-        let converted = review.answer(&uid, &answer).map_err(failed)?;
+        let converted = review::answer(review, &uid, &answer).map_err(failed)?;
         if converted.len() != indices.len() {
             return Err(Status::plain(format!(
                 "conversion webhook for {of} returned {} objects, expected {}",

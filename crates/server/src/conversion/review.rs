@@ -2,6 +2,7 @@
 //!
 //! No error holds a value of an object.
 
+use coffer_admission::webhook::ReviewVersion;
 use coffer_types::codec::json;
 use coffer_types::meta::Meta as _;
 use coffer_types::validation::field::{Path, aggregate, go_json};
@@ -10,7 +11,6 @@ use coffer_types::{Map, Value};
 
 use crate::crd::go_value::go_type;
 use crate::quote;
-use crate::webhook::ReviewVersion;
 
 fn api_version_of(version: ReviewVersion) -> &'static str {
     match version {
@@ -19,67 +19,70 @@ fn api_version_of(version: ReviewVersion) -> &'static str {
     }
 }
 
-impl ReviewVersion {
-    /// The body of a request about encoded objects.
-    pub(crate) fn request(self, uid: &str, desired: &str, objects: &[Vec<u8>]) -> Vec<u8> {
-        let head = format!(
-            r#"{{"kind":"ConversionReview","apiVersion":"{}","request":{{"uid":{},"desiredAPIVersion":{},"objects":["#,
-            api_version_of(self),
-            go_json(&uid.into()),
-            go_json(&desired.into()),
-        );
-        // Upstream sends an empty response along.
-        const TAIL: &[u8] =
-            b"]},\"response\":{\"uid\":\"\",\"convertedObjects\":null,\"result\":{\"metadata\":{}}}}\n";
-        let size: usize = objects.iter().map(|object| object.len() + 1).sum();
-        let mut body = Vec::with_capacity(head.len() + size + TAIL.len());
-        body.extend_from_slice(head.as_bytes());
-        for (index, object) in objects.iter().enumerate() {
-            if index > 0 {
-                body.push(b',');
-            }
-            body.extend_from_slice(object);
+/// The body of a request about encoded objects.
+pub(crate) fn request(
+    review_version: ReviewVersion,
+    uid: &str,
+    desired: &str,
+    objects: &[Vec<u8>],
+) -> Vec<u8> {
+    let head = format!(
+        r#"{{"kind":"ConversionReview","apiVersion":"{}","request":{{"uid":{},"desiredAPIVersion":{},"objects":["#,
+        api_version_of(review_version),
+        go_json(&uid.into()),
+        go_json(&desired.into()),
+    );
+    // Upstream sends an empty response along.
+    const TAIL: &[u8] =
+        b"]},\"response\":{\"uid\":\"\",\"convertedObjects\":null,\"result\":{\"metadata\":{}}}}\n";
+    let size: usize = objects.iter().map(|object| object.len() + 1).sum();
+    let mut body = Vec::with_capacity(head.len() + size + TAIL.len());
+    body.extend_from_slice(head.as_bytes());
+    for (index, object) in objects.iter().enumerate() {
+        if index > 0 {
+            body.push(b',');
         }
-        body.extend_from_slice(TAIL);
-        body
+        body.extend_from_slice(object);
     }
+    body.extend_from_slice(TAIL);
+    body
+}
 
-    /// The converted objects of an answer.
-    pub(crate) fn answer(self, uid: &str, body: &[u8]) -> Result<Vec<Value>, String> {
-        let tree = json::decode_untyped(body)
-            .map_err(|_| "couldn't get version/kind; json parse error: the answer is not JSON".to_owned())?;
-        let mut review = tree.object;
-        if review.as_object().is_none() {
-            return Err("couldn't get version/kind; json parse error: the answer is no object".to_owned());
+/// The converted objects of an answer.
+pub(crate) fn answer(review_version: ReviewVersion, uid: &str, body: &[u8]) -> Result<Vec<Value>, String> {
+    let tree = json::decode_untyped(body)
+        .map_err(|_| "couldn't get version/kind; json parse error: the answer is not JSON".to_owned())?;
+    let mut review = tree.object;
+    if review.as_object().is_none() {
+        return Err("couldn't get version/kind; json parse error: the answer is no object".to_owned());
+    }
+    if review_version == ReviewVersion::V1 {
+        let (group, version) = meta_version(&review);
+        let found = format!("{group}/{version}, Kind={}", review.kind());
+        let expected = format!("{}, Kind=ConversionReview", api_version_of(review_version));
+        if found != expected {
+            return Err(format!("expected webhook response of {expected}, got {found}"));
         }
-        if self == Self::V1 {
-            let (group, version) = meta_version(&review);
-            let found = format!("{group}/{version}, Kind={}", review.kind());
-            let expected = format!("{}, Kind=ConversionReview", api_version_of(self));
-            if found != expected {
-                return Err(format!("expected webhook response of {expected}, got {found}"));
-            }
-        }
-        let Some(response) = review.get_mut("response").filter(|response| !response.is_null()) else {
-            return Err("no response provided".to_owned());
-        };
-        let found = response.str_at(&["uid"]);
-        if self == Self::V1 && found != uid {
-            return Err(format!("expected response.uid={}, got {}", quote(uid), quote(found)));
-        }
-        let status = response.str_at(&["result", "status"]);
-        if status != "Success" {
-            let message = response.str_at(&["result", "message"]);
-            return Err(if message.is_empty() {
-                format!("response.result.status was '{status}', not 'Success'")
-            } else {
-                message.to_owned()
-            });
-        }
-        match response.remove(&["convertedObjects"]) {
-            Some(Value::Array(objects)) => Ok(objects),
-            _ => Ok(Vec::new()),
-        }
+    }
+    let Some(response) = review.get_mut("response").filter(|response| !response.is_null()) else {
+        return Err("no response provided".to_owned());
+    };
+    let found = response.str_at(&["uid"]);
+    if review_version == ReviewVersion::V1 && found != uid {
+        return Err(format!("expected response.uid={}, got {}", quote(uid), quote(found)));
+    }
+    let status = response.str_at(&["result", "status"]);
+    if status != "Success" {
+        let message = response.str_at(&["result", "message"]);
+        return Err(if message.is_empty() {
+            format!("response.result.status was '{status}', not 'Success'")
+        } else {
+            message.to_owned()
+        });
+    }
+    match response.remove(&["convertedObjects"]) {
+        Some(Value::Array(objects)) => Ok(objects),
+        _ => Ok(Vec::new()),
     }
 }
 
@@ -203,7 +206,7 @@ mod tests {
     #[test]
     fn a_request_names_objects_and_version() {
         let objects = [br#"{"kind":"A"}"#.to_vec(), br#"{"kind":"B"}"#.to_vec()];
-        let body = tree(&String::from_utf8(ReviewVersion::V1.request("u", "g/v2", &objects)).expect("text"));
+        let body = tree(&String::from_utf8(request(ReviewVersion::V1, "u", "g/v2", &objects)).expect("text"));
         let expected = r#"{"kind":"ConversionReview","apiVersion":"apiextensions.k8s.io/v1","request":{"uid":"u","desiredAPIVersion":"g/v2","objects":[{"kind":"A"},{"kind":"B"}]},"response":{"uid":"","convertedObjects":null,"result":{"metadata":{}}}}"#;
         assert!(body == tree(expected));
     }
@@ -213,7 +216,7 @@ mod tests {
     fn answers_are_checked() {
         use ReviewVersion::{V1, V1Beta1};
         let check = |version: ReviewVersion, answer: &str, expected: Result<usize, &str>| {
-            let found = version.answer("uid1", answer.as_bytes()).map(|objects| objects.len());
+            let found = super::answer(version, "uid1", answer.as_bytes()).map(|objects| objects.len());
             assert_eq!(found, expected.map_err(str::to_owned), "{answer}");
         };
         const TYPED: &str = r#""apiVersion":"apiextensions.k8s.io/v1","kind":"ConversionReview""#;

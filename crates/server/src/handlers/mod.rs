@@ -13,7 +13,7 @@ mod finalizers;
 mod forms;
 mod get;
 mod list;
-pub(crate) mod list_body;
+pub(crate) mod objects;
 pub(crate) mod options;
 mod patch;
 mod patching;

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use coffer_admission::webhook::Services;
 use coffer_store::Storage;
 use coffer_store::key::Origin;
 use coffer_store::registry::{Registry, ResourceConfig};
@@ -17,15 +18,14 @@ use coffer_types::validation::meta::{self, MetaRules};
 use futures::StreamExt as _;
 
 use super::info::{Behaviour, ResourceInfo, SubresourceInfo};
-use super::objects::StoredObjects;
 use super::printer::Printer;
 use super::scale::Scale;
 use super::strategy::Strategy;
 use super::{CustomGroup, Resource};
-use crate::controllers::custom_resources::FINALIZER;
 use crate::conversion::Converter;
 use crate::conversion::registry::Converted;
 use crate::crd::columns::Columns;
+use crate::crd::definition::FINALIZER;
 use crate::crd::names::is_established;
 use crate::crd::scale::ScalePaths;
 use crate::crd::selectable::SelectableField;
@@ -33,7 +33,6 @@ use crate::crd::{definition, resource};
 use crate::negotiate::Offers;
 use crate::ports::{Change, GroupResource, Interest, Objects};
 use crate::state::Server;
-use crate::webhook::Services;
 use crate::wire::schemas::Schemas;
 use crate::wire::{CustomCodec, CustomState, CustomWire, StorageCodec, Wire};
 
@@ -51,7 +50,7 @@ fn definitions() -> GroupResource {
 pub(crate) struct CustomResources {
     server: Arc<Server>,
     storage: Arc<Storage>,
-    objects: Arc<StoredObjects>,
+    objects: Arc<dyn Objects>,
     definitions: BTreeMap<String, Value>,
     served: BTreeMap<String, Vec<Arc<Resource>>>,
     opened: BTreeMap<String, Opened>,
@@ -70,7 +69,7 @@ struct Opened {
 
 impl CustomResources {
     /// Starts to follow the definitions, until the server stops.
-    pub(crate) fn start(server: Arc<Server>, storage: Arc<Storage>, objects: Arc<StoredObjects>) {
+    pub(crate) fn start(server: Arc<Server>, storage: Arc<Storage>, objects: Arc<dyn Objects>) {
         let mut follower = Self {
             server,
             storage,

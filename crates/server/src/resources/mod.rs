@@ -3,7 +3,6 @@
 pub(crate) mod builtin;
 pub(crate) mod custom;
 pub(crate) mod info;
-pub(crate) mod objects;
 pub(crate) mod printer;
 pub(crate) mod row;
 pub(crate) mod scale;

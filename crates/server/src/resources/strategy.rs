@@ -548,4 +548,18 @@ mod tests {
         }
         assert_eq!(BuiltIn::Secret.grace_period(&Value::object(), None), None);
     }
+
+    #[test]
+    fn a_policy_is_checked_when_it_is_created_and_changed_but_not_for_its_status() {
+        let text = "{metadata: {name: config, resourceVersion: '1'}, spec: {failurePolicy: Fail,
+            matchConstraints: {resourceRules: [{apiGroups: [''], apiVersions: [v1], resources: [pods], operations: [CREATE]}]}, validations: [{expression: '1'}]}}";
+        let policy = coffer_types::codec::yaml::decode_untyped(text.as_bytes()).expect("YAML").object;
+        let strategy = of("admissionregistration.k8s.io", "v1", "ValidatingAdmissionPolicy");
+        let texts = |errors: FieldErrors| errors.iter().map(ToString::to_string).collect::<Vec<_>>();
+        let expected =
+            ["spec.validations[0].expression: Invalid value: \"1\": must evaluate to bool but got int"];
+        assert_eq!(texts(strategy.validate_create(&policy)), expected);
+        assert_eq!(texts(strategy.validate_update("", &policy, &policy)), expected);
+        assert_eq!(texts(strategy.validate_update("status", &policy, &policy)), [""; 0]);
+    }
 }

@@ -1,0 +1,161 @@
+//! Admission: plugins that change or refuse objects before they are stored, one a file.
+//!
+//! Webhooks and policies stand at the end of the chain in rooms of their own.
+
+pub mod certificate_signers;
+pub mod expressions;
+mod followed;
+pub mod limit_ranges;
+mod matching;
+mod mutated;
+pub mod namespace_lifecycle;
+pub mod node_restriction;
+pub mod node_taint;
+pub mod owner_references;
+pub mod pod_priority;
+pub mod pod_tolerations;
+pub mod policies;
+pub mod quota;
+pub mod rbac_escalation;
+mod request;
+pub mod resource_quota;
+mod rule;
+pub mod runtime_class;
+pub mod service_account;
+pub mod webhook;
+pub mod webhooks;
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use coffer_auth::authz::Rbac;
+use coffer_auth::ports::{Admission, AdmissionChain, Authorizer, Objects};
+use coffer_types::meta::Meta as _;
+use coffer_types::random::Random;
+use coffer_types::time::Clock;
+use coffer_types::{Status, Value};
+
+pub use self::certificate_signers::CertificateSigners;
+pub use self::limit_ranges::LimitRanges;
+pub use self::namespace_lifecycle::NamespaceLifecycle;
+pub use self::node_restriction::NodeRestriction;
+pub use self::node_taint::NodeTaint;
+pub use self::owner_references::OwnerReferences;
+pub use self::pod_priority::PodPriority;
+pub use self::pod_tolerations::PodTolerations;
+pub use self::policies::{MutatingPolicies, ParamAccess, ValidatingPolicies};
+pub use self::rbac_escalation::RbacEscalation;
+pub use self::resource_quota::Quotas;
+pub use self::runtime_class::RuntimeClasses;
+pub use self::service_account::ServiceAccounts;
+use self::webhooks::Phase;
+pub use self::webhooks::Webhooks;
+
+/// What the plugins need.
+pub struct Dependencies {
+    /// Stored objects.
+    pub objects: Arc<dyn Objects>,
+    /// Time.
+    pub clock: Arc<dyn Clock>,
+    /// Names of generated volumes.
+    pub random: Arc<dyn Random>,
+    /// Roles and bindings.
+    pub rbac: Arc<Rbac>,
+    /// Who may escalate and bind.
+    pub authorizer: Arc<dyn Authorizer>,
+    /// What is on beside the plugins that always are.
+    pub enabled: Enabled,
+}
+
+/// Plugins that are off unless they are named.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Enabled {
+    /// `OwnerReferencesPermissionEnforcement`.
+    pub owner_references: bool,
+}
+
+/// Plugins that are always on, by upstream's names.
+const ALWAYS: [&str; 16] = [
+    "NamespaceLifecycle",
+    "LimitRanger",
+    "ServiceAccount",
+    "NodeRestriction",
+    "TaintNodesByCondition",
+    "Priority",
+    "DefaultTolerationSeconds",
+    "RuntimeClass",
+    "CertificateApproval",
+    "CertificateSigning",
+    "CertificateSubjectRestriction",
+    "MutatingAdmissionPolicy",
+    "MutatingAdmissionWebhook",
+    "ValidatingAdmissionPolicy",
+    "ValidatingAdmissionWebhook",
+    "ResourceQuota",
+];
+
+impl Enabled {
+    /// Reads the names of `--enable-admission-plugins`.
+    ///
+    /// # Errors
+    /// The first name that no plugin here has, in upstream's words.
+    pub fn parse<'n>(names: impl IntoIterator<Item = &'n str>) -> Result<Self, String> {
+        let mut enabled = Self::default();
+        for name in names {
+            match name {
+                "OwnerReferencesPermissionEnforcement" => enabled.owner_references = true,
+                name if ALWAYS.contains(&name) => {}
+                name => {
+                    let name = coffer_types::go::quote::go_quote(name);
+                    return Err(format!("enable-admission-plugins plugin {name} is unknown"));
+                }
+            }
+        }
+        Ok(enabled)
+    }
+}
+
+/// The plugins in upstream's order. The check of roles and bindings comes after all changes, because upstream's
+/// storage does it after every change and before validation.
+pub fn chain(dependencies: Dependencies) -> AdmissionChain {
+    let Dependencies { objects, clock, random, rbac, authorizer, enabled } = dependencies;
+    let webhooks =
+        |phase| Webhooks::new(phase, objects.clone(), clock.clone(), random.clone(), authorizer.clone());
+    let mut plugins: AdmissionChain = vec![
+        Arc::new(NamespaceLifecycle::new(objects.clone(), clock.clone())),
+        Arc::new(LimitRanges::new(objects.clone())),
+        Arc::new(ServiceAccounts::new(objects.clone(), clock.clone(), random.clone())),
+        Arc::new(NodeRestriction::new(objects.clone())),
+        Arc::new(NodeTaint),
+        Arc::new(PodPriority::new(objects.clone())),
+        Arc::new(PodTolerations),
+    ];
+    if enabled.owner_references {
+        plugins.push(Arc::new(OwnerReferences::new(objects.clone(), authorizer.clone())));
+    }
+    plugins.push(Arc::new(RuntimeClasses::new(objects.clone())));
+    plugins.push(Arc::new(CertificateSigners::new(authorizer.clone())));
+    plugins.push(Arc::new(ParamAccess::new(objects.clone(), authorizer.clone())));
+    plugins.push(Arc::new(MutatingPolicies::new(objects.clone(), clock.clone(), authorizer.clone())));
+    plugins.push(Arc::new(webhooks(Phase::Mutating)));
+    plugins.push(Arc::new(ValidatingPolicies::new(objects.clone(), clock.clone(), authorizer.clone())));
+    plugins.push(Arc::new(webhooks(Phase::Validating)));
+    plugins.push(Arc::new(RbacEscalation::new(rbac, authorizer)));
+    plugins.push(Arc::new(Quotas::new(objects, clock)));
+    plugins
+}
+
+/// The 403 of a refused request; an object without a name yet is called by what its name begins with.
+fn forbid(request: &Admission<'_>, object: Option<&Value>, why: impl std::fmt::Display) -> Status {
+    let attributes = request.attributes;
+    let names = [
+        attributes.name.as_str(),
+        object.map(|object| object.name()).unwrap_or_default(),
+        object.map(|object| object.meta_str("generateName")).unwrap_or_default(),
+        "Unknown",
+    ];
+    let name = names.into_iter().find(|name| !name.is_empty()).unwrap_or_default();
+    Status::forbidden(&attributes.group, &attributes.resource, name, why)
+}

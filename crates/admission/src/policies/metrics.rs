@@ -1,0 +1,67 @@
+//! What is counted about policies, under upstream's names.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_runtime::metrics::{Family, Registry};
+
+use crate::expressions::evaluation::OUT_OF_BUDGET;
+
+/// Upstream's bounds.
+const SECONDS: &[f64] = &[0.000_000_5, 0.001, 0.01, 0.1, 1.0];
+
+/// The checks of one kind of policy.
+pub(super) struct Checks {
+    total: Arc<Family>,
+    durations: Arc<Family>,
+}
+
+impl Checks {
+    pub(super) fn mutating(registry: &Registry) -> Self {
+        const LABELS: &[&str] = &["policy", "policy_binding", "error_type"];
+        Self {
+            total: registry.counter(
+                "apiserver_mutating_admission_policy_check_total",
+                "Mutations that were tried.",
+                LABELS,
+            ),
+            durations: registry.histogram(
+                "apiserver_mutating_admission_policy_check_duration_seconds",
+                "Time of one mutation.",
+                LABELS,
+                SECONDS,
+            ),
+        }
+    }
+
+    pub(super) fn validating(registry: &Registry) -> Self {
+        const LABELS: &[&str] = &["policy", "policy_binding", "error_type", "enforcement_action"];
+        Self {
+            total: registry.counter(
+                "apiserver_validating_admission_policy_check_total",
+                "Validations that said no or failed, by what was done about it.",
+                LABELS,
+            ),
+            durations: registry.histogram(
+                "apiserver_validating_admission_policy_check_duration_seconds",
+                "Time of the policy that such a validation is part of.",
+                LABELS,
+                SECONDS,
+            ),
+        }
+    }
+
+    pub(super) fn note(&self, labels: &[&str], elapsed: Duration) {
+        self.total.increment(labels);
+        self.durations.observe(labels, elapsed.as_secs_f64());
+    }
+}
+
+/// The label `error_type` of what was said.
+pub(super) fn error_type(message: &str) -> &'static str {
+    match message {
+        OUT_OF_BUDGET => "out_of_budget",
+        _ if message.starts_with("compilation") => "compile_error",
+        _ => "invalid_error",
+    }
+}

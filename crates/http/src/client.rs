@@ -1,0 +1,149 @@
+//! The real transport, over reqwest.
+
+use std::error::Error;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use coffer_types::SecretBytes;
+use coffer_types::time::Clock;
+use http::{Method, Request};
+
+use crate::tls::{Trust, client_config};
+use crate::{Answer, HttpsError, Network, Options, Proxies, Tls, Transport, request_url};
+
+/// The time limit of opening a connection, including the proxy and TLS handshakes.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// A silent HTTP/2 connection is pinged after this time, and closed if it stays silent as long again.
+const PING: Duration = Duration::from_secs(15);
+/// Idle connections per host: enough for the workers of one store.
+const IDLE: usize = 32;
+
+/// The machine's network. Transports without TLS material of their own share connections.
+pub struct SystemNetwork {
+    proxies: Arc<Proxies>,
+    clock: Arc<dyn Clock>,
+    shared: OnceLock<Result<reqwest::Client, HttpsError>>,
+}
+
+impl SystemNetwork {
+    /// Creates a network that connects through `proxies`.
+    pub fn new(proxies: Proxies, clock: Arc<dyn Clock>) -> Self {
+        Self { proxies: Arc::new(proxies), clock, shared: OnceLock::new() }
+    }
+
+    /// Creates a client.
+    pub fn client(&self, options: Options) -> Result<Https, HttpsError> {
+        let client = if options.tls == Tls::default() && !options.single_connection {
+            self.shared.get_or_init(|| self.pool(&options)).clone()?
+        } else {
+            self.pool(&options)?
+        };
+        let Options { timeout, body_limit, .. } = options;
+        Ok(Https { client, proxies: self.proxies.clone(), clock: self.clock.clone(), timeout, body_limit })
+    }
+
+    fn pool(&self, options: &Options) -> Result<reqwest::Client, HttpsError> {
+        let mut trust = Trust::new(options.tls.authority.as_deref())?;
+        if options.system_roots {
+            trust = trust.with_system_roots();
+        }
+        let identity = options.tls.identity.as_ref().map(|(chain, key)| (chain.as_slice(), key.expose()));
+        let mut tls = client_config(trust, identity)?;
+        if options.single_connection {
+            tls.alpn_protocols = vec![b"http/1.1".to_vec()];
+        }
+        let idle = if options.single_connection { 1 } else { IDLE };
+        Ok(client_builder(tls, self.proxies.clone()).pool_max_idle_per_host(idle).build()?)
+    }
+}
+
+impl Network for SystemNetwork {
+    fn transport(&self, options: Options) -> Result<Arc<dyn Transport>, HttpsError> {
+        Ok(Arc::new(self.client(options)?))
+    }
+}
+
+/// The connection settings of every client, for callers that stream responses.
+///
+/// HTTP/2 is offered unless `tls` names its protocols. Check the URL with [`Proxies::select`] before sending.
+pub fn client_builder(mut tls: rustls::ClientConfig, proxies: Arc<Proxies>) -> reqwest::ClientBuilder {
+    if tls.alpn_protocols.is_empty() {
+        tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    }
+    reqwest::Client::builder()
+        .tls_backend_preconfigured(tls)
+        .proxy(reqwest::Proxy::custom(move |url| proxies.select(url).ok().flatten()))
+        .redirect(reqwest::redirect::Policy::none())
+        .user_agent(concat!("coffer/", env!("CARGO_PKG_VERSION")))
+        .connect_timeout(CONNECT_TIMEOUT)
+        .http2_keep_alive_interval(PING)
+        .http2_keep_alive_timeout(PING)
+        .http2_keep_alive_while_idle(true)
+}
+
+/// The client.
+pub struct Https {
+    client: reqwest::Client,
+    proxies: Arc<Proxies>,
+    clock: Arc<dyn Clock>,
+    timeout: Duration,
+    body_limit: usize,
+}
+
+impl Https {
+    /// Creates a client with direct connections of its own. For proxies, use [`SystemNetwork::client`].
+    pub fn new(tls: Tls, clock: Arc<dyn Clock>) -> Result<Self, HttpsError> {
+        SystemNetwork::new(Proxies::default(), clock).client(tls.into())
+    }
+
+    /// Sends one request. A redirect is an error.
+    pub async fn send(&self, request: Request<Vec<u8>>) -> Result<Answer, HttpsError> {
+        let response = self.round_trip(request).await?;
+        match response.status {
+            300..=303 | 305..=399 => Err(HttpsError::Redirect(response.status)),
+            _ => Ok(response),
+        }
+    }
+
+    async fn exchange(&self, request: Request<Vec<u8>>) -> Result<Answer, HttpsError> {
+        let (mut head, body) = request.into_parts();
+        let url = request_url(&head.uri.to_string())?;
+        self.proxies.select(&url)?;
+        // Go announces an empty body, and some servers respond with 411 otherwise.
+        if body.is_empty() && matches!(head.method, Method::POST | Method::PUT | Method::PATCH) {
+            head.headers.insert(http::header::CONTENT_LENGTH, 0.into());
+        }
+        let mut response = self.client.request(head.method, url).headers(head.headers).body(body).send().await?;
+        let mut body = Vec::new();
+        while let Some(chunk) = response.chunk().await? {
+            if self.body_limit < body.len() + chunk.len() {
+                return Err(HttpsError::TooLarge);
+            }
+            body.extend_from_slice(&chunk);
+        }
+        let headers = std::mem::take(response.headers_mut());
+        Ok(Answer { status: response.status().as_u16(), headers, body: SecretBytes::new(body) })
+    }
+}
+
+#[async_trait]
+impl Transport for Https {
+    async fn round_trip(&self, request: Request<Vec<u8>>) -> Result<Answer, HttpsError> {
+        tokio::select! {
+            response = self.exchange(request) => response,
+            () = self.clock.sleep(self.timeout) => Err(HttpsError::TimedOut(self.timeout.as_secs())),
+        }
+    }
+}
+
+impl From<reqwest::Error> for HttpsError {
+    fn from(error: reqwest::Error) -> Self {
+        // Only the outermost error has the URL. Its causes name addresses and TLS alerts, never content.
+        let error = error.without_url();
+        let first = error.source().unwrap_or(&error);
+        let causes = std::iter::successors(Some(first), |&cause| cause.source()).map(ToString::to_string);
+        let message = causes.collect::<Vec<_>>().join(": ");
+        if error.is_builder() { Self::Invalid(message) } else { Self::Unreachable(message) }
+    }
+}

@@ -114,7 +114,8 @@ impl Https {
         if body.is_empty() && matches!(head.method, Method::POST | Method::PUT | Method::PATCH) {
             head.headers.insert(http::header::CONTENT_LENGTH, 0.into());
         }
-        let mut response = self.client.request(head.method, url).headers(head.headers).body(body).send().await?;
+        let mut response =
+            self.client.request(head.method, url).headers(head.headers).body(body).send().await?;
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await? {
             if self.body_limit < body.len() + chunk.len() {

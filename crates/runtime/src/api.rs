@@ -4,9 +4,9 @@
 //! stumbled over, which may be a Secret's value; the ones here never do.
 
 use std::fmt;
-use std::fmt::Write as _;
 
 use http::{Method, Request};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
@@ -239,6 +239,11 @@ impl Api {
         }
         let request =
             request.body(body).map_err(|_| ApiError::unreachable("the request could not be built"))?;
+        self.request(request).await
+    }
+
+    /// Sends any request and decodes its JSON response.
+    pub async fn request<T: DeserializeOwned>(&self, request: Request<Vec<u8>>) -> Result<T, ApiError> {
         self.client.request(request).await.map_err(ApiError::from)
     }
 }
@@ -280,6 +285,15 @@ impl ApiError {
 impl From<kube::Error> for ApiError {
     fn from(error: kube::Error) -> Self {
         match error {
+            // The body is not a Status, so it may be a proxy's: it is not shown, and it proves no
+            // absence. The exception is the API server's own page for an unknown group.
+            kube::Error::Api(status)
+                if status.reason == "Failed to parse error data"
+                    && status.message != "404 page not found" =>
+            {
+                let message = format!("the response has HTTP status {} and no Status object", status.code);
+                Self { code: if status.code == 404 { 0 } else { status.code }, ..Self::unreachable(message) }
+            }
             kube::Error::Api(status) => {
                 Self { code: status.code, reason: status.reason, message: status.message }
             }
@@ -320,14 +334,8 @@ fn with_manager(mut path: String, manager: &str) -> String {
 
 /// Appends `text` with everything but RFC 3986's unreserved characters escaped.
 pub fn percent_encode(text: &str, out: &mut String) {
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {
-            out.push(char::from(byte));
-        } else {
-            // Writing to a string does not fail.
-            let _ = write!(out, "%{byte:02X}");
-        }
-    }
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    out.extend(utf8_percent_encode(text, RESERVED));
 }
 
 #[cfg(test)]

@@ -178,7 +178,7 @@ impl<T> Informer<T> {
                     if let Some(listed) = listed {
                         listed.insert(kept.key.clone(), ());
                     }
-                    self.put(kept, changed);
+                    self.replace(kept, changed);
                 }
             }
             Event::InitDone => {
@@ -203,6 +203,15 @@ impl<T> Informer<T> {
         }
     }
 
+    /// A list is the truth even where it is older: the cluster may have been restored from a backup.
+    fn replace(&self, kept: Kept<T>, changed: &impl Fn(Change<'_, T>)) {
+        let new = Arc::new(kept.object);
+        let old = self.objects.write().insert(kept.key.clone(), (kept.resource_version.clone(), new.clone()));
+        if old.as_ref().is_none_or(|(version, _)| *version != kept.resource_version) {
+            changed(Change { key: &kept.key, old: old.map(|(_, old)| old), new: Some(new) });
+        }
+    }
+
     fn put(&self, kept: Kept<T>, changed: &impl Fn(Change<'_, T>)) {
         let new = Arc::new(kept.object);
         let old = {
@@ -210,7 +219,7 @@ impl<T> Informer<T> {
             if let Some((version, _)) = objects.get(&kept.key)
                 && (*version == kept.resource_version || newer(version, &kept.resource_version))
             {
-                // The echo of a write of our own, or a re-list: nothing new.
+                // The echo of a write of our own: nothing new.
                 return;
             }
             objects.insert(kept.key.clone(), (kept.resource_version, new.clone())).map(|(_, old)| old)
@@ -236,10 +245,10 @@ fn newer(left: &str, right: &str) -> bool {
 
 /// Warns of what goes on failing once, and then every so often.
 #[derive(Default)]
-struct Trouble(Option<Duration>);
+pub(crate) struct Trouble(Option<Duration>);
 
 impl Trouble {
-    fn is_loud(&mut self, now: Duration) -> bool {
+    pub(crate) fn is_loud(&mut self, now: Duration) -> bool {
         let loud = self.0.is_none_or(|told| WARN_AGAIN <= now.saturating_sub(told));
         if loud {
             self.0 = Some(now);
@@ -348,6 +357,11 @@ mod tests {
                 "deleted and made again",
                 vec![Apply("a@1=x"), Delete("a@2=x"), Apply("a@3=z")],
                 "a:->x a:x>- a:->z",
+            ),
+            (
+                "restored from a backup",
+                vec![Apply("a@9=lost"), Init, InitApply("a@2=x"), InitDone, Apply("a@3=y")],
+                "a:->lost a:lost>x a:x>y",
             ),
             ("not of interest", vec![Apply("nothing"), Delete("nothing")], ""),
             (

@@ -12,6 +12,7 @@ use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::{Api, ApiError, LEASES, ObjectKey};
+use crate::informer::Trouble;
 
 /// Names and times.
 #[derive(Debug, Clone)]
@@ -77,6 +78,8 @@ struct Seen {
     holder: String,
     renewed: String,
     transitions: i64,
+    /// The duration that the holder wrote. It may act for that long, whatever our own flags say.
+    duration: Option<Duration>,
     /// When this state was first seen, on our own clock: others' clocks are not trusted.
     at: Duration,
 }
@@ -98,7 +101,10 @@ fn judge(seen: Option<&Seen>, me: &str, lease_duration: Duration, now: Duration)
     match seen {
         None => Verdict::Create,
         Some(seen) if seen.holder == me => Verdict::Renew,
-        Some(seen) if seen.holder.is_empty() || lease_duration <= now.saturating_sub(seen.at) => {
+        Some(seen)
+            if seen.holder.is_empty()
+                || seen.duration.unwrap_or(lease_duration) <= now.saturating_sub(seen.at) =>
+        {
             Verdict::Take
         }
         Some(_) => Verdict::Wait,
@@ -111,12 +117,13 @@ pub struct Election {
     api: Api,
     clock: Arc<dyn Clock>,
     seen: Option<Seen>,
+    trouble: Trouble,
 }
 
 impl Election {
     /// A candidate.
     pub fn new(config: ElectionConfig, api: Api, clock: Arc<dyn Clock>) -> Self {
-        Self { config, api, clock, seen: None }
+        Self { config, api, clock, seen: None, trouble: Trouble::default() }
     }
 
     /// Waits to become the leader, then runs `work` until it ends, leadership is lost, or `shutdown`.
@@ -184,7 +191,15 @@ impl Election {
             () = clock.sleep(patience) => Err(ApiError::unreachable("no answer in time")),
         };
         match result {
-            Ok(held) => held,
+            Ok(held) => {
+                self.trouble = Trouble::default();
+                held
+            }
+            // A conflict only means that another candidate was faster.
+            Err(error) if error.code != 409 && self.trouble.is_loud(clock.monotonic()) => {
+                tracing::warn!(lease = %self.config.lease, %error, "cannot acquire or renew the Lease; retrying");
+                false
+            }
             Err(error) => {
                 tracing::debug!(lease = %self.config.lease, code = error.code, "the lease could not be written");
                 false
@@ -239,6 +254,7 @@ impl Election {
             holder: text("holderIdentity"),
             renewed: text("renewTime"),
             transitions: lease["spec"]["leaseTransitions"].as_i64().unwrap_or_default(),
+            duration: lease["spec"]["leaseDurationSeconds"].as_u64().map(Duration::from_secs),
             at: self.clock.monotonic(),
         };
         let same =
@@ -251,7 +267,7 @@ impl Election {
     fn spec(&self, now: Timestamp, acquired: Option<Timestamp>, transitions: i64) -> Json {
         let mut spec = json!({
             "holderIdentity": self.config.identity,
-            "leaseDurationSeconds": self.config.lease_duration.as_secs(),
+            "leaseDurationSeconds": self.config.lease_duration.as_millis().div_ceil(1000),
             "renewTime": rfc3339_micro(now),
             "leaseTransitions": transitions,
         });
@@ -318,7 +334,13 @@ mod tests {
     fn who_may_lead() {
         let seen = |holder: &str, at| Some(Seen { holder: holder.to_owned(), at, ..Seen::default() });
         let seconds = Duration::from_secs;
+        let lasting = |duration| {
+            seen("other", seconds(0)).map(|seen| Seen { duration: Some(seconds(duration)), ..seen })
+        };
         let cases = [
+            ("longer than ours", lasting(137), 136, Verdict::Wait),
+            ("longer than ours, expired", lasting(137), 137, Verdict::Take),
+            ("shorter than ours, expired", lasting(5), 5, Verdict::Take),
             ("no lease", None, 0, Verdict::Create),
             ("ours", seen("me", seconds(0)), 5, Verdict::Renew),
             ("ours, even when it is old", seen("me", seconds(0)), 500, Verdict::Renew),

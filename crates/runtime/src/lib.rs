@@ -2,6 +2,7 @@
 
 pub mod anonymous;
 pub mod api;
+pub mod client;
 pub mod clock;
 pub mod events;
 pub mod health;

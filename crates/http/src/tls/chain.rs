@@ -8,7 +8,8 @@ use std::ops::RangeInclusive;
 
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{
-    AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm, TrustAnchor, UnixTime,
+    AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm, TrustAnchor,
+    UnixTime,
 };
 use webpki::{EndEntityCert, Error, KeyUsage};
 use x509_parser::asn1_rs::{Sequence, ToDer};
@@ -82,10 +83,18 @@ impl Bundle {
         let leaf = Leaf::new(leaf)?;
         let algorithms: Vec<_> =
             webpki::ALL_VERIFICATION_ALGS.iter().map(|&inner| OverOriginal { inner, leaf: &leaf }).collect();
-        let algorithms: Vec<_> = algorithms.iter().map(|one| one as &dyn SignatureVerificationAlgorithm).collect();
+        let algorithms: Vec<_> =
+            algorithms.iter().map(|one| one as &dyn SignatureVerificationAlgorithm).collect();
         let usage = if usage == Usage::Server { KeyUsage::server_auth() } else { KeyUsage::client_auth() };
-        EndEntityCert::try_from(&leaf.der)?
-            .verify_for_usage(&algorithms, &anchors, intermediates, now, usage, None, None)?;
+        EndEntityCert::try_from(&leaf.der)?.verify_for_usage(
+            &algorithms,
+            &anchors,
+            intermediates,
+            now,
+            usage,
+            None,
+            None,
+        )?;
         Ok(())
     }
 }

@@ -24,14 +24,18 @@ static PROVIDER: LazyLock<Arc<CryptoProvider>> =
     LazyLock::new(|| Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
 
 /// Builds a client's TLS settings. `identity` is the PEM of a certificate chain and of its key.
-pub fn client_config(trust: Trust, identity: Option<(&[u8], &[u8])>) -> Result<rustls::ClientConfig, HttpsError> {
+pub fn client_config(
+    trust: Trust,
+    identity: Option<(&[u8], &[u8])>,
+) -> Result<rustls::ClientConfig, HttpsError> {
     let builder = rustls::ClientConfig::builder_with_provider(PROVIDER.clone())
         .with_safe_default_protocol_versions()
         .map_err(|_| HttpsError::invalid("TLS is not available"))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(trust));
     let Some((chain, key)) = identity else { return Ok(builder.with_no_client_auth()) };
-    let pair = key_pair(chain, key).map_err(|error| HttpsError::Invalid(format!("client certificate: {error}")))?;
+    let pair =
+        key_pair(chain, key).map_err(|error| HttpsError::Invalid(format!("client certificate: {error}")))?;
     Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair))))
 }
 
@@ -40,7 +44,8 @@ pub fn key_pair(chain: &[u8], key: &[u8]) -> Result<CertifiedKey, HttpsError> {
     let chain: Vec<_> = CertificateDer::pem_slice_iter(chain).collect::<Result<_, _>>().unwrap_or_default();
     let leaf = chain.first().and_then(|leaf| chain::parse(leaf).ok());
     let leaf = leaf.ok_or_else(|| HttpsError::invalid("the certificate is not valid PEM"))?;
-    let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| HttpsError::invalid("the key is not valid PEM"))?;
+    let key =
+        PrivateKeyDer::from_pem_slice(key).map_err(|_| HttpsError::invalid("the key is not valid PEM"))?;
     let key = PROVIDER.key_provider.load_private_key(key).map_err(|_| {
         HttpsError::invalid("the key is not an RSA (2048 bits or more), ECDSA or Ed25519 key")
     })?;

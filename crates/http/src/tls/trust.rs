@@ -11,7 +11,8 @@ use super::{Bundle, PROVIDER, Usage, handshake};
 use crate::HttpsError;
 
 /// Loaded on first use, so that plain HTTP and private CAs work on a machine without any.
-static SYSTEM: LazyLock<Bundle> = LazyLock::new(|| Bundle::from_der(rustls_native_certs::load_native_certs().certs));
+static SYSTEM: LazyLock<Bundle> =
+    LazyLock::new(|| Bundle::from_der(rustls_native_certs::load_native_certs().certs));
 
 /// The servers that a client accepts.
 #[derive(Debug)]
@@ -41,7 +42,8 @@ impl Trust {
 
     /// Expects `name` in the certificate instead of the host of the URL.
     pub fn with_server_name(self, name: &str) -> Result<Self, HttpsError> {
-        let name = name.to_owned().try_into().map_err(|_| HttpsError::invalid("the TLS server name is invalid"))?;
+        let name =
+            name.to_owned().try_into().map_err(|_| HttpsError::invalid("the TLS server name is invalid"))?;
         Ok(Self { server_name: Some(name), ..self })
     }
 }
@@ -66,7 +68,9 @@ impl ServerCertVerifier for Trust {
         result.map_err(|error| match error {
             webpki::Error::UnknownIssuer => CertificateError::UnknownIssuer,
             webpki::Error::InvalidSignatureForPublicKey => CertificateError::BadSignature,
-            webpki::Error::CertExpired { time, not_after } => CertificateError::ExpiredContext { time, not_after },
+            webpki::Error::CertExpired { time, not_after } => {
+                CertificateError::ExpiredContext { time, not_after }
+            }
             other => CertificateError::Other(OtherError(Arc::new(other))),
         })?;
         let name = self.server_name.as_ref().unwrap_or(host);

@@ -1,0 +1,149 @@
+//! Finds and merges kubeconfig files, or falls back to the pod's service account.
+
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use coffer_http::Proxies;
+use reqwest::Url;
+
+use super::kubeconfig::{Cluster, Entry, Kubeconfig, User};
+use super::{Config, ConfigError, Sources};
+
+/// The largest kubeconfig or credential file: room for thousands of clusters.
+const FILE_LIMIT: u64 = 64 * 1024 * 1024;
+
+impl Sources {
+    /// Selects the cluster and user. A broken kubeconfig is an error, even inside a pod.
+    pub fn load(&self) -> Result<Config, ConfigError> {
+        let paths = self.paths();
+        let mut merged: Option<Kubeconfig> = None;
+        for path in &paths {
+            let invalid = |reason| ConfigError::Invalid { path: path.display().to_string(), reason };
+            let bytes = match read(path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound && self.explicit().is_none() => {
+                    continue;
+                }
+                other => other.map_err(|error| invalid(error.to_string()))?,
+            };
+            let file = Kubeconfig::parse(&bytes, path.parent().unwrap_or(path)).map_err(invalid)?;
+            merged.get_or_insert_default().merge(file);
+        }
+        let path = paths.iter().map(|path| path.to_string_lossy()).collect::<Vec<_>>().join(":");
+        let context = self.context.as_deref().filter(|name| !name.is_empty());
+        let empty =
+            merged.as_ref().is_none_or(|file| file.clusters.is_empty() && file.current_context.is_empty());
+        match (self.pod().filter(|_| empty && context.is_none() && self.explicit().is_none()), merged) {
+            (Some((cluster, user)), _) => self.config(cluster, user, ""),
+            (None, Some(file)) => self.select(&file, context.unwrap_or(&file.current_context)),
+            (None, None) => return Err(ConfigError::Absent(path)),
+        }
+        .map_err(|reason| ConfigError::Invalid { path, reason })
+    }
+
+    fn variable(&self, name: &str) -> Option<&str> {
+        self.variables.get(name).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    fn explicit(&self) -> Option<&PathBuf> {
+        self.kubeconfig.as_ref().filter(|path| !path.as_os_str().is_empty())
+    }
+
+    fn paths(&self) -> Vec<PathBuf> {
+        match (self.explicit(), self.variable("KUBECONFIG")) {
+            (Some(path), _) => vec![path.clone()],
+            (None, Some(list)) => {
+                list.split(':').filter(|path| !path.is_empty()).map(PathBuf::from).collect()
+            }
+            (None, None) => vec![Path::new(self.variable("HOME").unwrap_or("/")).join(".kube/config")],
+        }
+    }
+
+    fn select(&self, file: &Kubeconfig, name: &str) -> Result<Config, String> {
+        let context = match find(&file.contexts, name) {
+            Some(entry) => &entry.context,
+            None if name.is_empty() => return Err("it has no current context".to_owned()),
+            None => return Err(format!("it has no context {name:?}")),
+        };
+        let cluster = find(&file.clusters, &context.cluster)
+            .ok_or_else(|| format!("it has no cluster {:?}", context.cluster))?;
+        let user = find(&file.users, &context.user).map(|entry| entry.user.clone()).unwrap_or_default();
+        user.validate()?;
+        self.config(cluster.cluster.clone(), user, &context.namespace)
+    }
+
+    fn config(&self, cluster: Cluster, mut user: User, namespace: &str) -> Result<Config, String> {
+        let server = server_url(&cluster.server)?;
+        if server.scheme() == "http" {
+            // Like kubectl, send no credentials in the clear.
+            let User { as_user, as_uid, as_groups, as_user_extra, .. } = user;
+            user = User { as_user, as_uid, as_groups, as_user_extra, ..User::default() };
+        }
+        let proxies = Arc::new(match cluster.proxy_url.as_str() {
+            "" => Proxies::from_variables(|name| self.variables.get(name).cloned()),
+            url => Proxies::fixed(url).map_err(|error| error.to_string())?,
+        });
+        let namespace = match namespace {
+            "" => self.pod_namespace().unwrap_or_else(|| "default".to_owned()),
+            named => named.to_owned(),
+        };
+        let interactive = self.interactive;
+        Ok(Config { namespace, retry: true, deadline: true, server, cluster, user, proxies, interactive })
+    }
+
+    fn pod(&self) -> Option<(Cluster, User)> {
+        let (host, port) =
+            (self.variable("KUBERNETES_SERVICE_HOST")?, self.variable("KUBERNETES_SERVICE_PORT")?);
+        let file = |name| {
+            let path = self.service_account_dir.join(name);
+            path.is_file().then(|| path.to_string_lossy().into_owned())
+        };
+        let server = if host.contains(':') {
+            format!("https://[{host}]:{port}")
+        } else {
+            format!("https://{host}:{port}")
+        };
+        let cluster = Cluster {
+            server,
+            certificate_authority: file("ca.crt").unwrap_or_default(),
+            ..Cluster::default()
+        };
+        Some((cluster, User { token_file: file("token")?, ..User::default() }))
+    }
+
+    fn pod_namespace(&self) -> Option<String> {
+        self.pod()?;
+        let file = || std::fs::read_to_string(self.service_account_dir.join("namespace")).ok();
+        let name = self.variable("POD_NAMESPACE").map(str::to_owned).or_else(file)?;
+        Some(name.trim().to_owned()).filter(|name| !name.is_empty())
+    }
+}
+
+fn find<'a>(list: &'a [Entry], name: &str) -> Option<&'a Entry> {
+    list.iter().find(|entry| entry.name == name)
+}
+
+/// kubectl reads `HOST:PORT` as plain HTTP.
+fn server_url(server: &str) -> Result<Url, String> {
+    if server.is_empty() {
+        return Err("its cluster has no server".to_owned());
+    }
+    let full = if server.contains("://") { server.to_owned() } else { format!("http://{server}") };
+    let url = Url::parse(&full)
+        .ok()
+        .filter(|url| matches!(url.scheme(), "http" | "https") && !server.starts_with('/'));
+    let mut url = url.ok_or("its server must be a URL or a host:port pair")?;
+    url.set_query(None);
+    url.set_fragment(None);
+    Ok(url)
+}
+
+pub(super) fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let mut file = std::fs::File::open(path)?.take(FILE_LIMIT + 1);
+    file.read_to_end(&mut bytes)?;
+    if file.limit() == 0 {
+        return Err(io::Error::other(format!("it is larger than {FILE_LIMIT} bytes")));
+    }
+    Ok(bytes)
+}

@@ -1,0 +1,93 @@
+//! Connections to an API server, configured as kubectl configures them.
+//!
+//! The `kube` crate provides the API on top. Its own loader and transport are not used: they put
+//! credentials into errors, never refresh some of them, and cannot notice a dead connection.
+
+mod credentials;
+mod exec;
+mod kubeconfig;
+mod load;
+mod pool;
+mod transport;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use coffer_http::Proxies;
+use coffer_types::time::Clock;
+
+use kubeconfig::{Cluster, User};
+
+/// The directory of a pod's service account files.
+pub const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+
+/// The inputs that select a cluster and a user.
+#[derive(Default, Clone)]
+pub struct Sources {
+    /// The value of `--kubeconfig`.
+    pub kubeconfig: Option<PathBuf>,
+    /// The value of `--context`.
+    pub context: Option<String>,
+    /// The environment variables.
+    pub variables: BTreeMap<String, String>,
+    /// Normally [`SERVICE_ACCOUNT_DIR`].
+    pub service_account_dir: PathBuf,
+    /// Whether an exec plugin may prompt on standard input.
+    pub interactive: bool,
+}
+
+/// Why no cluster could be selected. Never contains credentials.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConfigError {
+    /// None of these files exists, and the process is not in a pod.
+    #[error("no kubeconfig was found at {0}")]
+    Absent(String),
+    /// A file is unreadable or invalid.
+    #[error("cannot use the kubeconfig {path}: {reason}")]
+    Invalid {
+        /// The file, or the list of merged files.
+        path: String,
+        /// The cause.
+        reason: String,
+    },
+}
+
+/// A cluster and the credentials for it.
+#[derive(Clone)]
+pub struct Config {
+    /// The default namespace.
+    pub namespace: String,
+    /// Whether a request is repeated when the server is busy.
+    pub retry: bool,
+    /// Whether a request that is not a watch fails after 40 seconds of silence.
+    pub deadline: bool,
+    server: reqwest::Url,
+    cluster: Cluster,
+    user: User,
+    proxies: Arc<Proxies>,
+    interactive: bool,
+}
+
+impl Config {
+    /// The server's URL, without credentials.
+    pub fn url(&self) -> String {
+        coffer_http::redact_url(self.server.as_str().trim_end_matches('/'))
+    }
+
+    /// The same server without any identity.
+    pub fn anonymous(&self) -> Self {
+        let mut server = self.server.clone();
+        // Both fail only for URLs without a host.
+        let _ = (server.set_username(""), server.set_password(None));
+        Self { server, user: User::default(), ..self.clone() }
+    }
+
+    /// Loads the credentials, which may run an exec plugin, and returns a client. Sends no request.
+    pub async fn connect(self, clock: Arc<dyn Clock>) -> Result<kube::Client, String> {
+        let namespace = self.namespace.clone();
+        let transport = transport::Transport::new(self, clock).await?;
+        Ok(kube::Client::new(tower::service_fn(move |request| transport.clone().send(request)), namespace))
+    }
+}

@@ -1,0 +1,175 @@
+//! Sends the `kube` client's requests, with current credentials, deadlines and retries.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use coffer_http::HttpsError;
+use coffer_types::time::Clock;
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use http::header::{AUTHORIZATION, RETRY_AFTER};
+use http::{HeaderMap, Request, Response, StatusCode};
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use tokio::sync::Mutex;
+use tower::BoxError;
+
+use super::Config;
+use super::credentials::{Credentials, RELOAD, impersonation};
+use super::pool::Pool;
+
+/// How long the server may be silent during a request. It ends slow writes itself after 34 s.
+const DEADLINE: Duration = Duration::from_secs(40);
+/// Retries of a request to a busy server, as in client-go.
+const RETRIES: u32 = 10;
+const LONGEST_RETRY_DELAY: u64 = 30;
+
+type Body = StreamBody<BoxStream<'static, Result<Frame<Bytes>, BoxError>>>;
+
+pub(super) struct Transport {
+    config: Config,
+    clock: Arc<dyn Clock>,
+    impersonation: HeaderMap,
+    /// Locked during a reload, so that a plugin runs once for all waiting requests.
+    login: Arc<Mutex<Arc<Login>>>,
+}
+
+struct Login {
+    credentials: Credentials,
+    pool: Arc<Pool>,
+    rejected: AtomicBool,
+}
+
+impl Login {
+    async fn load(config: &Config, clock: &dyn Clock, old: Option<&Self>) -> Result<Self, String> {
+        let credentials = Credentials::load(config, clock).await?;
+        let pool = match old {
+            Some(old) if old.credentials.tls == credentials.tls => old.pool.clone(),
+            _ => Arc::new(Pool::new(config, &credentials.tls).map_err(|error| error.to_string())?),
+        };
+        Ok(Self { credentials, pool, rejected: false.into() })
+    }
+
+    fn same_as(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.pool, &other.pool)
+            && self.credentials.authorization == other.credentials.authorization
+    }
+}
+
+impl Transport {
+    pub(super) async fn new(config: Config, clock: Arc<dyn Clock>) -> Result<Arc<Self>, String> {
+        let impersonation =
+            impersonation(&config.user).map_err(|error| format!("cannot impersonate: {error}"))?;
+        let login = Arc::new(Mutex::new(Arc::new(Login::load(&config, &*clock, None).await?)));
+        Ok(Arc::new(Self { config, clock, impersonation, login }))
+    }
+
+    pub(super) async fn send(
+        self: Arc<Self>,
+        request: Request<kube::client::Body>,
+    ) -> Result<Response<Body>, BoxError> {
+        let (head, body) = request.into_parts();
+        let request = Request::from_parts(head, body.collect_bytes().await?);
+        let mut retries = if self.config.retry { RETRIES } else { 0 };
+        let mut refreshed = false;
+        loop {
+            let login = self.login().await?;
+            let response = self.attempt(&login, &request).await?;
+            if response.status() == StatusCode::UNAUTHORIZED && !refreshed {
+                refreshed = true;
+                login.rejected.store(true, Ordering::Relaxed);
+                if !self.login().await?.same_as(&login) {
+                    continue;
+                }
+            }
+            let Some(delay) = retry_delay(&response).filter(|_| 0 < retries) else { return Ok(response) };
+            retries -= 1;
+            self.clock.sleep(delay).await;
+        }
+    }
+
+    async fn login(self: &Arc<Self>) -> Result<Arc<Login>, BoxError> {
+        let mut login = self.login.clone().lock_owned().await;
+        let expired = login.credentials.expires.is_some_and(|expires| expires <= self.clock.now());
+        if !expired && !login.rejected.load(Ordering::Relaxed) {
+            return Ok(login.clone());
+        }
+        // In a task, so that a caller with a short timeout does not keep killing a slow plugin.
+        let this = self.clone();
+        tokio::spawn(async move {
+            *login = Arc::new(this.reload(&login).await?);
+            Ok(login.clone())
+        })
+        .await?
+    }
+
+    async fn reload(&self, old: &Login) -> Result<Login, String> {
+        match Login::load(&self.config, &*self.clock, Some(old)).await {
+            // A certificate and its key are not replaced at the same instant.
+            Err(error) if !old.credentials.from_plugin => {
+                tracing::warn!(error, "cannot reload the API credentials; keeping the previous ones");
+                let expires = self.clock.now().checked_add(RELOAD).ok();
+                let credentials = Credentials { expires, ..old.credentials.clone() };
+                Ok(Login { credentials, pool: old.pool.clone(), rejected: false.into() })
+            }
+            other => other,
+        }
+    }
+
+    async fn attempt(
+        self: &Arc<Self>,
+        login: &Login,
+        request: &Request<Bytes>,
+    ) -> Result<Response<Body>, BoxError> {
+        let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
+        let url = coffer_http::request_url(&format!("{}{path}", login.pool.base))?;
+        let mut headers = request.headers().clone();
+        headers.extend(self.impersonation.clone());
+        headers.extend(login.credentials.authorization.clone().map(|value| (AUTHORIZATION, value)));
+        let client = login.pool.client()?;
+        let sent =
+            client.request(request.method().clone(), url).headers(headers).body(request.body().clone());
+        let mut received = self.within_deadline(sent.send(), false).await?;
+        let (status, headers) = (received.status(), std::mem::take(received.headers_mut()));
+        if status.is_redirection() {
+            return Err(HttpsError::Redirect(status.as_u16()).into());
+        }
+        let mut query = request.uri().query().unwrap_or_default().split('&');
+        let watch = query.any(|pair| matches!(pair, "watch=true" | "watch=1" | "follow=true"));
+        let chunks = futures::stream::try_unfold(
+            (self.clone(), received, client),
+            move |(this, mut received, client)| async move {
+                let chunk = this.within_deadline(received.chunk(), watch).await?;
+                Ok(chunk.map(|chunk| (Frame::data(chunk), (this, received, client))))
+            },
+        );
+        let mut response = Response::new(StreamBody::new(chunks.boxed()));
+        (*response.status_mut(), *response.headers_mut()) = (status, headers);
+        Ok(response)
+    }
+
+    /// A watch may be silent; HTTP/2 pings notice when its connection is dead.
+    async fn within_deadline<T>(
+        &self,
+        step: impl Future<Output = reqwest::Result<T>>,
+        watch: bool,
+    ) -> Result<T, BoxError> {
+        tokio::select! {
+            biased;
+            result = step => result.map_err(|error| error.without_url().into()),
+            () = async { self.clock.sleep(DEADLINE).await }, if self.config.deadline && !watch => {
+                tracing::warn!(server = self.config.url(), "the API server stopped responding");
+                Err(HttpsError::TimedOut(DEADLINE.as_secs()).into())
+            }
+        }
+    }
+}
+
+/// client-go's rule: a 429 or 5xx is retried only if the server says when.
+fn retry_delay(response: &Response<Body>) -> Option<Duration> {
+    let busy = response.status() == StatusCode::TOO_MANY_REQUESTS || response.status().is_server_error();
+    let seconds: u64 = response.headers().get(RETRY_AFTER).filter(|_| busy)?.to_str().ok()?.parse().ok()?;
+    Some(Duration::from_secs(seconds.min(LONGEST_RETRY_DELAY)))
+}

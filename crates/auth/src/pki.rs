@@ -46,7 +46,7 @@ const SERVER_NAMES: [&str; 7] = [
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
     /// A file that exists is not what its name says: someone changed it.
-    #[error("{file}: {why}; restore it, or remove it to have a new one made")]
+    #[error("{file}: {why}; restore it, or remove it to generate a new one")]
     Unreadable {
         /// Name of the file.
         file: String,
@@ -55,7 +55,7 @@ pub enum PkiError {
     },
     /// The certificate is there but its private key is not, or the other way round.
     #[error(
-        "{missing} is missing although {present} is there; restore it, or remove {present} to have both made anew"
+        "{missing} is missing although {present} exists; restore it, or remove {present} to regenerate both"
     )]
     HalfPair {
         /// The file that is there.
@@ -64,7 +64,7 @@ pub enum PkiError {
         missing: String,
     },
     /// Names that cannot stand in a certificate: a wrong flag.
-    #[error("cannot make a certificate: {0}")]
+    #[error("cannot generate a certificate: {0}")]
     Refused(#[from] rcgen::Error),
     /// A user with more groups than can be written: a fault of the caller.
     #[error("a generated client certificate holds at most {MAX_GROUPS} groups")]
@@ -503,7 +503,7 @@ mod tests {
         let error = complete(&mut files, &wanted(&[], &[]), at(0)).expect_err("half a pair").to_string();
         assert_eq!(
             error,
-            "ca.key is missing although ca.crt is there; restore it, or remove ca.crt to have both made anew"
+            "ca.key is missing although ca.crt exists; restore it, or remove ca.crt to regenerate both"
         );
     }
 
@@ -526,7 +526,7 @@ mod tests {
         files.insert("ca.key".to_owned(), other["ca.key"].clone());
         assert_eq!(
             complete(&mut files, &wanted, at(0)).expect_err("another CA's key").to_string(),
-            "ca.key: it is the key of another certificate than ca.crt; restore it, or remove it to have a new one made"
+            "ca.key: it is the key of another certificate than ca.crt; restore it, or remove it to generate a new one"
         );
     }
 

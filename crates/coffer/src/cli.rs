@@ -17,8 +17,8 @@ use coffer_store::registry::REUSE_DURATION;
 #[derive(Debug, Parser)]
 #[command(name = "coffer", bin_name = "coffer", version, max_term_width = 100)]
 #[command(after_help = "Start with: coffer demo\n\n\
-    Exit codes: 0 done, 1 found a problem or failed, 2 wrong usage,\n\
-    3 could not reach or read what was named, 124 timed out.")]
+    Exit codes: 0 success, 1 a problem was found or the operation failed, 2 invalid usage,\n\
+    3 a server or file could not be reached or read, 124 timed out.")]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) global: Global,
@@ -29,17 +29,17 @@ pub(crate) struct Cli {
 
 /// What several commands understand, before or after the command.
 #[derive(Debug, Clone, Args)]
-#[command(next_help_heading = "Options of several commands")]
+#[command(next_help_heading = "Shared options")]
 pub(crate) struct Global {
-    /// Namespace; that of the kubeconfig's context unless given
+    /// Namespace; defaults to that of the kubeconfig context
     #[arg(short, long, global = true, value_name = "NAMESPACE")]
     pub(crate) namespace: Option<String>,
 
-    /// The kubeconfig file; that of $KUBECONFIG or ~/.kube/config unless given
+    /// Path to the kubeconfig; defaults to $KUBECONFIG or ~/.kube/config
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) kubeconfig: Option<PathBuf>,
 
-    /// The context of the kubeconfig; its current one unless given
+    /// Kubeconfig context; defaults to the current context
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) context: Option<String>,
 
@@ -47,11 +47,11 @@ pub(crate) struct Global {
     #[arg(short, long, global = true, value_name = "FORMAT", default_value = "table")]
     pub(crate) output: Output,
 
-    /// Colours in tables
+    /// When to use color
     #[arg(long, global = true, value_name = "WHEN", default_value = "auto")]
     pub(crate) color: Color,
 
-    /// More log lines; -vv and -vvv for still more
+    /// Increase log verbosity; repeat for more (-vv, -vvv)
     #[arg(short, global = true, action = clap::ArgAction::Count)]
     pub(crate) verbose: u8,
 }
@@ -59,11 +59,11 @@ pub(crate) struct Global {
 /// Output formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Output {
-    /// For people
+    /// Human-readable table
     Table,
-    /// For programs
+    /// JSON document
     Json,
-    /// For programs and people
+    /// YAML document
     Yaml,
     /// Only names
     Name,
@@ -83,29 +83,29 @@ pub(crate) enum Color {
 /// What to do.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Show the whole chain on a fresh directory: a credential's trip and one rotation
+    /// Demonstrate delivering and rotating a credential, in a temporary directory
     Demo(Demo),
-    /// Run the whole chain in one process: API server, operator, node, keys
+    /// Run the API server, operator and node in one process, with encryption at rest
     Up(Up),
-    /// Run the API server alone; flags are named as kube-apiserver's
+    /// Run the API server, with kube-apiserver's flags
     Apiserver(Box<Apiserver>),
     /// Run the operator alone, on any Kubernetes API server; flags as External Secrets Operator's
     Operator(Operator),
-    /// Run the node alone; flags are named as the kubelet's
+    /// Run the node agent, with the kubelet's flags
     Node(Node),
-    /// Tell the whole life of one Secret, and the first broken link
+    /// Trace a Secret from its source to its consumers and report problems
     Trace(Trace),
-    /// Encryption keys
+    /// Derive encryption keys and re-encrypt stored objects
     Keys(KeysCommand),
-    /// Tell what is stored under which provider and key, and what is not as it should be
+    /// Report which provider and key encrypt each stored object, and any problems
     Audit(Audit),
-    /// Explain one stored value: its provider and key, its layout, and what it holds
+    /// Describe one stored value: its provider, key, layout and object
     Inspect(Inspect),
-    /// Run a KMS v2 plugin on a Unix socket, for this or a stock API server
+    /// Run a KMS v2 plugin on a Unix socket, for Coffer or kube-apiserver
     KmsPlugin(KmsPlugin),
-    /// Run a command each time a mounted Secret changes, or print what has changed
+    /// Run a command, or print the path, each time a mounted Secret changes
     Watch(Watch),
-    /// Configuration files
+    /// Validate configuration files
     Config(ConfigCommand),
     /// Print a completion script for a shell
     Completion {
@@ -114,7 +114,7 @@ pub(crate) enum Command {
     },
     /// Print a manual page
     Man {
-        /// The command that it is about; coffer itself unless given
+        /// Command to document; defaults to coffer itself
         command: Vec<String>,
     },
 }
@@ -122,19 +122,19 @@ pub(crate) enum Command {
 /// `coffer demo`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Demo {
-    /// End after the show; exit code 0 when every step held
+    /// Exit after the demo, with code 0 if every step succeeded
     #[arg(long)]
     pub(crate) once: bool,
 
-    /// Directory to use; it must be empty or not exist. A new temporary one unless given
+    /// Data directory, which must be empty or absent; defaults to a temporary one
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
 
-    /// Take the credential from this OpenBao or Vault instead of the built-in store
+    /// Read the credential from this OpenBao or Vault instead of the built-in store
     #[arg(long, value_name = "URL", requires = "vault_token_file")]
     pub(crate) vault_addr: Option<String>,
 
-    /// File with the token for it
+    /// File with the OpenBao or Vault token
     #[arg(long, value_name = "FILE", requires = "vault_addr")]
     pub(crate) vault_token_file: Option<PathBuf>,
 }
@@ -142,18 +142,18 @@ pub(crate) struct Demo {
 /// `coffer up`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Up {
-    /// Where keys, certificates, the kubeconfig and the embedded store are
+    /// Directory for keys, certificates, the kubeconfig and the embedded store
     #[arg(long, value_name = "DIR", default_value = "coffer-data")]
     pub(crate) data_dir: PathBuf,
 
-    /// Address of the API server; port 0 takes a free one
+    /// Address of the API server; port 0 selects a free port
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:6443")]
     pub(crate) listen: SocketAddr,
 
     #[command(flatten)]
     pub(crate) etcd: EtcdFlags,
 
-    /// Name of the one node
+    /// Name of the built-in node
     #[arg(long, value_name = "NAME", default_value = "coffer")]
     pub(crate) node_name: String,
 
@@ -164,11 +164,11 @@ pub(crate) struct Up {
 /// Which requests are recorded, and where.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct AuditLogFlags {
-    /// Policy (audit.k8s.io/v1) that says which requests are logged; bodies never are
+    /// Audit Policy (audit.k8s.io/v1); request and response bodies are never logged
     #[arg(long, value_name = "FILE", requires = "audit_log_path")]
     pub(crate) audit_policy_file: Option<PathBuf>,
 
-    /// File that audit events are appended to, one a line; - is standard output
+    /// File to append audit events to, one per line; - is standard output
     #[arg(long, value_name = "FILE", requires = "audit_policy_file")]
     pub(crate) audit_log_path: Option<PathBuf>,
 }
@@ -176,7 +176,7 @@ pub(crate) struct AuditLogFlags {
 /// Where etcd is.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct EtcdFlags {
-    /// etcd's URLs, comma separated; without it the store is embedded
+    /// Comma-separated etcd client URLs
     #[arg(long, value_name = "URL,…", value_delimiter = ',')]
     pub(crate) etcd_servers: Vec<String>,
 
@@ -200,19 +200,19 @@ pub(crate) struct EtcdFlags {
 /// How an API server uses its store.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct StorageFlags {
-    /// Other etcds for built-in resources, such as /events#https://a:2379;https://b:2379
+    /// Per-resource etcd servers, such as /events#https://a:2379;https://b:2379
     #[arg(long, value_name = "GROUP/RESOURCE#URL;…,…", value_delimiter = ',', conflicts_with = "data_dir")]
     pub(crate) etcd_servers_overrides: Vec<Override>,
 
-    /// Taken for the sake of kube-apiserver's manifests
+    /// Accepted for compatibility with kube-apiserver
     #[arg(long, value_name = "NAME", value_parser = ["etcd3"], conflicts_with = "data_dir")]
     storage_backend: Option<String>,
 
-    /// What built-in kinds are written in; application/json and application/yaml are slower, and all are read
+    /// Storage encoding of built-in kinds; application/json and application/yaml are slower. All encodings are readable
     #[arg(long, value_name = "TYPE", default_value = "application/vnd.kubernetes.protobuf", value_parser = storage_media)]
     pub(crate) storage_media_type: Media,
 
-    /// How often old revisions are forgotten; 0 leaves it to others
+    /// Interval between compactions; 0 disables compaction by this server
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = go_duration)]
     pub(crate) etcd_compaction_interval: Duration,
 
@@ -220,15 +220,15 @@ pub(crate) struct StorageFlags {
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = go_duration)]
     pub(crate) event_ttl: Duration,
 
-    /// How long one lease of etcd is given to new Events, at most
+    /// Maximum time for which new Events reuse an etcd lease
     #[arg(long, value_name = "SECONDS", default_value_t = REUSE_DURATION.as_secs())]
     pub(crate) lease_reuse_duration_seconds: u64,
 
-    /// How long the store may take to answer the health check etcd
+    /// Timeout of the etcd health check
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = go_duration)]
     pub(crate) etcd_healthcheck_timeout: Duration,
 
-    /// How long the store may take to answer the health check etcd-readiness
+    /// Timeout of the etcd-readiness check
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = go_duration)]
     pub(crate) etcd_readycheck_timeout: Duration,
 }
@@ -259,12 +259,12 @@ pub(crate) struct Apiserver {
     #[arg(long, value_name = "FILE")]
     pub(crate) encryption_provider_config: Option<PathBuf>,
 
-    /// Use the file of --encryption-provider-config anew whenever it changes; without this a change is only told
+    /// Reload --encryption-provider-config when it changes. By default, changes are reported but not applied
     #[arg(long, value_name = "BOOL", default_value_t = false, num_args = 0..=1, require_equals = true,
           default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) encryption_provider_config_automatic_reload: bool,
 
-    /// Features to switch on or off: KMSv1=true takes KMS plugins of version 1
+    /// Feature gates; KMSv1=true enables KMS v1 plugins
     #[arg(long, value_name = "NAME=BOOL,…", value_delimiter = ',')]
     pub(crate) feature_gates: Vec<String>,
 
@@ -272,7 +272,7 @@ pub(crate) struct Apiserver {
     #[arg(long, value_name = "FILE")]
     pub(crate) client_ca_file: Option<PathBuf>,
 
-    /// Tokens of users: lines of token,user,uid,"group,…"
+    /// Static token file, with lines of token,user,uid,"group,…"
     #[arg(long, value_name = "FILE")]
     pub(crate) token_auth_file: Option<PathBuf>,
 
@@ -284,7 +284,7 @@ pub(crate) struct Apiserver {
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_private_key_file: PathBuf,
 
-    /// Port
+    /// HTTPS port
     #[arg(long, value_name = "PORT", default_value_t = 6443)]
     pub(crate) secure_port: u16,
 
@@ -292,7 +292,7 @@ pub(crate) struct Apiserver {
     #[arg(long, value_name = "ADDR", default_value = "0.0.0.0")]
     pub(crate) bind_address: std::net::IpAddr,
 
-    /// Address under which clients reach the server, as the OpenID documents tell it; --bind-address unless given
+    /// Address published in the OpenID discovery documents; defaults to --bind-address
     #[arg(long, value_name = "ADDR")]
     pub(crate) advertise_address: Option<std::net::IpAddr>,
 
@@ -300,7 +300,7 @@ pub(crate) struct Apiserver {
     #[arg(long, value_name = "URL", required = true)]
     pub(crate) service_account_issuer: Vec<String>,
 
-    /// Addresses of Services
+    /// IPv4 range for Service cluster IPs
     #[arg(long, value_name = "CIDR", default_value = "10.0.0.0/24")]
     pub(crate) service_cluster_ip_range: coffer_server::service_addresses::Range,
 
@@ -312,7 +312,7 @@ pub(crate) struct Apiserver {
     #[arg(long, value_name = "FILE", required = true)]
     pub(crate) service_account_key_file: Vec<PathBuf>,
 
-    /// Client certificate for kubelets; without it there is no logs, exec, attach or port-forward
+    /// Client certificate for kubelets; required for logs, exec, attach and port-forward
     #[arg(long, value_name = "FILE", requires_all = ["kubelet_client_key", "kubelet_certificate_authority"])]
     pub(crate) kubelet_client_certificate: Option<PathBuf>,
 
@@ -324,7 +324,7 @@ pub(crate) struct Apiserver {
     #[arg(long, value_name = "FILE", requires = "kubelet_client_certificate")]
     pub(crate) kubelet_certificate_authority: Option<PathBuf>,
 
-    /// Which of a node's addresses to use, in order
+    /// Node address types for kubelet connections, in order of preference
     #[arg(
         long,
         value_name = "TYPE,…",
@@ -333,11 +333,11 @@ pub(crate) struct Apiserver {
     )]
     pub(crate) kubelet_preferred_address_types: Vec<String>,
 
-    /// Who decides what is allowed, in order: AlwaysAllow, AlwaysDeny, Node, RBAC
+    /// Ordered list of authorizers: AlwaysAllow, AlwaysDeny, Node, RBAC
     #[arg(long, value_name = "MODE,…", value_delimiter = ',', default_value = "RBAC")]
     pub(crate) authorization_mode: Vec<String>,
 
-    /// Admission plugins beside those that are always on: OwnerReferencesPermissionEnforcement
+    /// Admission plugins to enable in addition to the defaults: OwnerReferencesPermissionEnforcement
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     pub(crate) enable_admission_plugins: Vec<String>,
 
@@ -347,8 +347,8 @@ pub(crate) struct Apiserver {
 
 /// `coffer watch`.
 #[derive(Debug, Clone, Args)]
-#[command(after_help = "It looks at what is read through the path, as an application would: a volume is\n\
-    replaced as a whole by a link, which a watch of the file itself does not see.\n\n\
+#[command(after_help = "Compares the content behind the path, as an application reads it. A volume is\n\
+    updated by swapping a symlink, which a watch on the file itself would miss.\n\n\
     Reload nginx: coffer watch /etc/tls -- nginx -s reload\n\
     In a script:  coffer watch /etc/db/password | while read -r path; do reload; done")]
 pub(crate) struct Watch {
@@ -356,7 +356,7 @@ pub(crate) struct Watch {
     #[arg(required = true, value_name = "PATH")]
     pub(crate) paths: Vec<PathBuf>,
 
-    /// What to run after each change; without it the path is printed
+    /// Command to run after each change; by default the path is printed
     #[arg(last = true, value_name = "COMMAND")]
     pub(crate) command: Vec<OsString>,
 }
@@ -470,11 +470,11 @@ fn go_duration(text: &str) -> Result<Duration, String> {
 /// `coffer node`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Node {
-    /// Name of the node; the machine's host name unless given
+    /// Node name; defaults to the host name
     #[arg(long, value_name = "NAME")]
     pub(crate) hostname_override: Option<String>,
 
-    /// Directory below which the volumes are
+    /// Directory for pod volumes
     #[arg(long, value_name = "DIR", default_value = "/var/lib/coffer-node")]
     pub(crate) root_dir: PathBuf,
 }
@@ -503,34 +503,34 @@ pub(crate) struct KeysCommand {
 pub(crate) enum KeysSubcommand {
     /// Derive one key from a root secret and a seed bundle; needs no cluster
     ///
-    /// Prints the key in base64, as Secrets and EncryptionConfigurations hold it.
-    /// Its check value tells nothing of the key and may be shown to anyone: equal
+    /// Prints the key in base64, the form that an EncryptionConfiguration uses.
+    /// The check value reveals nothing about the key and is safe to share: equal
     /// values on two clusters mean equal keys.
     Derive(Derive),
-    /// Have the API server store everything anew: under the key of new writes
+    /// Re-encrypt stored objects with the current write key
     ///
-    /// Every object is sent a patch that changes nothing, and the server rewrites what it
-    /// stores in an old form. Values are never fetched. Run it once every API server has
-    /// loaded the configuration with the new key in front.
+    /// Sends an empty patch for each object, which makes the server rewrite stale
+    /// data. Values are never fetched. Run it after every API server has
+    /// loaded the configuration that lists the new key first.
     Migrate(Migrate),
 }
 
 /// `coffer keys migrate`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Migrate {
-    /// Resources to rewrite: secrets, deployments.apps, '*.apps', '*.*'; without any, Secrets and all that a coffer server encrypts
+    /// Resources to rewrite: secrets, deployments.apps, '*.apps', '*.*'; defaults to Secrets and every resource that a Coffer server encrypts
     #[arg(value_name = "RESOURCE")]
     pub(crate) resources: Vec<String>,
 
-    /// Rewrites in a second
+    /// Maximum rewrites per second
     #[arg(long, value_name = "N", default_value = "20")]
     pub(crate) rate: std::num::NonZeroU32,
 
-    /// Keep the progress in this file, and go on from it; it is removed at the end
+    /// Save progress to this file and resume from it; it is removed on completion
     #[arg(long, value_name = "FILE")]
     pub(crate) checkpoint: Option<PathBuf>,
 
-    /// The server does everything but write
+    /// Send server-side dry-run requests; nothing is written
     #[arg(long)]
     pub(crate) dry_run: bool,
 }
@@ -562,7 +562,7 @@ pub(crate) struct Derive {
     #[arg(long, value_name = "ALGORITHM", default_value = "hkdf-sha512-v1")]
     pub(crate) algorithm: String,
 
-    /// How lengths, revision and seed become bytes: LENGTH-REVISION-SEED out of
+    /// Byte encoding of the inputs, as LENGTH-REVISION-SEED, chosen from
     /// uint16be|uint16le, u64be|u64le|decimal|varint, raw|hexascii
     #[arg(long, value_name = "PROFILE", default_value = coffer_crypto::derive::DEFAULT_PROFILE)]
     pub(crate) profile: String,
@@ -580,16 +580,16 @@ pub(crate) struct StoreFlags {
     #[command(flatten)]
     pub(crate) etcd: EtcdFlags,
 
-    /// A file of `etcdctl snapshot save`, or the member/snap/db of a stopped member
+    /// Snapshot from `etcdctl snapshot save`, or member/snap/db of a stopped member
     #[arg(long, value_name = "FILE")]
     pub(crate) snapshot: Option<PathBuf>,
 
-    /// Directory of an embedded store. While coffer up uses it, that process is asked in its place
+    /// Directory of an embedded store. If coffer up is using it, that process is queried instead
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
 
-    /// Ask the running coffer API server of the kubeconfig: it reads what it stores, with the keys that
-    /// it uses, and sends no value
+    /// Query the Coffer API server of the kubeconfig. It reads its store with its loaded
+    /// keys and returns no values
     #[arg(long)]
     pub(crate) api_server: bool,
 }
@@ -601,7 +601,7 @@ pub(crate) struct Audit {
     #[command(flatten)]
     pub(crate) store: StoreFlags,
 
-    /// EncryptionConfiguration: every value is opened with its keys
+    /// EncryptionConfiguration whose keys are used to decrypt every value
     #[arg(long, value_name = "FILE", conflicts_with = "api_server")]
     pub(crate) config: Option<PathBuf>,
 
@@ -625,7 +625,7 @@ pub(crate) struct Inspect {
     #[arg(long, value_name = "FILE", group = "store")]
     pub(crate) file: Option<PathBuf>,
 
-    /// EncryptionConfiguration: the value is opened with its keys
+    /// EncryptionConfiguration whose keys are used to decrypt the value
     #[arg(long, value_name = "FILE", conflicts_with = "api_server")]
     pub(crate) config: Option<PathBuf>,
 
@@ -644,27 +644,27 @@ const BACKENDS: [&str; 2] = ["key_file", "transit_address"];
 #[derive(Debug, Clone, Args)]
 #[command(group = clap::ArgGroup::new("backend").required(true).args(BACKENDS))]
 pub(crate) struct KmsPlugin {
-    /// Socket to serve; its directory is made when it is missing
+    /// Socket to listen on; its directory is created if needed
     #[arg(long, value_name = "unix://PATH", default_value = "unix:///run/coffer/kms.sock")]
     pub(crate) listen: String,
 
-    /// File of keys, lines of NAME: BASE64 of 32 bytes; the first one writes. Add a line at the top to rotate; servers notice it within a minute
+    /// Key file, with lines of NAME: BASE64 (32 bytes). The first is the write key: add a line at the top to rotate; servers notice within a minute
     #[arg(long, value_name = "FILE")]
     pub(crate) key_file: Option<PathBuf>,
 
-    /// OpenBao or Vault whose transit engine encrypts
+    /// Address of the OpenBao or Vault transit engine
     #[arg(long, value_name = "URL", requires = "transit_key", requires = "transit_token_file")]
     pub(crate) transit_address: Option<String>,
 
-    /// Name of the key there
+    /// Name of the transit key
     #[arg(long, value_name = "KEY", requires = "transit_address")]
     pub(crate) transit_key: Option<String>,
 
-    /// Where the engine is mounted
+    /// Mount path of the transit engine
     #[arg(long, value_name = "PATH", default_value = "transit")]
     pub(crate) transit_mount: String,
 
-    /// File with the token; read again when the token is refused
+    /// File with the token; reloaded when the token is rejected
     #[arg(long, value_name = "FILE", requires = "transit_address")]
     pub(crate) transit_token_file: Option<PathBuf>,
 
@@ -672,7 +672,7 @@ pub(crate) struct KmsPlugin {
     #[arg(long, value_name = "NAMESPACE", requires = "transit_address")]
     pub(crate) transit_namespace: Option<String>,
 
-    /// Certificate authority of OpenBao or Vault; the system's unless given
+    /// Certificate authority of OpenBao or Vault; defaults to the system roots
     #[arg(long, value_name = "FILE", requires = "transit_address")]
     pub(crate) transit_ca_file: Option<PathBuf>,
 
@@ -685,7 +685,7 @@ pub(crate) struct KmsPlugin {
 #[cfg(feature = "pkcs11")]
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Pkcs11Flags {
-    /// Library of a PKCS#11 token whose key encrypts
+    /// PKCS#11 library of the token that holds the key
     #[arg(long, value_name = "FILE", requires_all = ["pkcs11_token", "pkcs11_key", "pkcs11_pin_file"])]
     pub(crate) pkcs11_module: Option<PathBuf>,
 
@@ -693,11 +693,11 @@ pub(crate) struct Pkcs11Flags {
     #[arg(long, value_name = "LABEL", requires = "pkcs11_module")]
     pub(crate) pkcs11_token: Option<String>,
 
-    /// Label of its AES keys; the one with the largest ID writes. Make another one to rotate
+    /// Label of the AES keys. The largest ID is the write key: create another key to rotate
     #[arg(long, value_name = "LABEL", requires = "pkcs11_module")]
     pub(crate) pkcs11_key: Option<String>,
 
-    /// File with the PIN; one that was refused is not tried again
+    /// File with the PIN; a rejected PIN is not retried
     #[arg(long, value_name = "FILE", requires = "pkcs11_module")]
     pub(crate) pkcs11_pin_file: Option<PathBuf>,
 }
@@ -712,7 +712,7 @@ pub(crate) struct ConfigCommand {
 /// What to do with configuration files.
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum ConfigSubcommand {
-    /// Check files, with the original's exact errors
+    /// Validate files and report kube-apiserver's errors
     Check {
         /// Files with an EncryptionConfiguration or an audit Policy
         #[arg(required = true, value_name = "FILE")]

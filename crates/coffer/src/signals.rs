@@ -25,7 +25,7 @@ impl Signals {
     pub(crate) async fn asked_to_end(&mut self) {
         self.next().await;
         let again = Self::listen();
-        say("coffer: stopping; Ctrl-C again ends it at once");
+        say("coffer: stopping; press Ctrl-C again to exit immediately");
         if let Ok(mut again) = again {
             tokio::spawn(async move {
                 again.next().await;
@@ -50,7 +50,7 @@ pub(crate) fn ended() {
 #[expect(clippy::exit, reason = "whatever still runs is what the user does not want to wait for")]
 fn end_at_once() {
     say(
-        "coffer: ended at once; what was in memory may be left there, the next start on the directory clears it",
+        "coffer: exited immediately; Secret files may remain on the tmpfs until the next start with this directory",
     );
     std::process::exit(i32::from(Exit::Problem as u8));
 }

@@ -45,7 +45,7 @@ impl Vault {
             .header("Content-Type", "application/json")
             .body(json!({"data": data}).to_string().into_bytes())
             .map_err(|_| {
-                Failure::usage("the token or --vault-addr holds characters that a request cannot carry")
+                Failure::usage("the token or --vault-addr contains characters that are invalid in a request")
             })?;
         let answer = self.https.send(request).await.map_err(|error| {
             Failure::unreachable(format!("cannot write to {}: {error}", self.address))
@@ -53,11 +53,11 @@ impl Vault {
         })?;
         match answer.status {
             200 | 204 => Ok(()),
-            403 => Err(Failure::problem(format!("{} refused the token", self.address))
+            403 => Err(Failure::problem(format!("{} rejected the token", self.address))
                 .next("the token must be allowed to write secret/coffer-demo/*")),
             404 => Err(Failure::problem(format!("{} has no KV version 2 engine at secret/", self.address))
                 .next("enable it with: bao secrets enable -path=secret -version=2 kv")),
-            status => Err(Failure::problem(format!("{} answered {status}", self.address))),
+            status => Err(Failure::problem(format!("{} returned status {status}", self.address))),
         }
     }
 }

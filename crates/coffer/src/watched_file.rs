@@ -26,7 +26,7 @@ const MOST_BYTES: u64 = 4 << 20;
 const MOST_LINKS: usize = 40;
 
 /// What is said of a mounted file that another one took the place of.
-const REPLACED: &str = "the file is mounted by itself and was replaced where it comes from, which is not seen here: mount its directory";
+const REPLACED: &str = "the file is a bind mount whose source was replaced, so the new content is not visible: mount its directory";
 
 /// A file on disk.
 pub(crate) struct WatchedFile {
@@ -60,7 +60,7 @@ impl WatchedFile {
         if is_mounted_alone(&file.path) {
             tracing::warn!(
                 file = %file.path.display(),
-                "the file is mounted by itself, so that a new file in its place is not seen here: mount its directory"
+                "the file is a bind mount, so replacing its source has no effect: mount its directory"
             );
         }
         file
@@ -106,7 +106,7 @@ impl WatchedFile {
         });
         watcher
             .map_err(|error| {
-                tracing::warn!(%error, "changes of files are only seen every minute");
+                tracing::warn!(%error, "file notifications are unavailable; polling every minute");
             })
             .ok()
     }

@@ -17,13 +17,13 @@ impl Metrics {
         Self {
             propagation: registry.histogram(
                 "coffer_node_secret_propagation_seconds",
-                "Time from the event about a Secret to the flip of a volume made of it",
+                "Time from a Secret's watch event to the update of its volume",
                 &[],
                 SECONDS,
             ),
             pod_warnings: registry.counter(
                 "coffer_node_pod_warnings_total",
-                "Warnings about what pods ask for, by reason of the event",
+                "Warnings about pod specs, by event reason",
                 &["reason"],
             ),
         }

@@ -53,7 +53,7 @@ pub fn pod_warnings(pod: &Pod) -> Vec<PodWarning> {
                 warnings.push(PodWarning {
                     reason: "SecretVolumeIsReadOnly",
                     message: format!(
-                        "container {:?} asks for a writable volume {:?}: Secret volumes are read-only",
+                        "container {:?} requests a writable volume {:?}: Secret volumes are read-only",
                         container.name, mount.name
                     ),
                 });

@@ -46,7 +46,7 @@ pub(crate) struct Received<'a> {
 impl AuditLog {
     /// A log that counts its events and its failures in `metrics`. A failure fails no request.
     pub fn new(policy: Policy, sink: Sink, clock: Arc<dyn Clock>, metrics: &Registry) -> Self {
-        let events = metrics.counter("apiserver_audit_event_total", "Audit events that were made.", &[]);
+        let events = metrics.counter("apiserver_audit_event_total", "Audit events generated.", &[]);
         let errors =
             metrics.counter("apiserver_audit_error_total", "Audit events that were lost.", &["plugin"]);
         Self { policy, sink, clock, events, errors }

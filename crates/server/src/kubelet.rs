@@ -50,16 +50,16 @@ impl Kubelets {
         let authority_error = |error: &dyn std::fmt::Display| KubeletError::Authority(error.to_string());
         let mut roots = rustls::RootCertStore::empty();
         for certificate in CertificateDer::pem_slice_iter(authority) {
-            let certificate = certificate.map_err(|_| authority_error(&"it is no PEM"))?;
+            let certificate = certificate.map_err(|_| authority_error(&"it is not valid PEM"))?;
             roots.add(certificate).map_err(|error| authority_error(&error))?;
         }
         if roots.is_empty() {
-            return Err(authority_error(&"it holds no certificate"));
+            return Err(authority_error(&"it contains no certificate"));
         }
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate).collect();
-        let chain = chain.map_err(|_| client(&"the certificate is no PEM"))?;
+        let chain = chain.map_err(|_| client(&"the certificate is not valid PEM"))?;
         // What is wrong with a key is not told in detail.
-        let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| client(&"the key is no PEM"))?;
+        let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| client(&"the key is not valid PEM"))?;
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let tls = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
@@ -87,7 +87,7 @@ impl Kubelets {
         let host = found.str_at(&["address"]);
         // A node writes its own address: it must not be able to choose the path at another's kubelet with it.
         if !host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:".contains(&byte)) {
-            return Err(format!("the node's address {} is no host", crate::quote(host)));
+            return Err(format!("the node's address {} is not a valid host", crate::quote(host)));
         }
         Ok(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
     }

@@ -60,7 +60,7 @@ impl Compactor {
                 () = stop.cancelled() => return,
             }
             if let Err(error) = contained(self.round()).await {
-                tracing::warn!(%error, "compaction failed and is tried again in the next round");
+                tracing::warn!(%error, "compaction failed and will be retried at the next interval");
             }
         }
     }

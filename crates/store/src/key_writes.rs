@@ -32,8 +32,8 @@ impl Writes {
             tracing::warn!(
                 key = self.key,
                 writes = count,
-                "an aesgcm key has encrypted more often than is safe for ever: put a new key first in the \
-                 encryption configuration and rewrite what is stored"
+                "an aesgcm key has exceeded its safe number of writes: put a new key first in the \
+                 encryption configuration and run coffer keys migrate"
             );
         }
         used_up

@@ -230,7 +230,7 @@ pub enum KvError {
     #[error("etcdserver: request is too large")]
     TooLarge,
     /// No space is left, or a write or sync failed: nothing was written.
-    #[error("the store refused the write: {0}")]
+    #[error("the store rejected the write: {0}")]
     Refused(String),
     /// No server answered.
     #[error("etcd cluster is unavailable or misconfigured: {0}")]

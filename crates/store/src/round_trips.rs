@@ -142,7 +142,7 @@ fn present(range: &RangeResponse, current: Revision) -> Present {
 }
 
 fn incomplete() -> KvError {
-    KvError::Other("the store has not answered every read of a transaction".to_owned())
+    KvError::Other("the store's transaction response is incomplete".to_owned())
 }
 
 #[cfg(test)]

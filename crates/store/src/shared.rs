@@ -124,7 +124,7 @@ async fn request_while_wanted(progress: Arc<ProgressInner>) {
         };
         for start in starts {
             if let Err(error) = contained(progress.kv.request_progress(&start)).await {
-                tracing::debug!(%error, "progress of watches could not be asked for");
+                tracing::debug!(%error, "the watch progress request failed");
             }
         }
     }

@@ -85,7 +85,7 @@ struct StoredCopy {
 async fn at_rest(client: &Client, namespace: &str, name: &str) -> AtRest {
     let path = format!("/coffer/v1/at-rest?resource=secrets&namespace={namespace}&name={name}");
     let Ok(request) = http::Request::get(path).body(Vec::new()) else {
-        return AtRest::Unknown { why: "the name cannot be asked for".to_owned() };
+        return AtRest::Unknown { why: "the name is invalid".to_owned() };
     };
     match client.request::<StoredCopy>(request).await {
         Ok(copy) if copy.provider == "identity" => AtRest::Plaintext,
@@ -99,12 +99,12 @@ async fn at_rest(client: &Client, namespace: &str, name: &str) -> AtRest {
             AtRest::Unknown { why: "you may not get /coffer/v1/at-rest".to_owned() }
         }
         Err(Error::Api(status)) if status.code == 404 => {
-            AtRest::Unknown { why: "the API server is not coffer's and does not say".to_owned() }
+            AtRest::Unknown { why: "only Coffer's API server reports this".to_owned() }
         }
         Err(Error::Api(status)) => {
-            AtRest::Unknown { why: format!("the API server could not tell: {}", status.message) }
+            AtRest::Unknown { why: format!("the API server returned an error: {}", status.message) }
         }
-        Err(_) => AtRest::Unknown { why: "the API server gave no answer that can be read".to_owned() },
+        Err(_) => AtRest::Unknown { why: "the API server's response could not be decoded".to_owned() },
     }
 }
 

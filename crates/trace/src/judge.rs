@@ -22,7 +22,7 @@ pub(crate) fn broken(life: &Life) -> Vec<String> {
             found.push(format!("secret {}/{} is stored but cannot be read", life.namespace, life.name));
         }
         None => {
-            let elsewhere = if life.source.is_none() { "; -n names another namespace" } else { "" };
+            let elsewhere = if life.source.is_none() { "; use -n to select another namespace" } else { "" };
             found.push(format!("secret {}/{} does not exist{elsewhere}", life.namespace, life.name));
         }
         Some(secret) if secret.deleting => {
@@ -35,13 +35,13 @@ pub(crate) fn broken(life: &Life) -> Vec<String> {
             found.push("the stored copy is plaintext: configure encryption, then rewrite it".to_owned())
         }
         AtRest::Encrypted { provider, key, readable: false, .. } => found.push(format!(
-            "the stored copy is under {provider} key {key}, and no key that the server holds opens it: \
+            "the stored copy is under {provider} key {key}, and none of the server's keys decrypts it: \
              put that key back into the encryption configuration and start the server again"
         )),
         AtRest::Encrypted { key, stale: true, .. } => {
             let (namespace, name) = (&life.namespace, &life.name);
             found.push(format!(
-                "the stored copy is under {key}, which is not the key of new writes; rewrite it: \
+                "the stored copy is under {key}, which is not the write key; rewrite it: \
                  kubectl get secret -n {namespace} {name} -o yaml | kubectl replace -f -"
             ));
         }
@@ -78,7 +78,7 @@ fn rotated(namespace: &str, source: &Source) -> Vec<String> {
             let name = external.trim_start_matches("ExternalSecret/");
             format!(
                 "{external}: {remote} was rotated, not refreshed yet: {} holds version {}, the last sync took {}; \
-                 do not wait for it: kubectl annotate externalsecret -n {namespace} {name} \
+                 to refresh now: kubectl annotate externalsecret -n {namespace} {name} \
                  force-sync=$(date +%s) --overwrite",
                 entry.store, entry.current, entry.version
             )
@@ -173,7 +173,7 @@ mod tests {
     #[test]
     fn a_rotation_that_is_not_refreshed_is_told_once() {
         let told = "ExternalSecret/db: app/db was rotated, not refreshed yet: SecretStore/vault holds version 4, \
-                    the last sync took 3; do not wait for it: kubectl annotate externalsecret -n ns db \
+                    the last sync took 3; to refresh now: kubectl annotate externalsecret -n ns db \
                     force-sync=$(date +%s) --overwrite";
         check_source(vec![entry("3", "3", false)], "", &[]);
         check_source(vec![entry("3", "4", false), entry("3", "4", false)], "", &[told]);
@@ -241,7 +241,7 @@ mod tests {
                     readable: true,
                 };
             },
-            &["the stored copy is under old, which is not the key of new writes; rewrite it: \
+            &["the stored copy is under old, which is not the write key; rewrite it: \
                kubectl get secret -n ns db -o yaml | kubectl replace -f -"],
         );
         check(
@@ -252,7 +252,7 @@ mod tests {
             },
             &[
                 "secret ns/db is stored but cannot be read",
-                "the stored copy is under aesgcm key gone, and no key that the server holds opens it: \
+                "the stored copy is under aesgcm key gone, and none of the server's keys decrypts it: \
                  put that key back into the encryption configuration and start the server again",
             ],
         );

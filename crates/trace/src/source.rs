@@ -21,7 +21,7 @@ const GROUP: &str = "external-secrets.io";
 /// JSON.
 const SOURCE_VERSIONS: &str = "coffer.dev/source-versions";
 /// Until [`ask`] was called.
-const NOT_ASKED: &str = "nobody wanted to know";
+const NOT_ASKED: &str = "not requested";
 
 /// The ExternalSecret that owns a Secret.
 pub(crate) fn owner(secret: &Secret) -> Option<String> {
@@ -214,7 +214,7 @@ async fn connect(client: &Client, namespace: &str, name: &str) -> Result<StoreRe
         Ok(Some(store)) => store,
         Ok(None) => return Err("it does not exist".to_owned()),
         Err(Error::Api(status)) => return Err(status.message),
-        Err(_) => return Err("the API server gave no answer that can be read".to_owned()),
+        Err(_) => return Err("the API server's response could not be decoded".to_owned()),
     };
     let mut store = serde_json::to_value(&store).map_err(|_| "it cannot be read".to_owned())?;
     store["kind"] = Value::from(name.split('/').next().unwrap_or_default());

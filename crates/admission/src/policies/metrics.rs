@@ -22,7 +22,7 @@ impl Checks {
         Self {
             total: registry.counter(
                 "apiserver_mutating_admission_policy_check_total",
-                "Mutations that were tried.",
+                "Mutations attempted.",
                 LABELS,
             ),
             durations: registry.histogram(
@@ -39,7 +39,7 @@ impl Checks {
         Self {
             total: registry.counter(
                 "apiserver_validating_admission_policy_check_total",
-                "Validations that said no or failed, by what was done about it.",
+                "Validations that denied a request or failed, by enforcement action.",
                 LABELS,
             ),
             durations: registry.histogram(

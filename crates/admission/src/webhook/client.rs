@@ -94,7 +94,7 @@ impl WebhookClient {
         let body = Limited::new(response.into_body(), self.answer_limit).collect().await;
         let body = body.map(http_body_util::Collected::to_bytes).map_err(|error| {
             Failure::Answer(if error.is::<http_body_util::LengthLimitError>() {
-                format!("the answer is larger than {} bytes", self.answer_limit)
+                format!("the response is larger than {} bytes", self.answer_limit)
             } else {
                 unreadable("unexpected EOF")
             })
@@ -434,7 +434,7 @@ mod tests {
         hook.answer_limit = 10;
         assert_eq!(
             hook.post(Vec::new().into(), LIMIT).await.expect_err("too large").text,
-            "the answer is larger than 10 bytes"
+            "the response is larger than 10 bytes"
         );
     }
 

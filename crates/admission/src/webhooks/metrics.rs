@@ -47,7 +47,7 @@ impl WebhookMetrics {
         Self {
             durations: registry.histogram(
                 "apiserver_admission_webhook_admission_duration_seconds",
-                "Time from asking a webhook until its answer is taken.",
+                "Duration of admission webhook calls.",
                 &["name", "type", "operation", "rejected"],
                 SECONDS,
             ),
@@ -58,7 +58,7 @@ impl WebhookMetrics {
             ),
             failed_open: registry.counter(
                 "apiserver_admission_webhook_fail_open_count",
-                "Requests that went on although their webhook could not be asked.",
+                "Requests admitted because a webhook failed open.",
                 &["name", "type"],
             ),
             requests: registry.counter(

@@ -58,7 +58,7 @@ impl TokenAuthenticator for BootstrapTokens {
                 }))
             }
             Err(why) => {
-                tracing::info!(namespace = "kube-system", name, why, "bootstrap token refused");
+                tracing::info!(namespace = "kube-system", name, why, "bootstrap token rejected");
                 Ok(None)
             }
         }
@@ -213,7 +213,7 @@ mod tests {
                 assert_eq!(found.is_some(), expected, "{token}");
             }
         });
-        assert!(logs.contains("bootstrap token refused"), "{logs}");
+        assert!(logs.contains("bootstrap token rejected"), "{logs}");
         assert!(!logs.contains("canary"), "{logs}");
     }
 }

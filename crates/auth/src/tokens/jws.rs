@@ -287,7 +287,7 @@ impl SigningKey {
     /// # Errors
     /// When the backend refuses, which no valid key makes it do.
     pub fn sign(&self, claims: &Map<String, Json>) -> Result<zeroize::Zeroizing<String>, KeyError> {
-        const REFUSED: KeyError = KeyError::Rejected("the backend refused to sign");
+        const REFUSED: KeyError = KeyError::Rejected("signing failed");
         let header = format!(r#"{{"alg":"{}","kid":"{}"}}"#, self.public.algorithm(), self.public.id());
         let claims = serde_json::to_vec(claims).map_err(|_| REFUSED)?;
         let mut token = zeroize::Zeroizing::new(format!(

@@ -23,7 +23,7 @@ const ACTING: &[(&[&str], &[&str])] = &[
 
 /// What a flag means to one command, where that is something else than elsewhere.
 const MEANINGS: &[(&[&str], &str, &str)] =
-    &[(&["operator"], "namespace", "Only what is in this namespace; all namespaces unless given")];
+    &[(&["operator"], "namespace", "Watch only this namespace; defaults to all namespaces")];
 
 /// The command line of this process. Ends the process after `--help` and on wrong usage.
 pub(crate) fn parse() -> Cli {

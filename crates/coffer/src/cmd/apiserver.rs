@@ -30,13 +30,13 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
     if flags.etcd.etcd_servers.is_empty() && flags.data_dir.is_none() {
         return Err(Failure::usage("--etcd-servers must be specified")
-            .next("or name a directory for the embedded store with --data-dir"));
+            .next("or set --data-dir to use the embedded store"));
     }
     if flags.encryption_provider_config_automatic_reload && flags.encryption_provider_config.is_none() {
         return Err(Failure::usage(
             "--encryption-provider-config-automatic-reload must be set with --encryption-provider-config",
         )
-        .next("name the file to reload with --encryption-provider-config"));
+        .next("specify the file to reload with --encryption-provider-config"));
     }
     flags.data_dir.as_deref().map_or(Ok(()), refuse_directory_of_up)?;
     let security = security(flags)?;
@@ -122,14 +122,14 @@ fn refused(flags: &Apiserver, error: &StartError) -> Failure {
     let shown = |file: Option<&PathBuf>| file.map(|file| file.display().to_string()).unwrap_or_default();
     match error {
         SecurityError::ClientCa(_) => failure.next(format!(
-            "--client-ca-file {} must hold PEM certificates",
+            "--client-ca-file {} must contain PEM certificates",
             shown(flags.client_ca_file.as_ref())
         )),
         SecurityError::ServiceAccountKey(_) => {
             let verifying: Vec<String> =
                 flags.service_account_key_file.iter().map(|file| file.display().to_string()).collect();
             failure.next(format!(
-                "--service-account-signing-key-file {} must hold a private key in PEM, \
+                "--service-account-signing-key-file {} must contain a private key in PEM, \
                  --service-account-key-file {} public or private keys",
                 flags.service_account_signing_key_file.display(),
                 verifying.join(", ")
@@ -139,7 +139,7 @@ fn refused(flags: &Apiserver, error: &StartError) -> Failure {
             "the lines of --token-auth-file {} must be: token,user,uid,\"group,group\"",
             shown(flags.token_auth_file.as_ref())
         )),
-        SecurityError::NoIssuer => failure.next("name one with --service-account-issuer"),
+        SecurityError::NoIssuer => failure.next("specify one with --service-account-issuer"),
         _ => failure,
     }
 }
@@ -160,7 +160,7 @@ fn kubelets(flags: &Apiserver) -> Result<Option<Kubelets>, Failure> {
         flags.kubelet_preferred_address_types.clone(),
     );
     made.map(Some).map_err(|error| {
-        Failure::problem(error).next("the three files of --kubelet-client-certificate, --kubelet-client-key and --kubelet-certificate-authority must hold PEM")
+        Failure::problem(error).next("the three files of --kubelet-client-certificate, --kubelet-client-key and --kubelet-certificate-authority must contain PEM")
     })
 }
 

@@ -36,15 +36,15 @@ pub(crate) async fn run(global: &Global, flags: &Audit) -> Result<Exit, Failure>
     };
     if report.copies.is_empty() {
         return Err(Failure::unreachable(format!(
-            "nothing is stored below {}",
+            "nothing is stored under {}",
             flags.store.etcd.etcd_prefix
         ))
-        .next("name the API server's store, and its prefix with --etcd-prefix"));
+        .next("specify the API server's store, and its prefix with --etcd-prefix"));
     }
     let one_etcd = flags.store.snapshot.is_some() || !flags.store.etcd.etcd_servers.is_empty();
     if one_etcd && report.copies.iter().all(|copies| copies.resource != "secrets") {
         say(
-            "coffer: warning: this etcd holds no Secret\n  if the server has --etcd-servers-overrides, audit each of its etcds",
+            "coffer: warning: this etcd contains no Secrets\n  if the server has --etcd-servers-overrides, audit each of its etcds",
         );
     }
     let text = match global.output {
@@ -87,7 +87,7 @@ async fn of_store(kv: &dyn Kv, auditor: &Auditor) -> Result<Report, Failure> {
     let mut progress = Progress::items("reading");
     live::audit(&[kv], auditor, &mut |done, total| progress.show(done, total))
         .await
-        .map_err(|error| Failure::unreachable(format!("the store did not answer: {error}")))
+        .map_err(|error| Failure::unreachable(format!("the store did not respond: {error}")))
 }
 
 /// A running server audits its own store, and tells how far it is.
@@ -105,7 +105,8 @@ async fn of_server(server: &Server) -> Result<Report, Failure> {
             Line::Failed(why) => return Err(Failure::unreachable(format!("{url}: {why}"))),
         }
     }
-    Err(Failure::unreachable(format!("{url} ended before its audit did")).next("run it again"))
+    Err(Failure::unreachable(format!("{url} closed the connection before the audit finished"))
+        .next("run it again"))
 }
 
 #[cfg(test)]
@@ -147,20 +148,24 @@ mod tests {
         let progress = line(&Line::Progress { done: 1, total: 2 });
         let whole = format!("{progress}{progress}{}", line(&Line::Report(report.clone())));
         assert_eq!(told(LINES, &whole).await, Ok(report));
-        let failed = line(&Line::Failed("the store has not answered for 60 s".to_owned()));
+        let failed = line(&Line::Failed("the store has not responded for 60 s".to_owned()));
         for (head, body, expected) in [
-            (LINES, format!("{progress}{failed}"), "URL: the store has not answered for 60 s"),
-            (LINES, progress, "URL ended before its audit did\n  run it again"),
-            (LINES, "{\"revision\":7}\n".to_owned(), "URL answers as another version of coffer does"),
+            (LINES, format!("{progress}{failed}"), "URL: the store has not responded for 60 s"),
+            (LINES, progress, "URL closed the connection before the audit finished\n  run it again"),
+            (
+                LINES,
+                "{\"revision\":7}\n".to_owned(),
+                "URL returned a response from an incompatible version of Coffer",
+            ),
             (
                 "429 Too Many Requests\r\ncontent-type: application/json\r\nretry-after: 5",
                 serde_json::json!({
                     "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
-                    "message": "an audit is running already", "reason": "TooManyRequests",
+                    "message": "an audit is already running", "reason": "TooManyRequests",
                     "details": {"retryAfterSeconds": 5}, "code": 429,
                 })
                 .to_string(),
-                "URL refused: an audit is running already\n  run it again in 5 s",
+                "URL refused: an audit is already running\n  run it again in 5 s",
             ),
         ] {
             assert_eq!(told(head, &body).await, Err(expected.to_owned()));

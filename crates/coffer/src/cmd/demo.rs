@@ -50,7 +50,7 @@ pub(crate) async fn run(global: &Global, flags: &Demo) -> Result<Exit, Failure> 
         etcd: EtcdFlags { etcd_prefix: "/registry".to_owned(), ..EtcdFlags::default() },
         node_name: NODE.to_owned(),
     };
-    let interrupted = || Failure::problem("interrupted before the show was over");
+    let interrupted = || Failure::problem("interrupted before the demo finished");
     let chain = match Chain::start_unless_asked_to_end(options, &mut signals).await {
         Ok(Some(chain)) => chain,
         ended => {
@@ -65,7 +65,7 @@ pub(crate) async fn run(global: &Global, flags: &Demo) -> Result<Exit, Failure> 
         () = signals.asked_to_end() => Err(interrupted()),
     };
     if outcome.is_ok() && !flags.once {
-        show.step("It stays up for you until Ctrl-C")?;
+        show.step("The server keeps running until Ctrl-C")?;
         show.line(&format!("export KUBECONFIG={}", chain.kubeconfig.display()))?;
         show.line("kubectl get secret,externalsecret,pod")?;
         show.line("kubectl get secret db -o jsonpath='{.data.password}' | base64 -d")?;
@@ -95,7 +95,7 @@ async fn story(
     remote.install_store(client).await?;
     apply(client, "external-secrets.io", "v1", "ExternalSecret", "externalsecrets", external_secret())
         .await?;
-    show.line("ExternalSecret db asks for it; pod web mounts it and takes it as an environment variable")?;
+    show.line("ExternalSecret db syncs it; pod web mounts it and reads it as an environment variable")?;
     let pods: Api<Pod> = Api::namespaced(client.clone(), NAMESPACE);
     let pod: Pod = serde_json::from_value(pod()).map_err(Failure::problem)?;
     let pod = pods.create(&Default::default(), &pod).await.map_err(|error| refused("the pod", &error))?;
@@ -139,7 +139,7 @@ async fn story(
     }
     let encoded = read_secret(client).await?;
     if encoded.expose() != b"correct-horse-2" {
-        return Err(Failure::problem("the API server gives another value than the file holds"));
+        return Err(Failure::problem("the API server and the file have different values"));
     }
     show.line("")?;
     show.line("Every step held.")
@@ -274,15 +274,13 @@ fn is_missing(error: &kube::Error) -> bool {
 
 fn refused(what: &str, error: &kube::Error) -> Failure {
     match error {
-        kube::Error::Api(status) => Failure::problem(format!("{what} was refused: {}", status.message)),
+        kube::Error::Api(status) => Failure::problem(format!("{what} was rejected: {}", status.message)),
         other => Failure::problem(format!("{what} was not written: {other}")),
     }
 }
 
 async fn life(client: &Client, ask: Ask) -> Result<coffer_trace::Life, Failure> {
-    gather::life(client, NAMESPACE, "db", ask)
-        .await
-        .map_err(|error| refused("reading the Secret's life", &error))
+    gather::life(client, NAMESPACE, "db", ask).await.map_err(|error| refused("tracing the Secret", &error))
 }
 
 /// The node tells where the file is.
@@ -349,7 +347,7 @@ fn too_slow(what: &str, last: &str) -> Failure {
 fn read_token(file: &Path) -> Result<SecretBytes, Failure> {
     let text = std::fs::read(file).map_err(|error| {
         Failure::unreachable(format!("cannot read the token file {}: {error}", file.display()))
-            .next("name a readable file with --vault-token-file")
+            .next("specify a readable file with --vault-token-file")
     })?;
     let token = SecretBytes::new(text);
     let trimmed = token.expose().trim_ascii();
@@ -380,12 +378,12 @@ impl Fresh {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             Err(error) => {
                 return Err(Failure::problem(format!("cannot use {}: {error}", path.display()))
-                    .next("name an empty directory, or one that does not exist, with --data-dir"));
+                    .next("specify an empty directory, or one that does not exist, with --data-dir"));
             }
             Ok(mut entries) => {
                 if entries.next().is_some() {
                     return Err(Failure::usage(format!("{} is not empty", path.display())).next(
-                        "the demo wants a fresh directory; to go on with this one run: coffer up --data-dir DIR",
+                        "the demo needs an empty directory; to keep using this one, run: coffer up --data-dir DIR",
                     ));
                 }
             }

@@ -24,7 +24,7 @@ pub(crate) fn man(words: &[String]) -> Result<Exit, Failure> {
         command = found.ok_or_else(|| {
             let failure = Failure::usage(format!("there is no command {:?}", words.join(" ")));
             match names.as_slice() {
-                [] => failure.next(format!("{} has no commands below it", command.get_name())),
+                [] => failure.next(format!("{} has no subcommands", command.get_name())),
                 names => failure.next(format!("there are: {}", names.join(", "))),
             }
         })?;
@@ -32,7 +32,7 @@ pub(crate) fn man(words: &[String]) -> Result<Exit, Failure> {
     let mut page = Vec::new();
     clap_mangen::Man::new(command)
         .render(&mut page)
-        .map_err(|error| Failure::problem(format!("cannot make the manual page: {error}")))?;
+        .map_err(|error| Failure::problem(format!("cannot generate the manual page: {error}")))?;
     put(&String::from_utf8_lossy(&page))?;
     Ok(Exit::Done)
 }

@@ -31,8 +31,8 @@ pub(crate) async fn run(global: &Global, flags: &Inspect) -> Result<Exit, Failur
     let value = match &flags.file {
         Some(file) => from_file(file)?,
         None if etcd_key.is_empty() => {
-            return Err(Failure::usage("no key is named")
-                .next("name one: coffer inspect /registry/secrets/NAMESPACE/NAME --etcd-servers URL"));
+            return Err(Failure::usage("no etcd key was specified")
+                .next("for example: coffer inspect /registry/secrets/NAMESPACE/NAME --etcd-servers URL"));
         }
         None => match &flags.store.snapshot {
             Some(file) => from_snapshot(file, &etcd_key).await?,
@@ -56,18 +56,18 @@ pub(crate) async fn run(global: &Global, flags: &Inspect) -> Result<Exit, Failur
             value.value.strip_suffix(b"\n").map(|shorter| Stored { value: shorter, ..value });
         if without_line_feed.is_some_and(|shorter| explain(&shorter).is_ok_and(|(it, _)| it.readable())) {
             say(
-                "coffer: it opens without the line feed at its end, which etcdctl adds\n  take it off: head -c -1",
+                "coffer: the value decrypts without the trailing newline that etcdctl adds\n  remove it with: head -c -1",
             );
         } else if etcd_key.is_empty() {
             say(
-                "coffer: aesgcm and KMS open a value under its key in etcd only\n  name it: /registry/secrets/NAMESPACE/NAME",
+                "coffer: aesgcm and KMS need the value's etcd key to decrypt it\n  specify it: /registry/secrets/NAMESPACE/NAME",
             );
         }
     }
     if flags.reveal && explained.readable() {
         let Some(plain) = plain else {
-            return Err(Failure::usage("the value is encrypted, and no key is at hand")
-                .next("name the EncryptionConfiguration with its keys: --config FILE"));
+            return Err(Failure::usage("the value is encrypted, and no key is available")
+                .next("specify the EncryptionConfiguration that has its key: --config FILE"));
         };
         // What is no object is given as it is.
         put_secret(&reveal(&plain).unwrap_or(plain))?;
@@ -95,28 +95,28 @@ fn from_file(file: &Path) -> Result<Vec<u8>, Failure> {
     };
     read.map_err(|error| {
         Failure::unreachable(format!("cannot read {}: {error}", file.display()))
-            .next("name a file with the raw value, or - for standard input")
+            .next("specify a file with the raw value, or - for standard input")
     })?;
     Ok(value)
 }
 
 fn missing(etcd_key: &str) -> Failure {
     Failure::unreachable(format!("{etcd_key} is not in the store"))
-        .next("list what is there with: coffer audit, or: etcdctl get --prefix --keys-only /registry/")
+        .next("list the stored keys with: coffer audit, or: etcdctl get --prefix --keys-only /registry/")
 }
 
 async fn from_store(kv: &dyn Kv, etcd_key: &str) -> Result<Vec<u8>, Failure> {
     let request = RangeRequest { start: Bytes::from(etcd_key.to_owned()), ..RangeRequest::default() };
     let found = kv.range(request).await;
-    let found = found.map_err(|error| Failure::unreachable(format!("the store did not answer: {error}")))?;
+    let found = found.map_err(|error| Failure::unreachable(format!("the store did not respond: {error}")))?;
     found.items.into_iter().next().map(|item| item.value.to_vec()).ok_or_else(|| missing(etcd_key))
 }
 
 async fn from_server(server: &Server, flags: &Inspect, etcd_key: &str) -> Result<Explained, Failure> {
     stored::refuse_keys(flags.config.as_deref())?;
     if flags.reveal {
-        return Err(Failure::usage("a running server tells about values and shows none")
-            .next("ask it for the object: kubectl get secret NAME -o yaml, or end the server first"));
+        return Err(Failure::usage("a running server does not reveal stored values")
+            .next("get the object: kubectl get secret NAME -o yaml, or stop the server first"));
     }
     let mut path = format!("{INSPECT}?key=");
     percent_encode(etcd_key, &mut path);

@@ -24,14 +24,16 @@ pub(crate) async fn run(flags: &KmsPlugin) -> Result<Exit, Failure> {
         Failure::usage(format!("--listen: {error}")).next("write it as: --listen unix:///run/coffer/kms.sock")
     })?;
     if !path.starts_with('/') {
-        return Err(Failure::usage(format!("--listen {:?} names no path", flags.listen))
+        return Err(Failure::usage(format!("--listen {:?} has no path", flags.listen))
             .next("write it as: --listen unix:///run/coffer/kms.sock"));
     }
     let backend = backend(flags, &random).await?;
     let key = try_out(&*backend, &*random).await?;
     let (listener, socket) = Socket::bind(path.as_ref()).map_err(|error| match error {
-        SocketError::InUse(_) => Failure::problem(&error).next("stop it, or name another path with --listen"),
-        _ => Failure::problem(&error).next("name another path with --listen"),
+        SocketError::InUse(_) => {
+            Failure::problem(&error).next("stop it, or specify another path with --listen")
+        }
+        _ => Failure::problem(&error).next("specify another path with --listen"),
     })?;
     let stop = CancellationToken::new();
     let serving = tokio::spawn(serve(listener, backend, stop.clone()));
@@ -49,12 +51,12 @@ async fn backend(flags: &KmsPlugin, random: &Arc<dyn Random>) -> Result<Arc<dyn 
     if let Some(file) = &flags.key_file {
         let keys = LocalKeys::open(file, random.clone()).map_err(|error| match &error {
             KeyFileError::Unreadable { .. } => Failure::unreachable(&error)
-                .next("name a file that is there and that this user may read with --key-file"),
+                .next("specify a readable file with --key-file"),
             KeyFileError::Open { file, .. } => {
                 Failure::problem(&error).next(format!("type: chmod 600 {file}"))
             }
             KeyFileError::Wrong { .. } => Failure::problem(&error).next(
-                "its lines are NAME: BASE64, the first one writes; make a key with: openssl rand -base64 32",
+                "its lines are NAME: BASE64, the first is the write key; generate a key with: openssl rand -base64 32",
             ),
         })?;
         return Ok(Arc::new(keys));
@@ -66,8 +68,8 @@ async fn backend(flags: &KmsPlugin, random: &Arc<dyn Random>) -> Result<Arc<dyn 
     let (Some(address), Some(key), Some(token_file)) =
         (&flags.transit_address, &flags.transit_key, &flags.transit_token_file)
     else {
-        return Err(Failure::usage("no backend is named").next(
-            "name one with --key-file, or with --transit-address, --transit-key and --transit-token-file",
+        return Err(Failure::usage("no backend was specified").next(
+            "specify one with --key-file, or with --transit-address, --transit-key and --transit-token-file",
         ));
     };
     let authority = match &flags.transit_ca_file {
@@ -132,7 +134,7 @@ async fn try_out(backend: &dyn Backend, random: &dyn Random) -> Result<String, F
     let encrypted = backend.encrypt(&probe).await.map_err(|error| refused(&error))?;
     let decrypted = backend.decrypt(&encrypted).await.map_err(|error| refused(&error))?;
     if decrypted != probe {
-        return Err(Failure::problem("the backend decrypts to something else than was encrypted"));
+        return Err(Failure::problem("the backend failed an encrypt and decrypt round trip"));
     }
     Ok(key)
 }
@@ -143,10 +145,10 @@ fn refused(error: &BackendError) -> Failure {
             "the token must be allowed to read MOUNT/keys/KEY and to update MOUNT/encrypt/KEY and MOUNT/decrypt/KEY",
         ),
         BackendError::Unavailable(_) => {
-            Failure::unreachable(error).next("start it, or name another with --transit-address")
+            Failure::unreachable(error).next("start it, or specify another with --transit-address")
         }
         BackendError::NoSuchKey(_) => {
-            Failure::problem(error).next("name a key that is there, or make one with: bao write -f MOUNT/keys/KEY")
+            Failure::problem(error).next("specify an existing key, or create one with: bao write -f MOUNT/keys/KEY")
         }
         BackendError::Invalid(_) => Failure::problem(error),
     }

@@ -35,7 +35,7 @@ pub(crate) async fn run(global: &Global, flags: &Node) -> Result<Exit, Failure> 
     let told = async {
         if let Ok(place) = place.await {
             let (root, place) = (root.display(), place.describe());
-            say(&format!("coffer: node {name} works for {url} until Ctrl-C; -v says what it does"));
+            say(&format!("coffer: node {name} works for {url} until Ctrl-C; use -v for details"));
             say(&format!("  its root directory is {root}; Secret volumes are {place}"));
         }
         std::future::pending::<()>().await;
@@ -117,11 +117,12 @@ pub(crate) fn failure(url: &str, error: &NodeError) -> Failure {
     let kube::Error::Api(status) = &**error else { return client::unreachable(url, error) };
     let refused = Failure::problem(format!("cannot register node {node} at {url}: {}", status.message));
     match status.code {
-        401 => refused
-            .next("the server does not accept the kubeconfig's credentials: name another with --kubeconfig"),
+        401 => refused.next(
+            "the server does not accept the kubeconfig's credentials: specify another with --kubeconfig",
+        ),
         403 => refused.next(format!(
             "act as this node (user system:node:{node} in the group system:nodes), \
-             or name the node that this user is with --hostname-override"
+             or set this user's node name with --hostname-override"
         )),
         _ => refused,
     }

@@ -55,8 +55,9 @@ fn existing(directory: &Path) -> Result<PathBuf, Failure> {
         .into_iter()
         .find(|candidate| candidate.join(DATA_FILE).is_file());
     found.ok_or_else(|| {
-        Failure::unreachable(format!("{} holds no embedded store", directory.display()))
-            .next("name the --data-dir of coffer up or coffer apiserver; of one that runs on etcd, its --etcd-servers")
+        Failure::unreachable(format!("{} contains no embedded store", directory.display())).next(
+            "specify the --data-dir of coffer up or coffer apiserver, or --etcd-servers if it uses etcd",
+        )
     })
 }
 
@@ -65,7 +66,7 @@ async fn holder(global: &Global, store: &Path, locked: &OpenError) -> Result<Ser
     let kubeconfig = store.join("..").join(data_dir::KUBECONFIG);
     if !kubeconfig.is_file() {
         return Err(Failure::unreachable(locked)
-            .next("or ask that process: add --api-server --kubeconfig FILE in the place of --data-dir"));
+            .next("or query that process: use --api-server --kubeconfig FILE instead of --data-dir"));
     }
     connect(&Global { kubeconfig: Some(kubeconfig), context: None, ..global.clone() }).await
 }
@@ -82,10 +83,8 @@ async fn connect(global: &Global) -> Result<Server, Failure> {
 pub(super) fn refuse_keys(config: Option<&Path>) -> Result<(), Failure> {
     match config {
         None => Ok(()),
-        Some(_) => Err(Failure::usage(
-            "a running server judges with the keys that it uses, not with those of --config",
-        )
-        .next("leave --config out, or end the server first")),
+        Some(_) => Err(Failure::usage("a running server uses its loaded keys, not those of --config")
+            .next("omit --config, or stop the server first")),
     }
 }
 
@@ -101,8 +100,8 @@ pub(super) async fn configured_resources(server: &Server) -> Vec<String> {
     let Ok(shown) = ask::<serde_json::Value>(server, in_use::PATH).await else { return Vec::new() };
     if shown["same"] == false {
         say(&format!(
-            "coffer: warning: {} does not use what its encryption configuration holds now\n  \
-             its log says why",
+            "coffer: warning: {} has not loaded its current encryption configuration\n  \
+             see its log for the cause",
             server.url
         ));
     }
@@ -115,10 +114,10 @@ pub(super) async fn configured_resources(server: &Server) -> Vec<String> {
 pub(super) fn not_told(server: &Server, error: &kube::Error) -> Failure {
     match error {
         kube::Error::Api(status) if status.code == 404 => Failure::unreachable(format!(
-            "{} is no coffer API server: it does not tell what it stores",
+            "{} is not a Coffer API server: it has no storage audit endpoint",
             server.url
         ))
-        .next("name its etcd: --etcd-servers URL"),
+        .next("specify its etcd: --etcd-servers URL"),
         kube::Error::Api(status) if status.code == 429 => {
             let seconds = status.details.as_ref().map_or(0, |details| details.retry_after_seconds);
             client::unreachable(&server.url, error).next(format!("run it again in {} s", seconds.max(1)))
@@ -130,11 +129,11 @@ pub(super) fn not_told(server: &Server, error: &kube::Error) -> Failure {
 
 /// An answer in a form that is not known here.
 pub(super) fn other_version(server: &Server) -> Failure {
-    Failure::unreachable(format!("{} answers as another version of coffer does", server.url))
+    Failure::unreachable(format!("{} returned a response from an incompatible version of Coffer", server.url))
 }
 
 /// A file that is no snapshot, or cannot be read as one.
 pub(super) fn bad_snapshot(file: &Path, error: &dyn std::fmt::Display) -> Failure {
     Failure::unreachable(format!("--snapshot {}: {error}", file.display()))
-        .next("name a file of: etcdctl snapshot save FILE")
+        .next("specify a file written by: etcdctl snapshot save FILE")
 }

@@ -120,7 +120,7 @@ impl Chain {
         let files = data.pki(clock.now(), vec![address.ip().to_string()])?;
         let kubeconfig = data.write_kubeconfig(&files, address)?;
         let file = |name: &str| {
-            files.get(name).cloned().ok_or_else(|| Failure::problem(format!("pki/{name} was not made")))
+            files.get(name).cloned().ok_or_else(|| Failure::problem(format!("pki/{name} was not created")))
         };
         let (ca, account_key) = (file("ca.crt")?, file("service-account.key")?);
         let control_plane = ControlPlane::start(ServerOptions {
@@ -137,7 +137,7 @@ clusters: Clusters::one(kv),
         .map_err(|error| match error {
             StartError::Prefix(error) => Failure::usage(format!("--etcd-prefix: {error}")),
             StartError::Security(error) => Failure::problem(format!("{}: {error}", data.pki_path().display()))
-                .next("restore that directory from a backup, or move it away: then new keys are made, and tokens and kubeconfigs of before are void"),
+                .next("restore that directory from a backup, or move it away: new keys are then generated, which invalidates existing tokens and kubeconfigs"),
         })?;
         let certificate =
             certificate::from_pem("pki/server.crt", file("server.crt")?.expose(), &file("server.key")?)?;
@@ -195,8 +195,8 @@ clusters: Clusters::one(kv),
     pub(crate) async fn part_ended(&mut self) -> Failure {
         match self.parts.join_next().await {
             Some(Ok(Err(failure))) => failure,
-            Some(Err(_)) => Failure::problem("a part of the chain stopped"),
-            Some(Ok(Ok(()))) | None => Failure::problem("a part of the chain ended by itself"),
+            Some(Err(_)) => Failure::problem("a component stopped"),
+            Some(Ok(Ok(()))) | None => Failure::problem("a component exited unexpectedly"),
         }
     }
 

@@ -101,13 +101,16 @@ impl Watched {
     async fn new(path: &Path) -> Result<Self, Failure> {
         let cannot_read = |error: &str| {
             Failure::unreachable(format!("cannot read {}: {error}", path.display()))
-                .next("name the directory of a mounted volume, or a file in one")
+                .next("specify the directory of a mounted volume, or a file in one")
         };
         let is_directory = std::fs::metadata(path).map_err(|error| cannot_read(&error.to_string()))?.is_dir();
         let link = path.join(DATA);
         if is_directory && std::fs::read_link(&link).is_err() {
-            return Err(Failure::usage(format!("{} is a directory and no mounted volume", path.display()))
-                .next("name a volume, which has a link ..data, or a file"));
+            return Err(Failure::usage(format!(
+                "{} is a directory but not a mounted volume",
+                path.display()
+            ))
+            .next("specify a file, or a volume (which has a ..data symlink)"));
         }
         let file = WatchedFile::new(if is_directory { &link } else { path });
         let seen = look(&file, is_directory.then_some(link.as_path())).await;
@@ -153,14 +156,14 @@ fn find(program: &OsString) -> Result<(), Failure> {
     }
     let name = program.to_string_lossy();
     Err(Failure::unreachable(format!("cannot run {name}: there is no such program"))
-        .next("name one after --, by its path or as it is found in $PATH"))
+        .next("after --, specify a path or a program in $PATH"))
 }
 
 /// Runs the command to its end; that it fails is told and changes nothing. Whether to go on.
 async fn execute(program: &OsString, arguments: &[OsString], signals: &mut Signals) -> Result<bool, Failure> {
     let name = program.to_string_lossy();
     let cannot_run = |error: std::io::Error| {
-        Failure::unreachable(format!("cannot run {name}: {error}")).next("name a program after --")
+        Failure::unreachable(format!("cannot run {name}: {error}")).next("specify a program after --")
     };
     let mut command = tokio::process::Command::new(program);
     let mut child = command.args(arguments).stdin(Stdio::null()).spawn().map_err(cannot_run)?;

@@ -41,7 +41,7 @@ async fn answer(
     let (group, resource) = (parameter("group"), parameter("resource"));
     let (namespace, name) = (parameter("namespace"), parameter("name"));
     if resource != "secrets" || !group.is_empty() {
-        return Err(Status::bad_request("resource: only \"secrets\" can be asked for"));
+        return Err(Status::bad_request("resource: only \"secrets\" is supported"));
     }
     let place = Place { prefix, resource: &resource, namespace: &namespace, name: &name };
     let copy = stored_copy(kv, transformers, place).await.map_err(|error| match error {

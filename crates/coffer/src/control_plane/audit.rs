@@ -104,7 +104,7 @@ impl Audits {
 }
 
 fn busy() -> Status {
-    Status::new(429, "TooManyRequests", "an audit is running already, and there is one at a time")
+    Status::new(429, "TooManyRequests", "an audit is already running; only one can run at a time")
         .retry_after(COME_AGAIN)
 }
 
@@ -142,7 +142,7 @@ impl Running {
             let goes_on = tokio::select! {
                 changed = self.told.changed() => changed.is_ok(),
                 () = self.clock.sleep(STALLED) => {
-                    let text = format!("the store has not answered for {} s", STALLED.as_secs());
+                    let text = format!("the store has not responded for {} s", STALLED.as_secs());
                     return Some((Line::Failed(text), None));
                 }
             };
@@ -158,7 +158,7 @@ impl Running {
         }
         let last = match self.audit.await {
             Ok(Some(Ok(report))) => Line::Report(report),
-            Ok(Some(Err(error))) => Line::Failed(format!("the store did not answer: {error}")),
+            Ok(Some(Err(error))) => Line::Failed(format!("the store did not respond: {error}")),
             Ok(None) | Err(_) => Line::Failed("the audit stopped".to_owned()),
         };
         Some((last, None))
@@ -243,7 +243,7 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(5)).await;
             world.clock.advance(STALLED / 4);
         }
-        let text = "the store has not answered for 60 s".to_owned();
+        let text = "the store has not responded for 60 s".to_owned();
         assert_eq!(stalled.await.expect("no panic"), Some(Line::Failed(text)));
         free_again(&world).await;
     }
@@ -255,7 +255,7 @@ mod tests {
         for _ in 0..3 {
             let busy = world.ask().await.err().expect("busy");
             assert_eq!((busy.code, &*busy.reason), (429, "TooManyRequests"));
-            assert_eq!(busy.message, "an audit is running already, and there is one at a time");
+            assert_eq!(busy.message, "an audit is already running; only one can run at a time");
             assert_eq!(busy.details.expect("details").retry_after_seconds, COME_AGAIN);
         }
         world.pages.leave.add_permits(3);

@@ -19,12 +19,13 @@ pub(crate) fn open(flags: &AuditLogFlags) -> Result<Option<(Policy, Sink)>, Fail
         return Ok(None);
     };
     let policy = Policy::parse(&store::read("--audit-policy-file", policy)?).map_err(|why| {
-        Failure::problem(format!("loading audit policy file: {why}: from file {}", policy.display()))
-            .next("the least is: {apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata}]}")
+        Failure::problem(format!("loading audit policy file: {why}: from file {}", policy.display())).next(
+            "a minimal policy is: {apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata}]}",
+        )
     })?;
     if policy.asks_for_bodies() {
         say(
-            "coffer: the audit log holds no bodies: the levels Request and RequestResponse are logged as Metadata",
+            "coffer: the audit log contains no bodies: the levels Request and RequestResponse are logged as Metadata",
         );
     }
     Ok(Some((policy, sink(log)?)))
@@ -36,7 +37,7 @@ fn sink(log: &Path) -> Result<Sink, Failure> {
     }
     let file = OpenOptions::new().append(true).create(true).mode(0o600).open(log).map_err(|error| {
         Failure::unreachable(format!("--audit-log-path {}: {error}", log.display()))
-            .next("name a file in a directory that exists and can be written")
+            .next("specify a file in an existing, writable directory")
     })?;
     // A pipe mixes long lines that are written together.
     let file = parking_lot::Mutex::new(file);

@@ -23,7 +23,7 @@ pub(crate) fn from_pem(
         .collect::<Result<_, _>>()
         .map_err(|error| refused(error.to_string()))?;
     if chain.is_empty() {
-        return Err(refused("there is no certificate in it".to_owned()));
+        return Err(refused("it contains no certificate".to_owned()));
     }
     // The parser's errors could quote the key.
     let key = PrivateKeyDer::from_pem_slice(key.expose())

@@ -40,7 +40,8 @@ impl DataDir {
                 }
                 _ => "give this user write access, or choose another with --data-dir",
             };
-            Failure::problem(format!("cannot make the data directory {}: {error}", path.display())).next(next)
+            Failure::problem(format!("cannot create the data directory {}: {error}", path.display()))
+                .next(next)
         })?;
         // Absolute, so that the kubeconfig's path works from everywhere.
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
@@ -115,7 +116,7 @@ impl DataDir {
             .next("restore the file from a backup; without it the Secrets cannot be read"));
         }
         let text = coffer_config::encryption::generate(&ENCRYPTED, random)
-            .map_err(|error| Failure::problem(format!("cannot make an encryption key: {error}")))?;
+            .map_err(|error| Failure::problem(format!("cannot generate an encryption key: {error}")))?;
         write_private(&path, text.expose())?;
         Ok(true)
     }
@@ -128,8 +129,9 @@ impl DataDir {
 
     /// Writes the admin's kubeconfig for a server at `address`.
     pub(crate) fn write_kubeconfig(&self, files: &Files, address: SocketAddr) -> Result<PathBuf, Failure> {
-        let file =
-            |name: &str| files.get(name).ok_or_else(|| Failure::problem(format!("pki/{name} was not made")));
+        let file = |name: &str| {
+            files.get(name).ok_or_else(|| Failure::problem(format!("pki/{name} was not created")))
+        };
         let text = pki::kubeconfig(
             &format!("https://{address}"),
             file("ca.crt")?.expose(),
@@ -144,7 +146,7 @@ impl DataDir {
 
 fn make_private(path: &Path) -> Result<(), Failure> {
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|error| {
-        Failure::problem(format!("cannot make {}: {error}", path.display()))
+        Failure::problem(format!("cannot create {}: {error}", path.display()))
             .next("give this user write access, or choose another directory with --data-dir")
     })
 }
@@ -240,7 +242,7 @@ mod tests {
         let file = base.path().join("file");
         std::fs::write(&file, "").expect("written");
         let failure = DataDir::open(&file.join("d")).err().expect("not a directory");
-        assert!(failure.message.contains("cannot make the data directory"), "{failure}");
+        assert!(failure.message.contains("cannot create the data directory"), "{failure}");
         assert!(failure.next.contains("--data-dir"));
     }
 }

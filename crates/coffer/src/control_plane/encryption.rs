@@ -42,7 +42,7 @@ impl FeatureGates {
                     return Err(Failure::usage(format!(
                         "--feature-gates: unrecognized feature gate: {other}"
                     ))
-                    .next("the gates here are: KMSv1"));
+                    .next("supported gates: KMSv1"));
                 }
             }
         }
@@ -148,8 +148,8 @@ async fn load(flag: &str, file: &Path, loader: &Loader) -> Result<InUse, Failure
 /// Fails when a plugin is not well: else every value of it would be called undecryptable.
 pub(crate) async fn require_plugins(loaded: &InUse, file: &Path) -> Result<(), Failure> {
     loaded.check_plugins().await.map_err(|why| {
-        Failure::unreachable(format!("a KMS plugin of {} is not well: {why}", file.display()))
-            .next("start it on the socket that its endpoint names, or leave it out of the file")
+        Failure::unreachable(format!("a KMS plugin of {} is unhealthy: {why}", file.display()))
+            .next("start it on the configured endpoint, or remove it from the file")
     })
 }
 

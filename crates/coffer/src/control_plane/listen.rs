@@ -10,7 +10,7 @@ use crate::exit::Failure;
 pub(crate) async fn bind(address: SocketAddr, flag: &str) -> Result<TcpListener, Failure> {
     TcpListener::bind(address).await.map_err(|error| match error.kind() {
         std::io::ErrorKind::AddrInUse => Failure::problem(format!("address {address} is in use"))
-            .next(format!("stop what listens there, or choose another address with {flag}")),
+            .next(format!("stop the process that uses it, or choose another address with {flag}")),
         std::io::ErrorKind::PermissionDenied => {
             Failure::problem(format!("this user may not listen on {address}"))
                 .next(format!("choose a port above 1023 with {flag}"))

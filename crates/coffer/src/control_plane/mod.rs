@@ -148,10 +148,10 @@ impl ControlPlane {
         while !(self.server.ready() && policy()) {
             if self.clock.monotonic() > until {
                 return Err(Failure::timed_out(format!(
-                    "the store did not answer within {} s",
+                    "the store did not respond within {} s",
                     READY_LIMIT.as_secs()
                 ))
-                .next("see its log; with -v this command says what it waits for"));
+                .next("see its log; run this command with -v for details"));
             }
             self.clock.sleep(Duration::from_millis(2)).await;
         }

@@ -76,7 +76,7 @@ pub(crate) async fn open_all(
     for wanted in overrides {
         let added = clusters.add(wanted.clone(), async |servers| connect(etcd, servers, clock).await).await;
         added.map_err(|failure| {
-            failure.next("start that etcd, or mend its URLs in --etcd-servers-overrides")
+            failure.next("start that etcd, or correct its URLs in --etcd-servers-overrides")
         })?;
     }
     Ok(clusters)
@@ -95,7 +95,7 @@ async fn connect(
     }
     let store = EtcdKv::connect(config).await.map_err(|error| match &error {
         ConnectError::Unreachable(_) => Failure::unreachable(&error).next(
-            "start etcd, or name its client URLs with --etcd-servers; without the flag the store is embedded",
+            "start etcd, or specify its client URLs with --etcd-servers; without the flag the store is embedded",
         ),
         _ => Failure::usage(&error).next("write it as: --etcd-servers http://HOST:2379,https://HOST:2379"),
     })?;
@@ -112,10 +112,10 @@ pub(crate) async fn refuse_foreign_secrets(
     match foreign_copy(kv, transformers, prefix, "secrets").await {
         Ok(None) => Ok(()),
         Ok(Some(key)) => Err(Failure::problem(format!(
-            "the store holds Secrets that no key of {} opens, {key} for one",
+            "the store contains Secrets that no key of {} decrypts, such as {key}",
             file.display()
         ))
-        .next("restore the keys that they were written under from a backup, or name another store")),
+        .next("restore the keys that they were written under from a backup, or specify another store")),
         Err(AtRestError::Key(error)) => Err(Failure::usage(format!("--etcd-prefix: {error}"))),
         Err(error @ AtRestError::Store(_)) => Err(Failure::unreachable(error)),
     }
@@ -130,8 +130,8 @@ pub(crate) fn refuse_losses(kv: &Arc<dyn Kv>, prefix: &str, encryption: Arc<Encr
             match lost_copy(&*kv, &present, &next, &prefix).await.map_err(|error| error.to_string())? {
                 None => Ok(()),
                 Some(key) => Err(format!(
-                    "no provider of the file opens {key}: keep the one that it is stored under (identity, for \
-                     plaintext) behind the new one until `coffer keys migrate` has finished"
+                    "no provider in the file decrypts {key}: keep the one that it is stored under (identity, for \
+                     plaintext) after the new one until `coffer keys migrate` has finished"
                 )),
             }
         })
@@ -142,6 +142,6 @@ pub(crate) fn refuse_losses(kv: &Arc<dyn Kv>, prefix: &str, encryption: Arc<Encr
 pub(crate) fn read(flag: &str, file: &Path) -> Result<Vec<u8>, Failure> {
     std::fs::read(file).map_err(|error| {
         Failure::unreachable(format!("cannot read {}: {error}", file.display()))
-            .next(format!("name a file that is there and that this user may read with {flag}"))
+            .next(format!("specify a readable file with {flag}"))
     })
 }

@@ -44,7 +44,7 @@ impl Reader {
         let key = query.into_iter().find(|(name, _)| name == "key").map(|(_, value)| value);
         let key = key.filter(|key| !key.is_empty());
         let key = key
-            .ok_or_else(|| Status::bad_request("key: name one, such as /registry/secrets/NAMESPACE/NAME"))?;
+            .ok_or_else(|| Status::bad_request("key: required, such as /registry/secrets/NAMESPACE/NAME"))?;
         let request = RangeRequest { start: key.clone().into(), ..RangeRequest::default() };
         let found =
             self.clusters.of_key(&self.prefix, &key).range(request).await.map_err(Status::internal)?;

@@ -61,7 +61,7 @@ fn state(copies: &Copies, report: &Report, paint: Paint) -> String {
         parts.push(paint.red(&format!("{count} {problem}")));
     }
     if copies.old_key > 0 {
-        parts.push(paint.red(&format!("{} not under the key of new writes", copies.old_key)));
+        parts.push(paint.red(&format!("{} not under the write key", copies.old_key)));
     }
     match parts.is_empty() {
         false => parts.join(", "),
@@ -91,20 +91,18 @@ fn verdict(report: &Report, paint: Paint) -> String {
     let _ = match (report.clean, report.opened) {
         (true, true) => writeln!(
             out,
-            "{}: all {live} copies open and are stored as a write would store them now (revision {}).",
+            "{}: all {live} copies are readable and stored as configured (revision {}).",
             paint.green("Clean"),
             report.revision
         ),
         (true, false) => writeln!(
             out,
-            "No Secret is plaintext, of {live} copies (revision {}). Whether the keys that you hold open \
-             them: add --config FILE.",
+            "No Secret is plaintext, of {live} copies (revision {}). To check that your keys decrypt them, add --config FILE.",
             report.revision
         ),
         (false, _) => writeln!(
             out,
-            "{}: {wrong} of {live} copies are not as they should be, {old} are not under the key of new \
-             writes (revision {}).",
+            "{}: {wrong} of {live} copies have problems, {old} are not under the write key (revision {}).",
             paint.red("Not clean"),
             report.revision
         ),

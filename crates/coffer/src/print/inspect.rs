@@ -33,19 +33,19 @@ pub(crate) fn render(explained: &Explained, paint: Paint) -> String {
     rows.push(row("bytes", format!("{}: {}", explained.bytes, parts.join(", "))));
     let state = match &explained.opened {
         None => "not tried: add --config FILE".to_owned(),
-        Some(Opened::Undecryptable { reason }) => paint.red(&format!("no key opens it: {reason}")),
+        Some(Opened::Undecryptable { reason }) => paint.red(&format!("no key decrypts it: {reason}")),
         Some(Opened::Readable { stale: true, .. }) => {
-            paint.red("opens, but a write would store it in another form now")
+            paint.red("readable, but not stored with the write key")
         }
         Some(Opened::Readable { .. }) if explained.provider == "identity" => "readable by anyone".to_owned(),
-        Some(Opened::Readable { .. }) => paint.green("opens with the key of new writes"),
+        Some(Opened::Readable { .. }) => paint.green("decrypts with the write key"),
     };
     rows.push(row("state", state));
     out.push_str(&columns(&rows, ""));
     if let Some(Opened::Readable { object, .. }) = &explained.opened {
         match object {
             Some(object) => out.push_str(&inside(object, paint)),
-            None => out.push_str("\nIt holds no object in any known encoding.\n"),
+            None => out.push_str("\nIt is not an object in any known encoding.\n"),
         }
     }
     out

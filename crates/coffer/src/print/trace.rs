@@ -49,7 +49,7 @@ pub(crate) fn render(life: &Life, now: jiff::Timestamp, paint: Paint) -> String 
                 .collect();
             out.push_str(&columns(&rows, "  "));
             if !source.not_asked.is_empty() {
-                let _ = writeln!(out, "  the source was not asked what it holds now: {}", source.not_asked);
+                let _ = writeln!(out, "  the source's current version was not checked: {}", source.not_asked);
             }
         }
     }
@@ -59,10 +59,10 @@ pub(crate) fn render(life: &Life, now: jiff::Timestamp, paint: Paint) -> String 
             paint.red(&format!("{provider}, key {key}, which the server does not hold"))
         }
         AtRest::Encrypted { provider, key, stale: false, .. } => {
-            paint.green(&format!("{provider}, key {key}, the key of new writes"))
+            paint.green(&format!("{provider}, key {key}, the write key"))
         }
         AtRest::Encrypted { provider, key, stale: true, .. } => {
-            paint.red(&format!("{provider}, key {key}, not the key of new writes"))
+            paint.red(&format!("{provider}, key {key}, not the write key"))
         }
         AtRest::Plaintext => paint.red("plaintext"),
         AtRest::Unknown { why } => format!("unknown: {why}"),
@@ -106,7 +106,7 @@ pub(crate) fn render(life: &Life, now: jiff::Timestamp, paint: Paint) -> String 
 /// What the last sync took, and what the source holds now.
 fn versions(entry: &Entry) -> String {
     match (entry.version.as_str(), entry.current.as_str()) {
-        _ if entry.gone => "gone at its source".to_owned(),
+        _ if entry.gone => "deleted at its source".to_owned(),
         ("", "") => String::new(),
         ("", current) => format!("the source has version {current}"),
         (version, "") => format!("version {version}"),

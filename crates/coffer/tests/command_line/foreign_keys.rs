@@ -92,9 +92,11 @@ async fn k27_up_uses_no_configuration_that_opens_no_stored_secret() {
     let ran = run(coffer(at).args(UP));
     assert_eq!((ran.code, ran.stdout.as_str()), (1, ""), "{}", ran.stderr);
     let (first, next) = ran.stderr.split_once('\n').expect("two lines");
-    let expected = format!("coffer: the store holds Secrets that no key of {path} opens, /registry/secrets/");
-    assert!(first.starts_with(&expected) && first.ends_with(" for one"), "{first}");
-    let restore = "  restore the keys that they were written under from a backup, or name another store\n";
+    let expected = format!(
+        "coffer: the store contains Secrets that no key of {path} decrypts, such as /registry/secrets/"
+    );
+    assert!(first.starts_with(&expected), "{first}");
+    let restore = "  restore the keys that they were written under from a backup, or specify another store\n";
     assert_eq!(next, restore);
     assert_eq!(std::fs::read_to_string(&file).expect("there"), FOREIGN, "the file stays as it was");
     std::fs::remove_file(&file).expect("removed");

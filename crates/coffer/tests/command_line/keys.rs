@@ -105,30 +105,30 @@ fn what_cannot_be_derived() {
         &["--root-file=missing"],
         3,
         "coffer: cannot read missing: No such file or directory (os error 2)\n  \
-         name a file that is there and that this user may read with --root-file\n",
+         specify a readable file with --root-file\n",
     );
     check(
         &["--root-file=open"],
         1,
-        "coffer: open holds a root secret, but others may use it (mode 0640)\n  type: chmod 600 open\n",
+        "coffer: open contains a root secret but is accessible to other users (mode 0640)\n  type: chmod 600 open\n",
     );
     check(
         &["--root-file=long"],
         1,
         "coffer: long: root secret must be 32 bytes, got 33 (a newline at its end?)\n  \
-         make one with: openssl rand -out FILE 32\n",
+         create one with: openssl rand -out FILE 32\n",
     );
     check(
         &["--seed=abc"],
         2,
         "coffer: --seed: seed is not hexadecimal text\n  \
-         write the seed as 64 hexadecimal digits, as the seed bundle holds it\n",
+         write the seed as 64 hexadecimal digits, as in the seed bundle\n",
     );
     check(
         &["--seed=abcd"],
         2,
         "coffer: --seed: seed must decode to 32 bytes, got 2\n  \
-         write the seed as 64 hexadecimal digits, as the seed bundle holds it\n",
+         write the seed as 64 hexadecimal digits, as in the seed bundle\n",
     );
     check(
         &["--algorithm=hkdf-sha384-v1"],

@@ -31,19 +31,17 @@ fn what_keeps_it_from_starting() {
         assert_eq!(text, expected, "{arguments:?}");
         assert!(!text.contains("QUFB"), "{text}");
     };
-    let missing = "coffer: cannot read missing: No such file or directory (os error 2)\n  name a file that is there and \
-                   that this user may read with ";
+    let missing = "coffer: cannot read missing: No such file or directory (os error 2)\n  specify a readable file with ";
     check(&["--key-file=missing", &listen], 3, &format!("{missing}--key-file\n"));
     check(
         &["--key-file=open", &listen],
         1,
-        "coffer: open holds keys, but others may use it (mode 0644)\n  type: chmod 600 open\n",
+        "coffer: open contains keys but is accessible to other users (mode 0644)\n  type: chmod 600 open\n",
     );
     check(
         &["--key-file=broken", &listen],
         1,
-        "coffer: broken: line 1: the key must be 32 bytes, got 3\n  its lines are NAME: BASE64, the first one writes; \
-         make a key with: openssl rand -base64 32\n",
+        "coffer: broken: line 1: the key must be 32 bytes, got 3\n  its lines are NAME: BASE64, the first is the write key; generate a key with: openssl rand -base64 32\n",
     );
     check(
         &["--key-file=keys", "--listen=tcp://localhost:1"],
@@ -54,7 +52,7 @@ fn what_keeps_it_from_starting() {
     check(
         &["--key-file=keys", "--listen=unix:///@abstract"],
         2,
-        "coffer: --listen \"unix:///@abstract\" names no path\n  write it as: --listen unix:///run/coffer/kms.sock\n",
+        "coffer: --listen \"unix:///@abstract\" has no path\n  write it as: --listen unix:///run/coffer/kms.sock\n",
     );
     check(
         &["--transit-address=localhost", "--transit-key=k", "--transit-token-file=token", &listen],
@@ -77,14 +75,14 @@ fn what_keeps_it_from_starting() {
         &format!("{missing}--transit-token-file\n"),
     );
     let in_use =
-        "coffer: another plugin serves DIR/kms.sock\n  stop it, or name another path with --listen\n";
+        "coffer: another plugin serves DIR/kms.sock\n  stop it, or specify another path with --listen\n";
     let other = UnixListener::bind(&socket).expect("can be bound");
     check(&["--key-file=keys", &listen], 1, in_use);
     drop(other);
     check(
         &["--key-file=keys", &format!("--listen=unix://{}/keys", at.display())],
         1,
-        "coffer: DIR/keys is there already, and is no socket\n  name another path with --listen\n",
+        "coffer: DIR/keys already exists and is not a socket\n  specify another path with --listen\n",
     );
 }
 

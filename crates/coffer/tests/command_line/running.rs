@@ -81,7 +81,7 @@ fn a_store_that_coffer_up_holds_is_audited_and_inspected_through_it() {
         assert_eq!((inspect.code, &explained["provider"]), (0, &json!("aesgcm")), "{}", inspect.stderr);
         assert_eq!(explained["opened"]["object"]["data"], json!([["password", VALUE.len()]]));
         let table = ask(&fixture, &[&["inspect", KEY], place].concat());
-        assert!(table.stdout.contains("opens with the key of new writes"), "{}", table.stdout);
+        assert!(table.stdout.contains("decrypts with the write key"), "{}", table.stdout);
         // What cannot be had from a server is refused, not ignored.
         for (flags, code) in [
             (&["inspect", KEY, "--reveal"][..], 2),
@@ -118,7 +118,7 @@ fn a_store_that_coffer_up_holds_is_audited_and_inspected_through_it() {
         assert_eq!(
             told,
             "coffer: the data directory data/store is in use by process PID; stop that process or choose another \
-             directory\n  or ask that process: add --api-server --kubeconfig FILE in the place of --data-dir\n"
+             directory\n  or query that process: use --api-server --kubeconfig FILE instead of --data-dir\n"
         );
     }
     let idle = ask(&fixture, &["audit", "--data-dir", "data", "--kubeconfig", "data/kubeconfig"]);

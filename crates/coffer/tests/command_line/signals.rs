@@ -46,7 +46,7 @@ fn ends_well(process: &mut Process, name: &str) {
     assert_eq!(process.wait(), 0, "{name}: {}", process.log());
     let log = process.log();
     let told: Vec<&str> = log.lines().rev().take(2).collect();
-    let expected = ["coffer: stopped", "coffer: stopping; Ctrl-C again ends it at once"];
+    let expected = ["coffer: stopped", "coffer: stopping; press Ctrl-C again to exit immediately"];
     assert_eq!(told, expected, "{name}: {log}");
 }
 
@@ -57,7 +57,7 @@ fn an_early_ctrl_c_leaves_nothing() {
     let mut process = start(&fixture, "demo", &[demo.as_slice(), &["early"]].concat(), "1. ");
     process.signal(Signal::INT);
     assert_eq!(process.wait(), 1, "{}", process.log());
-    assert!(process.log().ends_with("coffer: interrupted before the show was over\n"), "{}", process.log());
+    assert!(process.log().ends_with("coffer: interrupted before the demo finished\n"), "{}", process.log());
     let mut temporary = start(&fixture, "temporary", &["demo"], "1. ");
     temporary.signal(Signal::INT);
     assert_eq!(temporary.wait(), 1);
@@ -80,7 +80,7 @@ fn a_second_ctrl_c_ends_it_at_once() {
     process.signal(Signal::INT);
     assert_eq!(process.wait(), 1, "{}", process.log());
     let log = process.log();
-    assert!(log.contains("coffer: ended at once"), "{log}");
+    assert!(log.contains("coffer: exited immediately"), "{log}");
     assert!(!log.contains("coffer: stopped"), "{log}");
 }
 

@@ -120,13 +120,13 @@ fn a_stock_servers_copies_are_told_live_and_from_a_snapshot() {
 
     assert_eq!(audit(&["--etcd-servers", etcd.url()]).1["copies"], report["copies"], "the same history");
     let nothing = run(quiet().args(["audit", "--snapshot", snapshot, "--etcd-prefix", "/regsitry"]));
-    assert!(nothing.code == 3 && nothing.stderr.contains("nothing is stored below /regsitry"), "{nothing:?}");
+    assert!(nothing.code == 3 && nothing.stderr.contains("nothing is stored under /regsitry"), "{nothing:?}");
 
     inspected(&etcd, snapshot, second);
     let key = "/registry/secrets/default/life-2-a";
     let raw = directory.path().join("raw");
     std::fs::write(&raw, etcd.ctl(&["get", "--print-value-only", key])).expect("written");
-    for (named, hint) in [(Some(key), "without the line feed"), (None, "under its key in etcd only")] {
+    for (named, hint) in [(Some(key), "without the trailing newline"), (None, "etcd key to decrypt it")] {
         let told = run(quiet().args(["inspect", "--config", second, "--file"]).arg(&raw).args(named));
         assert!(told.code == 1 && told.stderr.contains(hint), "{told:?}");
     }
@@ -174,7 +174,7 @@ fn inspected(etcd: &Etcd, snapshot: &str, config: &str) {
     let other = "/registry/secrets/default/other";
     let (code, text) = run(&[other, "--file", raw, "--config", config]);
     assert_eq!(code, 1);
-    assert!(text.contains("no key opens it"), "{text}");
+    assert!(text.contains("no key decrypts it"), "{text}");
 }
 
 /// Field case K41: a snapshot with Secrets under a key that is not held says which key is missing.

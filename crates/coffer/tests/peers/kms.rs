@@ -255,7 +255,7 @@ fn field_case_k43_the_transit_engine_takes_a_new_token_and_names_the_old_ones_ow
     write_private(&token, "wrong\n");
     let refused = run(quiet().arg("kms-plugin").args(arguments("etcd")));
     assert_eq!((refused.code, refused.stdout.as_str()), (1, ""), "{}", refused.stderr);
-    let expected = format!("refused the token of nobody that the server knows ({token_file})");
+    let expected = format!("rejected the token of an unknown identity ({token_file})");
     assert!(refused.stderr.contains(&expected), "{}", refused.stderr);
     assert!(!refused.stderr.contains("wrong"), "{}", refused.stderr);
     create_token("good-token-one");
@@ -263,7 +263,7 @@ fn field_case_k43_the_transit_engine_takes_a_new_token_and_names_the_old_ones_ow
     let refused = run(quiet().arg("kms-plugin").args(arguments("other")));
     assert_eq!(refused.code, 1, "{}", refused.stderr);
     assert!(
-        refused.stderr.contains("refused the token of \"token-kms-node-1\", accessor "),
+        refused.stderr.contains("rejected the token of \"token-kms-node-1\", accessor "),
         "{}",
         refused.stderr
     );
@@ -294,7 +294,7 @@ fn field_case_k43_the_transit_engine_takes_a_new_token_and_names_the_old_ones_ow
         let output = kubectl.run(&["get", "--raw", "/healthz/kms-providers"]);
         (output.code != 0).then_some(output.stderr)
     });
-    assert!(told.contains("refused the token of nobody that the server knows"), "{told}");
+    assert!(told.contains("rejected the token of an unknown identity"), "{told}");
     for secret in ["good-token-one", "good-token-two"] {
         assert!(!running.log().contains(secret) && !coffer.log().contains(secret), "{secret} is in a log");
     }
@@ -383,7 +383,7 @@ fn a_pkcs11_token_is_a_backend() {
         assert!(output.stderr.contains(expected), "{}", output.stderr);
     };
     write_private(&pin, "another-pin\n");
-    refused("etcd", &format!("the token \"coffer\" refused the PIN in {}", pin.display()));
+    refused("etcd", &format!("the token \"coffer\" rejected the PIN in {}", pin.display()));
     write_private(&pin, SoftHsm::PIN);
     refused("other", "the token \"coffer\" has no AES key labelled \"other\"");
 
@@ -422,7 +422,7 @@ fn an_audit_asks_the_plugin_and_not_the_servers_memory() {
     create(&coffer.kubectl(), "first");
     for (held, code, state) in [
         ("key-one", 0, "good"),
-        ("key-two key-one", 1, "1 not under the key of new writes"),
+        ("key-two key-one", 1, "1 not under the write key"),
         ("key-two", 1, "1 undecryptable"),
     ] {
         write_private(&keys, held);

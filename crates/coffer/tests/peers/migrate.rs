@@ -242,11 +242,11 @@ fn k29_encryption_is_switched_off_by_rewriting_first() {
 
     configure(&[identity]);
     until("the refusal", || {
-        coffer.log().contains("opens /registry/external-secrets.io/secretstores/default/a").then_some(())
+        coffer.log().contains("decrypts /registry/external-secrets.io/secretstores/default/a").then_some(())
     });
     for command in [["audit", "--api-server"], ["keys", "migrate"]] {
         let told = coffer.ask(&command);
-        assert!(told.stderr.contains("does not use what its encryption configuration holds"), "{told:?}");
+        assert!(told.stderr.contains("has not loaded its current encryption configuration"), "{told:?}");
     }
     configure(&[identity]);
     until("the reload", in_use);

@@ -62,7 +62,7 @@ fn overrides_leases_and_compaction_are_those_of_kube_apiserver() {
     assert_eq!(found, "/registry/secrets/default/ours\n/registry/secrets/default/theirs\n");
     assert_eq!(coffer.ask(&["inspect", "--api-server", "/registry/secrets/default/ours"]).code, 0);
     let partial = run(quiet().args(["audit", "--etcd-servers", main.url()]));
-    assert!(partial.stderr.contains("this etcd holds no Secret"), "{partial:?}");
+    assert!(partial.stderr.contains("this etcd contains no Secrets"), "{partial:?}");
 
     // Coffer goes on with the rounds that the stock server began, in each etcd.
     stock.end();

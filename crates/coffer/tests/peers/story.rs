@@ -59,7 +59,7 @@ fn a_rotation_that_is_not_refreshed_yet_is_told() {
     let told = coffer.ask(&["trace", "secret/db"]);
     assert_eq!(told.code, 0, "{}{}", told.stdout, told.stderr);
     assert!(
-        told.stdout.contains("the source was not asked what it holds now: SecretStore/bao: "),
+        told.stdout.contains("the source's current version was not checked: SecretStore/bao: "),
         "{}",
         told.stdout
     );
@@ -121,7 +121,7 @@ fn not_asked_without_the_right(coffer: &Coffer, kubectl: &Kubectl) {
     assert_eq!(entry(&life), ("2", ""), "{life}");
     assert!(json.contains(why), "{json}");
     let table = ask("table");
-    assert!(table.contains("the source was not asked what it holds now: SecretStore/bao: "), "{table}");
+    assert!(table.contains("the source's current version was not checked: SecretStore/bao: "), "{table}");
     assert!(table.contains("cannot get resource \"secrets\""), "{table}");
 }
 

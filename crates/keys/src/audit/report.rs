@@ -180,7 +180,7 @@ impl Tally {
             Verdict::Plaintext => (Problem::Plaintext, String::new()),
             Verdict::Undecryptable(reason) => (Problem::Undecryptable, reason),
             Verdict::Undecodable => {
-                (Problem::Undecodable, "it is no object in any known encoding".to_owned())
+                (Problem::Undecodable, "it is not an object in any known encoding".to_owned())
             }
             Verdict::Misplaced(own) => (Problem::Misplaced, format!("it is the object {own}")),
         };

@@ -43,7 +43,7 @@ pub enum KeyFileError {
         why: String,
     },
     /// Others than its owner may read or write it.
-    #[error("{file} holds keys, but others may use it (mode {mode:04o})")]
+    #[error("{file} contains keys but is accessible to other users (mode {mode:04o})")]
     Open {
         /// The file.
         file: String,
@@ -153,7 +153,7 @@ fn load(file: &Path, random: &Arc<dyn Random>) -> Result<Vec<LocalKey>, KeyFileE
 
 /// Keys from the file's text; empty lines and those that start with `#` are skipped.
 fn parse(text: &SecretBytes, random: &Arc<dyn Random>) -> Result<Vec<LocalKey>, String> {
-    let text = std::str::from_utf8(text.expose()).map_err(|_| "it is no text".to_owned())?;
+    let text = std::str::from_utf8(text.expose()).map_err(|_| "it is not valid UTF-8".to_owned())?;
     let mut keys: Vec<LocalKey> = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
         let line = line.trim();
@@ -164,7 +164,7 @@ fn parse(text: &SecretBytes, random: &Arc<dyn Random>) -> Result<Vec<LocalKey>, 
         let (name, key) = line.split_once(':').ok_or_else(|| wrong("write it as NAME: BASE64"))?;
         let usable = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
         if name.is_empty() || LONGEST_NAME < name.len() || !name.bytes().all(usable) {
-            return Err(wrong("a name is made of letters, digits, '-', '_' and '.'"));
+            return Err(wrong("a name consists of letters, digits, '-', '_' and '.'"));
         }
         let key = STANDARD.decode(key.trim()).map(SecretBytes::new);
         let key = key.map_err(|_| wrong("the key is not in base64"))?;
@@ -174,13 +174,13 @@ fn parse(text: &SecretBytes, random: &Arc<dyn Random>) -> Result<Vec<LocalKey>, 
         let check = key_check_value(key.expose(), KeyIdentity { group: GROUP, dimension: name, revision: 0 });
         let id = format!("{name}.{}", check.ok_or_else(|| wrong("the name is too long"))?);
         if keys.iter().any(|known| known.id == id) {
-            return Err(wrong("the same key under the same name is there already"));
+            return Err(wrong("duplicate key"));
         }
         let cipher =
             AesGcm::new(key.expose(), Arc::clone(random)).map_err(|error| wrong(&error.to_string()))?;
         keys.push(LocalKey { id, cipher });
     }
-    if keys.is_empty() { Err("it holds no key".to_owned()) } else { Ok(keys) }
+    if keys.is_empty() { Err("it contains no key".to_owned()) } else { Ok(keys) }
 }
 
 #[cfg(test)]
@@ -275,20 +275,20 @@ mod tests {
             assert!(error.ends_with(expected), "{text:?}: {error}");
             assert!(!error.contains("QUFB"), "{error}");
         };
-        check("", "it holds no key");
-        check("# one: x\n", "it holds no key");
+        check("", "it contains no key");
+        check("# one: x\n", "it contains no key");
         check(KEY_A, "line 1: write it as NAME: BASE64");
-        check(&format!("a b: {KEY_A}"), "line 1: a name is made of letters, digits, '-', '_' and '.'");
-        check(&format!(": {KEY_A}"), "line 1: a name is made of letters, digits, '-', '_' and '.'");
+        check(&format!("a b: {KEY_A}"), "line 1: a name consists of letters, digits, '-', '_' and '.'");
+        check(&format!(": {KEY_A}"), "line 1: a name consists of letters, digits, '-', '_' and '.'");
         check(&format!("ok: {KEY_A}\nx: QUFB!"), "line 2: the key is not in base64");
         check("x: QUFB", "line 1: the key must be 32 bytes, got 3");
-        check(
-            &format!("x: {KEY_A}\nx: {KEY_A}"),
-            "line 2: the same key under the same name is there already",
-        );
+        check(&format!("x: {KEY_A}\nx: {KEY_A}"), "line 2: duplicate key");
         let open = fixture.write(&format!("x: {KEY_A}"), 0o644);
         let error = LocalKeys::open(&open, Arc::new(SeededRandom::new(1))).map(|_| ()).expect_err("is open");
-        assert!(error.to_string().ends_with("holds keys, but others may use it (mode 0644)"), "{error}");
+        assert!(
+            error.to_string().ends_with("contains keys but is accessible to other users (mode 0644)"),
+            "{error}"
+        );
         let missing = LocalKeys::open(Path::new("/nowhere/keys"), Arc::new(SeededRandom::new(1)));
         assert!(matches!(missing.map(|_| ()), Err(KeyFileError::Unreadable { .. })));
     }

@@ -88,7 +88,7 @@ impl Token {
             let session = inner.log_in(&mut refused)?;
             work(&inner, &session)
         });
-        worked.await.map_err(|_| BackendError::Unavailable("the call ended early".to_owned()))?
+        worked.await.map_err(|_| BackendError::Unavailable("the call was interrupted".to_owned()))?
     }
 }
 
@@ -98,7 +98,7 @@ impl Inner {
         let shown = pin_file.display();
         let pin = std::fs::read(pin_file).map(SecretBytes::new);
         let pin = pin.map_err(|error| BackendError::Denied(format!("cannot read {shown}: {error}")))?;
-        let denied = || BackendError::Denied(format!("the token {token:?} refused the PIN in {shown}"));
+        let denied = || BackendError::Denied(format!("the token {token:?} rejected the PIN in {shown}"));
         if refused.as_ref() == Some(&pin) {
             return Err(denied());
         }

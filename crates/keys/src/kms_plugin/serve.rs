@@ -53,7 +53,7 @@ pub async fn serve(listener: UnixListener, backend: Arc<dyn Backend>, stop: Canc
             },
         };
         if MOST_CONNECTIONS <= connections.len() {
-            tracing::warn!(limit = MOST_CONNECTIONS, "a connection was refused: there are too many");
+            tracing::warn!(limit = MOST_CONNECTIONS, "rejected a connection: too many are open");
             continue;
         }
         let (plugin, stop) = (plugin.clone(), stop.clone());
@@ -134,7 +134,7 @@ impl Plugin {
                 WELL.to_owned()
             }
             Err(error) => {
-                tracing::warn!(%error, "the backend is not well");
+                tracing::warn!(%error, "the backend is unhealthy");
                 error.to_string()
             }
         };

@@ -20,7 +20,7 @@ pub enum SocketError {
     #[error("another plugin serves {0}")]
     InUse(PathBuf),
     /// Something else is there.
-    #[error("{0} is there already, and is no socket")]
+    #[error("{0} already exists and is not a socket")]
     NotASocket(PathBuf),
     /// The kernel takes no such path.
     #[error("{0} is too long for a socket: at most {LONGEST_PATH} bytes")]
@@ -62,7 +62,7 @@ impl Socket {
         if !directory.exists() {
             let mut builder = DirBuilder::new();
             let made = builder.recursive(true).mode(DIRECTORY_MODE).create(directory);
-            made.map_err(failed("make the directory", directory))?;
+            made.map_err(failed("create the directory", directory))?;
         }
         let lock = lock(path)?;
         match path.symlink_metadata() {
@@ -71,7 +71,7 @@ impl Socket {
             }
             // One that takes no lock: another program, or a plugin in another container.
             Ok(_) if UnixStream::connect(path).is_ok() => return Err(SocketError::InUse(path.to_owned())),
-            Ok(_) => tracing::info!(path = %path.display(), "a socket that nobody serves is replaced"),
+            Ok(_) => tracing::info!(path = %path.display(), "replacing a stale socket"),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(failed("look at", path)(error)),
         }
@@ -90,7 +90,7 @@ impl Socket {
             _ => {}
         }
         let made = DirBuilder::new().mode(DIRECTORY_MODE).create(&private);
-        made.map_err(failed("make the directory", &private))?;
+        made.map_err(failed("create the directory", &private))?;
         let bound = UnixListener::bind(&unbound).map_err(failed("bind", &unbound)).and_then(|listener| {
             std::fs::set_permissions(&unbound, Permissions::from_mode(SOCKET_MODE))
                 .map_err(failed("protect", &unbound))?;
@@ -179,6 +179,6 @@ mod tests {
         let long = directory.path().join("s".repeat(100));
         assert!(matches!(Socket::bind(&long), Err(SocketError::TooLong(_))));
         let error = Socket::bind(&path.join("below/kms.sock")).expect_err("a file is no directory");
-        assert!(error.to_string().starts_with("cannot make the directory"), "{error}");
+        assert!(error.to_string().starts_with("cannot create the directory"), "{error}");
     }
 }

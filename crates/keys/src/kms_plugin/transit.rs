@@ -106,17 +106,16 @@ impl Transit {
         }
         let place = format!("{}/v1/{path}", self.config.address);
         match answer.status {
-            200 => serde_json::from_slice(answer.body.expose()).map_err(|_| {
-                BackendError::Unavailable(format!("{place} answered with something else than JSON"))
-            }),
+            200 => serde_json::from_slice(answer.body.expose())
+                .map_err(|_| BackendError::Unavailable(format!("{place} returned invalid JSON"))),
             403 => Err(BackendError::Denied(format!(
-                "{place} refused the token of {} ({})",
+                "{place} rejected the token of {} ({})",
                 self.credential.read().identity,
                 self.config.token_file.display()
             ))),
             404 => Err(BackendError::NoSuchKey(format!("{place} does not exist"))),
-            400 => Err(BackendError::Invalid(format!("{place} refused the request (400)"))),
-            status => Err(BackendError::Unavailable(format!("{place} answered {status}"))),
+            400 => Err(BackendError::Invalid(format!("{place} rejected the request (400)"))),
+            status => Err(BackendError::Unavailable(format!("{place} returned status {status}"))),
         }
     }
 
@@ -134,7 +133,8 @@ impl Transit {
         let body = body.map(|body| body.to_string().into_bytes()).unwrap_or_default();
         let request = request.header("Content-Type", "application/json").body(body).map_err(|_| {
             BackendError::Denied(
-                "the token, the address or the namespace holds characters that no request can".to_owned(),
+                "the token, the address or the namespace contains characters that are invalid in a request"
+                    .to_owned(),
             )
         })?;
         let answered = self.https.send(request).await;
@@ -150,7 +150,7 @@ impl Transit {
         let data = &looked_up["data"];
         let identity = match (data["display_name"].as_str(), data["accessor"].as_str()) {
             (Some(name), Some(accessor)) => format!("{name:?}, accessor {accessor}"),
-            _ => "nobody that the server knows".to_owned(),
+            _ => "an unknown identity".to_owned(),
         };
         self.credential.write().identity = identity;
         Ok(())
@@ -162,7 +162,7 @@ impl Transit {
         let found = self.ask(Method::GET, &path, None).await?;
         let newest = found["data"]["latest_version"].as_u64();
         let newest =
-            newest.ok_or_else(|| BackendError::Unavailable(format!("{path} names no version of the key")))?;
+            newest.ok_or_else(|| BackendError::Unavailable(format!("{path} returned no key version")))?;
         Ok((newest, found["data"]["keys"].clone()))
     }
 
@@ -177,9 +177,7 @@ impl Transit {
 
     fn text<'a>(&self, answer: &'a Value, field: &str) -> Result<&'a str, BackendError> {
         let text = answer["data"][field].as_str();
-        text.ok_or_else(|| {
-            BackendError::Unavailable(format!("{} answered without {field}", self.config.address))
-        })
+        text.ok_or_else(|| BackendError::Unavailable(format!("{} returned no {field}", self.config.address)))
     }
 }
 
@@ -190,7 +188,7 @@ fn token(file: &Path) -> Result<SecretBytes, String> {
         std::fs::read(file).map(SecretBytes::new).map_err(|error| format!("cannot read {shown}: {error}"))?;
     let token = bytes.expose().trim_ascii();
     if token.is_empty() {
-        Err(format!("{shown} holds no token"))
+        Err(format!("{shown} contains no token"))
     } else {
         Ok(SecretBytes::new(token.to_vec()))
     }
@@ -212,7 +210,7 @@ impl Backend for Transit {
         let version =
             ciphertext.split(':').nth(1).and_then(|version| version.strip_prefix('v')?.parse().ok());
         let version =
-            version.ok_or_else(|| BackendError::Unavailable(format!("{path} answered with no version")))?;
+            version.ok_or_else(|| BackendError::Unavailable(format!("{path} returned no version")))?;
         let (_, versions) = self.versions().await?;
         Ok(KmsEncrypted {
             ciphertext: ciphertext.as_bytes().to_vec(),
@@ -223,10 +221,10 @@ impl Backend for Transit {
 
     async fn decrypt(&self, encrypted: &KmsEncrypted) -> Result<SecretBytes, BackendError> {
         let ciphertext = std::str::from_utf8(&encrypted.ciphertext)
-            .map_err(|_| BackendError::Invalid("the ciphertext is none of this backend".to_owned()))?;
+            .map_err(|_| BackendError::Invalid("the ciphertext is not from this backend".to_owned()))?;
         let path = format!("{}/decrypt/{}", self.config.mount, self.config.key);
         let answer = self.ask(Method::POST, &path, Some(&json!({"ciphertext": ciphertext}))).await?;
         let plaintext = STANDARD.decode(self.text(&answer, "plaintext")?).map(SecretBytes::new);
-        plaintext.map_err(|_| BackendError::Unavailable(format!("{path} answered without base64")))
+        plaintext.map_err(|_| BackendError::Unavailable(format!("{path} returned invalid base64")))
     }
 }

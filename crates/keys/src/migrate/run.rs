@@ -59,7 +59,7 @@ pub enum Stopped {
         error: CallError,
     },
     /// The progress could not be kept.
-    #[error("cannot keep the progress: {0}")]
+    #[error("cannot save the checkpoint: {0}")]
     Keep(#[from] io::Error),
 }
 

@@ -245,8 +245,8 @@ async fn plaintext_that_is_misplaced_or_no_object_is_found_without_keys() {
         findings(&report),
         [
             "misplaced ns/copy it is the object ns/db",
-            "undecodable ns/empty it is no object in any known encoding",
-            "undecodable ns/noise it is no object in any known encoding",
+            "undecodable ns/empty it is not an object in any known encoding",
+            "undecodable ns/noise it is not an object in any known encoding",
         ]
     );
 }
@@ -344,7 +344,7 @@ async fn what_only_begins_like_an_object_is_none() {
     world.write(&gcm, "/registry/secrets/ns/b", b"{garbage".to_vec()).await;
     let report = world.audit(Some(transformers(&[("secrets", &gcm)]))).await;
     let expected =
-        ["a", "b"].map(|name| format!("undecodable ns/{name} it is no object in any known encoding"));
+        ["a", "b"].map(|name| format!("undecodable ns/{name} it is not an object in any known encoding"));
     assert_eq!(findings(&report), expected);
 }
 

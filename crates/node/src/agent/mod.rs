@@ -137,7 +137,7 @@ impl Agent {
             }
             tracing::warn!(
                 node = config.node_name,
-                "the API server does not answer: volumes are kept as they are"
+                "the API server is not responding: volumes are kept as they are"
             );
             config.clock.sleep(REGISTER_AGAIN).await;
         }
@@ -182,7 +182,7 @@ impl Agent {
                     Some(Ok(watcher::Event::Delete(pod))) => self.forget(&uid(&pod)).await,
                     Some(Err(error)) => {
                         let failure = manager::failure_text(&error);
-                        tracing::warn!(node = self.config.node_name, failure, "the watch of pods broke");
+                        tracing::warn!(node = self.config.node_name, failure, "the pod watch failed");
                     }
                 },
                 () = &mut tick => {

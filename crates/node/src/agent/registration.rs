@@ -83,7 +83,7 @@ pub(super) async fn still_ready(config: &NodeConfig) {
         Err(_) => Err(()),
     };
     if said.is_err() {
-        tracing::warn!(node = config.node_name, "the node could not say that it is ready");
+        tracing::warn!(node = config.node_name, "the node could not report readiness");
     }
 }
 

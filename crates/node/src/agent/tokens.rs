@@ -115,11 +115,11 @@ impl Agent {
         let answer = answer.map_err(|error| match error {
             kube::Error::Api(status) => status.message.clone(),
             // Other texts may quote the answer.
-            _ => format!("no good answer about a token of service account {account:?}"),
+            _ => format!("no successful response to the token request for service account {account:?}"),
         })?;
         let lifetime = answer.spec.and_then(|spec| spec.expiration_seconds).unwrap_or(*seconds);
         let given = answer.status.and_then(|status| Some((status.token?, status.expiration_timestamp?.0)));
-        let (token, expires) = given.ok_or_else(|| "the answer holds no token".to_owned())?;
+        let (token, expires) = given.ok_or_else(|| "the response contains no token".to_owned())?;
         let mut jitter = [0_u8; 4];
         self.config.random.fill(&mut jitter).map_err(|error| error.to_string())?;
         Ok(HeldToken {

@@ -231,7 +231,7 @@ impl Agent {
         }
         match state.held.write(&*self.config.files, &self.pod_directory(uid)) {
             Ok(()) => state.saved = Some(state.held.clone()),
-            Err(error) => tracing::warn!(pod_uid = uid, %error, "what the volumes hold was not written down"),
+            Err(error) => tracing::warn!(pod_uid = uid, %error, "the volume checkpoint was not written"),
         }
     }
 
@@ -299,7 +299,7 @@ impl ProjectedSources for Seen<'_> {
 
     fn token(&self, projection: &ServiceAccountTokenProjection) -> Result<SecretBytes, String> {
         let token = self.tokens.get(&tokens::wanted(projection));
-        token.cloned().unwrap_or_else(|| Err("failed to fetch token: not asked for".to_owned()))
+        token.cloned().unwrap_or_else(|| Err("failed to fetch token: not requested".to_owned()))
     }
 }
 

@@ -62,7 +62,7 @@ impl fmt::Display for Waiting {
         let Key { kind, namespace, name } = &self.key;
         write!(
             formatter,
-            "GET /api/v1/namespaces/{namespace}/{}?fieldSelector=metadata.name={name} has had no good answer since {}",
+            "GET /api/v1/namespaces/{namespace}/{}?fieldSelector=metadata.name={name} has had no successful response since {}",
             kind.plural(),
             rfc3339(self.since),
         )?;
@@ -329,9 +329,9 @@ impl ObjectManager {
         let mut state = self.0.state.lock();
         let Some(entry) = state.objects.get_mut(key) else { return };
         if entry.object.synced {
-            tracing::warn!(kind, namespace, name, failure, "a watch broke");
+            tracing::warn!(kind, namespace, name, failure, "a watch failed");
         } else {
-            tracing::debug!(kind, namespace, name, failure, "the first answer is waited for");
+            tracing::debug!(kind, namespace, name, failure, "waiting for the first response");
         }
         entry.failure = Some(failure);
     }
@@ -346,6 +346,6 @@ pub(crate) fn failure_text(error: &watcher::Error) -> String {
         watcher::Error::InitialListFailed(_) => "the list failed".to_owned(),
         watcher::Error::WatchStartFailed(_) => "the watch did not start".to_owned(),
         watcher::Error::WatchFailed(_) => "the watch was cut".to_owned(),
-        _ => "the watch broke".to_owned(),
+        _ => "the watch failed".to_owned(),
     }
 }

@@ -166,13 +166,13 @@ impl AtomicWriter<'_> {
     }
 
     fn write_files(&self, root: &Path, payload: &Payload) -> Result<(), WriteError> {
-        self.files.make_dir(root, 0o755).map_err(at("make the directory", root))?;
+        self.files.make_dir(root, 0o755).map_err(at("create the directory", root))?;
         let mut made = BTreeSet::new();
         for (path, file) in payload {
             for parent in with_parents(path).into_iter().filter(|parent| parent != path) {
                 if made.insert(parent.clone()) {
                     let directory = root.join(&parent);
-                    self.files.make_dir(&directory, 0o755).map_err(at("make the directory", &directory))?;
+                    self.files.make_dir(&directory, 0o755).map_err(at("create the directory", &directory))?;
                 }
             }
             let path = root.join(path);

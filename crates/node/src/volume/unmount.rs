@@ -40,7 +40,7 @@ impl fmt::Display for Detached {
             self.path.display()
         )?;
         if self.holders.is_empty() {
-            return formatter.write_str("who holds it could not be found out");
+            return formatter.write_str("the process that uses it is unknown");
         }
         let holders: Vec<String> =
             self.holders.iter().map(|holder| format!("process {} ({})", holder.pid, holder.name)).collect();

@@ -170,7 +170,7 @@ async fn n7_a_slow_first_answer_is_waited_for_quietly_and_named() {
     assert_eq!((world.message("web").as_str(), world.events().as_slice()), ("", &[][..]));
 
     world.pass(4).await;
-    let slow = "failed to sync secret cache: timed out waiting for the condition: GET /api/v1/namespaces/ns/secrets?fieldSelector=metadata.name=db has had no good answer since 2026-01-02T03:04:05Z";
+    let slow = "failed to sync secret cache: timed out waiting for the condition: GET /api/v1/namespaces/ns/secrets?fieldSelector=metadata.name=db has had no successful response since 2026-01-02T03:04:05Z";
     world.until("the slow request is named", || world.message("web").contains(slow)).await;
     let writes = world.api.requests("PATCH /api/v1/namespaces/ns/pods/web/status").len();
     world.pass(100).await;
@@ -188,7 +188,7 @@ async fn n7_a_slow_first_answer_is_waited_for_quietly_and_named() {
     world.api.heal();
     let node = world.start();
     world.until("the file", || world.file("web", "v", "password").as_deref() == Some("one")).await;
-    world.until("the condition", || !world.message("web").contains("has had no good answer")).await;
+    world.until("the condition", || !world.message("web").contains("has had no successful response")).await;
     node.end().await;
 }
 
@@ -207,7 +207,7 @@ async fn n7_a_refused_first_request_is_told_in_the_servers_words() {
         .until("the refusal is told", || {
             world
                 .message("web")
-                .contains("has had no good answer since 2026-01-02T03:04:05Z: refused by the test")
+                .contains("has had no successful response since 2026-01-02T03:04:05Z: refused by the test")
         })
         .await;
     world.api.heal();

@@ -93,7 +93,7 @@ async fn n5_n21_surprising_modes_and_writable_mounts_are_told_as_events() {
     assert_eq!(
         told,
         [
-            "SecretVolumeIsReadOnly: container \"c\" asks for a writable volume \"v\": Secret volumes are read-only",
+            "SecretVolumeIsReadOnly: container \"c\" requests a writable volume \"v\": Secret volumes are read-only",
             "SuspiciousFileMode: volume \"v\": mode 440 is decimal and means octal 670; write 0440 in YAML or 288 in JSON if octal 440 is meant",
         ]
     );

@@ -102,7 +102,7 @@ impl Shell {
     async fn survive(&mut self, event: Event) {
         let name = self.controller.name();
         if AssertUnwindSafe(self.handle(event)).catch_unwind().await.is_err() {
-            tracing::error!(controller = name, "a controller panicked; it will look at everything again");
+            tracing::error!(controller = name, "a controller panicked; it will resync");
             self.try_again();
         }
     }
@@ -132,7 +132,7 @@ impl Shell {
                     Ok(Outcome::Rewatch) => self.rewatch = true,
                     Ok(Outcome::Later(after, event)) => self.put_off(after, event),
                     Err(status) => {
-                        tracing::warn!(controller = name, error = %status, "an action failed and will be tried again");
+                        tracing::warn!(controller = name, error = %status, "an action failed and will be retried");
                         failed = true;
                     }
                 }

@@ -51,10 +51,10 @@ pub(crate) fn request(
 /// The converted objects of an answer.
 pub(crate) fn answer(review_version: ReviewVersion, uid: &str, body: &[u8]) -> Result<Vec<Value>, String> {
     let tree = json::decode_untyped(body)
-        .map_err(|_| "couldn't get version/kind; json parse error: the answer is not JSON".to_owned())?;
+        .map_err(|_| "couldn't get version/kind; json parse error: the response is not JSON".to_owned())?;
     let mut review = tree.object;
     if review.as_object().is_none() {
-        return Err("couldn't get version/kind; json parse error: the answer is no object".to_owned());
+        return Err("couldn't get version/kind; json parse error: the response is not an object".to_owned());
     }
     if review_version == ReviewVersion::V1 {
         let (group, version) = meta_version(&review);
@@ -221,8 +221,8 @@ mod tests {
         };
         const TYPED: &str = r#""apiVersion":"apiextensions.k8s.io/v1","kind":"ConversionReview""#;
         let v1 = |response: &str| format!("{{{TYPED},\"response\":{response}}}");
-        check(V1, "x", Err("couldn't get version/kind; json parse error: the answer is not JSON"));
-        check(V1, "[]", Err("couldn't get version/kind; json parse error: the answer is no object"));
+        check(V1, "x", Err("couldn't get version/kind; json parse error: the response is not JSON"));
+        check(V1, "[]", Err("couldn't get version/kind; json parse error: the response is not an object"));
         check(
             V1,
             r#"{"response":{"uid":"uid1","result":{"status":"Success"}}}"#,

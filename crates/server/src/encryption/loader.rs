@@ -49,7 +49,7 @@ pub enum LoadError {
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
     /// The plugins could not be asked.
-    #[error("a KMS plugin could not be asked")]
+    #[error("a KMS plugin call failed")]
     Asking,
 }
 

@@ -196,8 +196,7 @@ impl Reloader {
             (true, false) => tracing::warn!(
                 file,
                 error = why,
-                "the encryption configuration on disk is not the one that is in use, and is only read at the \
-                 start: what is written now may be lost to a server that starts with the file"
+                "the encryption configuration on disk is not the one that is in use, and automatic reload is off: a server that starts with this file may be unable to decrypt new writes"
             ),
         }
     }

@@ -73,7 +73,7 @@ fn options_of(subresource: &str, query: &Query) -> Result<Value, Status> {
     let mut options = Value::object();
     if subresource == "portforward" {
         let ports = query.all("ports").flat_map(|ports| ports.split(',')).map(|port| {
-            let wrong = |_| Status::bad_request(format!("ports: {} is no number of a port", quote(port)));
+            let wrong = |_| Status::bad_request(format!("ports: {} is not a port number", quote(port)));
             port.parse::<u16>().map(|port| Value::Int(port.into())).map_err(wrong)
         });
         if query.has("ports") {
@@ -126,6 +126,6 @@ async fn tunnel(client: OnUpgrade, kubelet: OnUpgrade) {
         Ok::<(), BoxError>(())
     };
     if let Err(error) = copied.await {
-        tracing::debug!(%error, "a stream of a pod broke");
+        tracing::debug!(%error, "a pod stream failed");
     }
 }

@@ -53,7 +53,7 @@ impl Connection {
             let socket = Arc::clone(&socket);
             async move { connect(&socket).await.map(TokioIo::new) }
         });
-        let runtime = calls.handle().ok_or("the calls have ended")?;
+        let runtime = calls.handle().ok_or("the client is closed")?;
         // The channel's tasks start where it is made.
         let _entered = runtime.enter();
         Ok(Self {

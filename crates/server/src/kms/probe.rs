@@ -90,7 +90,7 @@ async fn check(probe: &Arc<Probe>) -> Result<(), String> {
         let _ = sender.send(probe.check());
     });
     started.map_err(|error| format!("cannot start a thread: {error}"))?;
-    receiver.await.unwrap_or_else(|_| Err("the check ended early".to_owned()))
+    receiver.await.unwrap_or_else(|_| Err("the check was interrupted".to_owned()))
 }
 
 /// Asks at the pace of the last answer, for ever.
@@ -101,8 +101,8 @@ pub(super) async fn poll(probe: Arc<Probe>, clock: Arc<dyn Clock>) {
         clock.sleep(poll::next(well)).await;
         let checked = check(&probe).await;
         match &checked {
-            Err(error) => tracing::warn!(provider = probe.name(), error, "the KMS plugin is not well"),
-            Ok(()) if !well => tracing::info!(provider = probe.name(), "the KMS plugin is well again"),
+            Err(error) => tracing::warn!(provider = probe.name(), error, "the KMS plugin is unhealthy"),
+            Ok(()) if !well => tracing::info!(provider = probe.name(), "the KMS plugin is healthy again"),
             Ok(()) => {}
         }
         well = checked.is_ok();

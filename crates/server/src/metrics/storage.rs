@@ -57,7 +57,7 @@ impl StorageMetrics {
             by_resource,
             size: registry.gauge(
                 "apiserver_storage_size_bytes",
-                "Bytes that the store takes on disk.",
+                "Size of the store on disk, in bytes.",
                 &["storage_cluster_id"],
             ),
             lease_objects: registry.histogram(
@@ -68,7 +68,7 @@ impl StorageMetrics {
             ),
             round_trips: registry.counter(
                 "coffer_storage_round_trips_total",
-                "Round trips to the store that answered reads which share them.",
+                "Round trips to the store for batched reads.",
                 &[],
             ),
             key_writes: registry.counter(
@@ -147,13 +147,13 @@ fn gauges(registry: &Registry) -> Families {
         gauge("apiserver_resource_objects", "Stored objects.", |cache| cache.objects as u64),
         gauge(
             "apiserver_resource_size_estimate_bytes",
-            "Bytes of the stored objects, without what encryption adds.",
+            "Bytes of the stored objects, excluding encryption overhead.",
             |cache| cache.bytes as u64,
         ),
         gauge("apiserver_watch_cache_resource_version", "Revision of the watch cache.", |cache| {
             cache.revision.unsigned_abs() % RESOURCE_VERSION_MODULUS
         }),
-        gauge("watch_cache_capacity", "Changes that the watch cache's history may hold.", |cache| {
+        gauge("watch_cache_capacity", "Capacity of the watch cache's history, in events.", |cache| {
             cache.capacity as u64
         }),
     ]
@@ -173,7 +173,7 @@ fn counters(registry: &Registry) -> Families {
         }),
         counter(
             "apiserver_watch_cache_events_received_total",
-            "Changes that the watch cache has taken in.",
+            "Events received by the watch cache.",
             |cache| cache.received,
         ),
         counter(
@@ -242,7 +242,7 @@ fn histograms(registry: &Registry) -> Families {
     families.push((
         registry.histogram(
             "apiserver_storage_list_duration_seconds",
-            "Time of lists that the store answered.",
+            "Duration of lists served by the store.",
             &["streamed", "group", "resource"],
             REQUEST_SECONDS,
         ),
@@ -310,7 +310,7 @@ fn requests(registry: &Registry) -> Families {
         (
             registry.counter(
                 "apiserver_watch_cache_consistent_read_total",
-                "Consistent lists, by whether the store had to be asked because the cache was behind.",
+                "Consistent lists, by whether they fell back to the store because the cache was behind.",
                 &["group", "resource", "success", "fallback"],
             ),
             Show::Series(|cache, counted| {
@@ -336,7 +336,7 @@ fn lists(registry: &Registry) -> Families {
         (
             registry.counter(
                 "apiserver_storage_list_total",
-                "Lists, by what answered them.",
+                "Lists, by the source that served them.",
                 LISTED_BY_INDEX,
             ),
             Show::Series(|cache, counted| by_storage(cache, counted, true, |lists| lists.lists)),
@@ -352,7 +352,7 @@ fn lists(registry: &Registry) -> Families {
         (
             registry.counter(
                 "apiserver_storage_list_evaluated_objects_total",
-                "Objects of the store that were held against selectors for lists.",
+                "Objects of the store that were evaluated against selectors for lists.",
                 LISTED,
             ),
             Show::Series(|cache, counted| by_storage(cache, counted, false, |lists| lists.evaluated)),

@@ -14,36 +14,33 @@ const METADATA: &[(&str, &str)] = &[
     ("name", "Name is unique among the objects of a kind in a namespace, and never changes."),
     (
         "generateName",
-        "GenerateName is what the server makes a name of, with five characters more, when none is given.",
+        "GenerateName is a prefix to which the server appends five characters when name is empty.",
     ),
     ("namespace", "Namespace is where the object lives; empty for kinds that have none."),
     ("selfLink", "SelfLink is no longer filled in."),
-    ("uid", "UID tells this object from all others of all times; the server sets it."),
+    ("uid", "UID identifies this object uniquely; the server sets it."),
     (
         "resourceVersion",
-        "ResourceVersion is opaque and changes with every write; an update that names an older one is refused.",
+        "ResourceVersion is opaque and changes with every write; an update with an older one is rejected.",
     ),
-    ("generation", "Generation counts the changes of what is wanted; the server sets it."),
+    ("generation", "Generation counts changes to the desired state; the server sets it."),
     ("creationTimestamp", "CreationTimestamp is a timestamp of when the server first stored the object."),
     (
         "deletionTimestamp",
-        "DeletionTimestamp is when the object goes, once its deletion was asked for; the server sets it.",
+        "DeletionTimestamp is when the object will be removed after a delete request; the server sets it.",
     ),
     (
         "deletionGracePeriodSeconds",
-        "DeletionGracePeriodSeconds is how long the object may take to end, once its deletion was asked for.",
+        "DeletionGracePeriodSeconds is how long the object may take to terminate after a delete request.",
     ),
-    ("labels", "Labels are keys and values that selectors look at."),
-    ("annotations", "Annotations are keys and values that tools keep here; selectors do not look at them."),
+    ("labels", "Labels are keys and values that selectors match."),
+    ("annotations", "Annotations are keys and values for tools; selectors ignore them."),
     (
         "ownerReferences",
         "OwnerReferences name what this object belongs to; it is deleted when all of them are gone.",
     ),
-    (
-        "finalizers",
-        "Finalizers must all be taken away, each by who put it there, before a deleted object goes.",
-    ),
-    ("managedFields", "ManagedFields tell which manager set which fields, and when."),
+    ("finalizers", "Finalizers must all be removed by their controllers before the object is deleted."),
+    ("managedFields", "ManagedFields record which manager set which fields, and when."),
 ];
 
 /// Describes a field of the message with Go's name `message`, if it is one that all objects share.

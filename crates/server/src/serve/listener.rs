@@ -79,7 +79,7 @@ pub(crate) async fn serve(
     connections.close();
     tokio::select! {
         () = connections.wait() => {}
-        () = clock.sleep(DRAIN_DEADLINE) => tracing::warn!("connections were still open at the end"),
+        () = clock.sleep(DRAIN_DEADLINE) => tracing::warn!("connections were still open at shutdown"),
     }
 }
 

@@ -179,8 +179,10 @@ async fn a_node_cannot_choose_the_path_by_its_address() {
     let status =
         json!({"status": {"addresses": [{"type": "InternalIP", "address": "127.0.0.1/run/a/b/c?"}]}});
     assert_eq!(client.patch("/api/v1/nodes/n/status", "merge", &status.to_string()).await.code, 200);
-    eventually(&client, &format!("{PODS}/p/log?container=c"), |answer| answer.text.contains("is no host"))
-        .await;
+    eventually(&client, &format!("{PODS}/p/log?container=c"), |answer| {
+        answer.text.contains("is not a valid host")
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -64,7 +64,7 @@ async fn fill_for_ever(cache: &Cache) {
                 if cache.stop.is_cancelled() {
                     return;
                 }
-                tracing::warn!(resource = cache.objects.resource.name, %error, "the watch cache is filled anew");
+                tracing::warn!(resource = cache.objects.resource.name, %error, "rebuilding the watch cache");
                 cache.failed(error.to_string());
             }
             Err(error) => {
@@ -122,7 +122,7 @@ async fn follow(cache: &Cache, mut revision: Revision) -> KvError {
     let mut error = follow_once(cache, &mut revision).await;
     while !matches!(error, KvError::Compacted(_) | KvError::FutureRevision) {
         // What is cached stays readable meanwhile: it is as fresh as it was.
-        tracing::debug!(resource = cache.objects.resource.name, %error, "the watch of the store is taken up again");
+        tracing::debug!(resource = cache.objects.resource.name, %error, "resuming the watch of the store");
         cache.clock().sleep(RETRY).await;
         // A store that comes back from a backup takes a watch of a revision that it has not reached, and is silent.
         error = match cache.is_as_stored().await {

@@ -241,7 +241,7 @@ impl Cache {
                 count = unreadable,
                 key,
                 error,
-                "stored objects cannot be read; lists that would hold them fail, and name them"
+                "stored objects cannot be read; lists that include them fail, and name them"
             );
         }
         self.objects.counts.initializations.observe_time(took);

@@ -96,7 +96,7 @@ pub(crate) async fn expire(shared: Arc<Shared>, queue: tokio::sync::mpsc::WeakSe
                 match answer.await {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => {
-                        tracing::warn!(%error, "leases that have ended could not be removed yet");
+                        tracing::warn!(%error, "expired leases could not be removed yet");
                         shared.clock.sleep(RETRY).await;
                     }
                     Err(_) => return,

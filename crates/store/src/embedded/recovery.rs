@@ -77,7 +77,7 @@ impl Writer {
         match result {
             Ok(_) => self.reserve.note_smaller(),
             Err(error) => {
-                tracing::warn!(%error, "the embedded store could not be made smaller");
+                tracing::warn!(%error, "the embedded store could not be shrunk");
                 self.reopen();
             }
         }

@@ -48,7 +48,7 @@ impl Reserve {
         if let Err(error) = reserve.take(reserve.size) {
             tracing::warn!(
                 %error, bytes = reserve.size,
-                "there is too little space to keep some for deletions: free some on the disk of the store"
+                "cannot reserve space for deletions: free space on the store's disk"
             );
             let _ = reserve.take_what_there_is();
         }
@@ -62,7 +62,9 @@ impl Reserve {
     /// The disk is full: gives a part of the reserve back to it. False when nothing is left.
     pub(crate) fn run_out(&mut self, now: Duration) -> bool {
         if !self.full.swap(true, Ordering::AcqRel) {
-            tracing::error!("the disk of the store is full: writes are refused, reading and deleting go on");
+            tracing::error!(
+                "the disk of the store is full: writes are rejected; reads and deletes still work"
+            );
         }
         self.look_at = now + LOOK_AGAIN;
         let Some(disk) = &self.disk else { return false };

@@ -96,7 +96,7 @@ impl Line {
         let mut body = answer.into_body();
         let message = whole(&mut body).await?;
         match body.trailers().await.map_err(broken)? {
-            None => return Err(Status::unknown("the answer has no end")),
+            None => return Err(Status::unknown("the response is truncated")),
             Some(trailers) => told(Status::from_header_map(&trailers))?,
         }
         unframed(message)
@@ -256,6 +256,6 @@ fn unframed(mut bytes: Bytes) -> Result<Bytes, Status> {
             bytes.advance(PREFIX);
             Ok(bytes)
         }
-        _ => Err(Status::internal("the answer is not one message that is not compressed")),
+        _ => Err(Status::internal("the response is not a single uncompressed message")),
     }
 }

@@ -96,7 +96,7 @@ pub enum ConnectError {
         reason: String,
     },
     /// None of the endpoints answered.
-    #[error("no etcd server answered: {0}")]
+    #[error("no etcd server responded: {0}")]
     Unreachable(String),
 }
 
@@ -172,7 +172,7 @@ impl EtcdKv {
         let call = endpoint
             .unary::<_, wire::StatusResponse>("/etcdserverpb.Maintenance/Status", wire::StatusRequest {});
         let status = self.deadline(call).await.map_err(|error| match error.meaning(&endpoint.url) {
-            KvError::Timeout => KvError::Unavailable(format!("{}: no answer in time", endpoint.url)),
+            KvError::Timeout => KvError::Unavailable(format!("{}: timed out", endpoint.url)),
             error => error,
         })?;
         if !version::supports_progress(&status.version) {
@@ -254,7 +254,7 @@ fn txn_response(response: wire::TxnResponse) -> Result<TxnResponse, KvError> {
         Some(wire::ResponseKind::Range(range)) => Ok(OpResponse::Range(range.into())),
         Some(wire::ResponseKind::Put(_)) => Ok(OpResponse::Put),
         Some(wire::ResponseKind::DeleteRange(deleted)) => Ok(OpResponse::Deleted(deleted.deleted)),
-        None => Err(KvError::Other("etcd answered a step with nothing".into())),
+        None => Err(KvError::Other("etcd returned an empty transaction response".into())),
     });
     Ok(TxnResponse {
         revision: wire::revision(response.header),

@@ -61,7 +61,7 @@ pub(super) fn created(first: Option<&WatchResponse>) -> Result<WatchMessage, KvE
     match first {
         Some(response) if response.canceled => Err(cancelled(response)),
         Some(response) if response.created => Ok(WatchMessage::Created(revision(response.header))),
-        Some(_) => Err(KvError::Other("etcd answered a watch with something else".into())),
+        Some(_) => Err(KvError::Other("etcd returned an unexpected watch response".into())),
         None => Err(ended()),
     }
 }

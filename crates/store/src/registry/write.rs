@@ -278,7 +278,7 @@ impl Store {
         }
         match response.responses.into_iter().next() {
             Some(OpResponse::Range(range)) => Ok(Outcome::Lost(range.items.into_iter().next())),
-            _ => Err(Status::internal("the store answered a read with something else")),
+            _ => Err(Status::internal("the store returned an unexpected response to a read")),
         }
     }
 

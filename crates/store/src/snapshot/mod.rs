@@ -76,10 +76,10 @@ pub enum SnapshotError {
     #[error("cannot read the file: {0}")]
     Io(#[from] io::Error),
     /// Neither meta page is one.
-    #[error("it is no etcd snapshot: it does not begin as a bbolt database does")]
+    #[error("it is not an etcd snapshot: it has no bbolt header")]
     NotASnapshot,
     /// The file ends before its last page.
-    #[error("it is cut: {expected} bytes of pages are expected, {found} are there")]
+    #[error("it is truncated: {expected} bytes of pages are expected, {found} were found")]
     Cut {
         /// What the head of the file says.
         expected: u64,
@@ -95,7 +95,7 @@ pub enum SnapshotError {
         what: &'static str,
     },
     /// A bucket of etcd's is not there.
-    #[error("it is no etcd snapshot: it has no bucket \"{0}\"")]
+    #[error("it is not an etcd snapshot: it has no bucket \"{0}\"")]
     NoBucket(&'static str),
     /// The hash at the end does not fit.
     #[error("its SHA-256 does not fit its content: the file was changed or is damaged")]

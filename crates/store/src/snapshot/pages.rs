@@ -114,7 +114,7 @@ impl<'a> Page<'a> {
         match flags {
             BRANCH => Ok(Elements::Branch(BranchElements { page: self, next: 0, count })),
             LEAF => Ok(Elements::Leaf(LeafElements { page: self, next: 0, count })),
-            _ => Err(SnapshotError::Damaged { page: self.id, what: "it is no page of a tree" }),
+            _ => Err(SnapshotError::Damaged { page: self.id, what: "it is not a tree page" }),
         }
     }
 

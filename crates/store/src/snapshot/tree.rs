@@ -125,7 +125,7 @@ impl<'r, R: ReadAt> Pages<'r, R> {
                 }
                 Ok(())
             }
-            Elements::Branch(_) => Err(damaged("a bucket within its head is no leaf")),
+            Elements::Branch(_) => Err(damaged("an inline bucket is not a leaf")),
         }
     }
 
@@ -160,7 +160,7 @@ impl<'r, R: ReadAt> Pages<'r, R> {
             }
             level = below;
         }
-        Err(damaged("the tree is too deep or ends nowhere"))
+        Err(damaged("the tree is too deep or has a cycle"))
     }
 
     fn is_leaf(&self, id: PageId) -> Result<bool, SnapshotError> {

@@ -46,12 +46,12 @@ fn another_file_is_refused_with_its_reason() {
         let error = records(file, HASHED).expect_err(expected);
         assert_eq!(error.to_string(), expected);
     };
-    let not = "it is no etcd snapshot: it does not begin as a bbolt database does";
+    let not = "it is not an etcd snapshot: it has no bbolt header";
     check(b"", not);
     check(b"k8s:enc:aesgcm:v1:key1:", not);
     check(&[0; 4096], not);
     check(&FILE[32..], not);
-    check(&FILE[..12_288], "it is cut: 20480 bytes of pages are expected, 12288 are there");
+    check(&FILE[..12_288], "it is truncated: 20480 bytes of pages are expected, 12288 were found");
     let mut changed = FILE.to_vec();
     // Within a free page, where nothing else would notice.
     let hash = "its SHA-256 does not fit its content: the file was changed or is damaged";

@@ -44,16 +44,16 @@ pub(super) fn run(global: &Global, flags: &Derive) -> Result<Exit, Failure> {
     })?;
     let profile: Profile = flags.profile.parse().map_err(|error| {
         let names: Vec<String> = Profile::all().map(|profile| profile.to_string()).collect();
-        wrong_flag("--profile", &error).next(format!("name one of {}", names.join(", ")))
+        wrong_flag("--profile", &error).next(format!("use one of {}", names.join(", ")))
     })?;
     let root = root_secret(&flags.root_file)?;
     let identity = KeyIdentity { group: &flags.group, dimension: &flags.dimension, revision: flags.revision };
     let bundle = Bundle { identity, seed: &flags.seed, algorithm };
     let key = derive(root.expose(), bundle, profile).map_err(|error| match &error {
         DeriveError::Root(_) => Failure::problem(format!("{}: {error}", flags.root_file.display()))
-            .next("make one with: openssl rand -out FILE 32"),
+            .next("create one with: openssl rand -out FILE 32"),
         DeriveError::SeedText | DeriveError::SeedLength(_) => wrong_flag("--seed", &error)
-            .next("write the seed as 64 hexadecimal digits, as the seed bundle holds it"),
+            .next("write the seed as 64 hexadecimal digits, as in the seed bundle"),
         _ => Failure::usage(&error),
     })?;
     let check = key_check_value(key.expose(), identity).ok_or_else(|| Failure::problem("no check value"))?;
@@ -85,14 +85,14 @@ fn root_secret(file: &Path) -> Result<SecretBytes, Failure> {
     let shown = file.display();
     let unreadable = |error| {
         Failure::unreachable(format!("cannot read {shown}: {error}"))
-            .next("name a file that is there and that this user may read with --root-file")
+            .next("specify a readable file with --root-file")
     };
     let opened = std::fs::File::open(file).map_err(unreadable)?;
     let metadata = opened.metadata().map_err(unreadable)?;
     let mode = metadata.permissions().mode() & 0o777;
     if metadata.is_file() && mode & OTHERS != 0 {
         return Err(Failure::problem(format!(
-            "{shown} holds a root secret, but others may use it (mode {mode:04o})"
+            "{shown} contains a root secret but is accessible to other users (mode {mode:04o})"
         ))
         .next(format!("type: chmod 600 {shown}")));
     }

@@ -40,7 +40,7 @@ pub(super) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failur
     drop(bar);
     put(&shown(&progress, global)?)?;
     match ended {
-        None => Err(Failure::problem("stopped before the end").next(go_on(flags))),
+        None => Err(Failure::problem("interrupted before completion").next(go_on(flags))),
         Some(Err(error @ Stopped::List { .. })) => Err(Failure::unreachable(error).next(go_on(flags))),
         Some(Err(error)) => Err(Failure::problem(error).next(go_on(flags))),
         Some(Ok(())) => {
@@ -54,9 +54,8 @@ pub(super) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failur
 
 fn go_on(flags: &Migrate) -> String {
     match &flags.checkpoint {
-        Some(_) => "type the same again to go on from there".to_owned(),
-        None => "type the same again; what is rewritten already costs one request each. With --checkpoint \
-                 FILE it goes on where it stopped"
+        Some(_) => "run the same command to resume".to_owned(),
+        None => "run the same command again; each migrated object costs one request. With --checkpoint FILE it resumes where it stopped"
             .to_owned(),
     }
 }
@@ -67,21 +66,21 @@ async fn resources(server: &client::Server, named: &[String]) -> Result<Client, 
     let names =
         if named.is_empty() { [vec!["secrets".to_owned()], configured].concat() } else { named.to_vec() };
     let (objects, unknown) = Client::new(server.client.clone(), &names).await.map_err(|error| {
-        Failure::unreachable(format!("{}: the server did not tell its resources: {error}", server.url))
-            .next("name a server that runs with --kubeconfig and --context")
+        Failure::unreachable(format!("{}: API discovery failed: {error}", server.url))
+            .next("select a running server with --kubeconfig and --context")
     })?;
     match unknown.first() {
         Some(name) if !named.is_empty() => Err(Failure::usage(format!(
             "the server has no resource {name:?} that can be listed and patched"
         ))
-        .next("name resources as: secrets configmaps deployments.apps; kubectl api-resources lists them")),
+        .next("specify resources as: secrets configmaps deployments.apps; kubectl api-resources lists them")),
         _ => Ok(objects),
     }
 }
 
 fn unusable(verb: &str, file: &Path, error: &io::Error) -> Failure {
     Failure::unreachable(format!("cannot {verb} {}: {error}", file.display()))
-        .next("name a file that this user may read and write, in a directory that exists, with --checkpoint")
+        .next("specify a writable file in an existing directory with --checkpoint")
 }
 
 /// What an earlier run left, or the `new` beginning.
@@ -93,9 +92,9 @@ fn resumed(file: &Path, new: Progress) -> Result<Progress, Failure> {
     };
     let other = |what: &str| {
         Failure::usage(format!("{} {what}", file.display()))
-            .next("name another file with --checkpoint, or remove this one to begin anew")
+            .next("specify another file with --checkpoint, or remove this one to start over")
     };
-    let progress: Progress = serde_json::from_slice(&text).map_err(|_| other("is no checkpoint"))?;
+    let progress: Progress = serde_json::from_slice(&text).map_err(|_| other("is not a checkpoint"))?;
     let resources: Vec<String> = new.resources.into_iter().map(|of| of.resource).collect();
     match progress.belongs_to(&new.server, &resources, new.dry_run) {
         true => Ok(progress),
@@ -145,7 +144,7 @@ fn table(progress: &Progress) -> String {
     let mut failures = Vec::new();
     for of in &progress.resources {
         let state = match (of.finished, progress.dry_run) {
-            (true, true) => "nothing was written; coffer audit tells what would be",
+            (true, true) => "nothing was written; coffer audit lists the objects that need migration",
             (true, false) => "finished",
             (false, _) => "not finished",
         };

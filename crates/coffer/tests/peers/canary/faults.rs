@@ -209,7 +209,7 @@ fn damaged_values_and_wrong_keys_tell_no_marked_value() {
     api.refused(&mark, "GET", &format!("{SECRETS}/kept"), JSON, "");
     let told = coffer.ask(&["trace", "secret/kept"]);
     assert_eq!(told.code, 1, "{}{}", told.stdout, told.stderr);
-    assert!(told.stdout.contains("no key that the server holds opens it"), "{}", told.stdout);
+    assert!(told.stdout.contains("none of the server's keys decrypts it"), "{}", told.stdout);
     told_elsewhere(&mut coffer, &api, &mark);
 }
 

@@ -6,7 +6,7 @@ use coffer_lang::cel::libraries::{self, costs};
 use crate::cel::{Case, Failures, Given, answer};
 use crate::cel_rules::rule;
 
-/// Where we answer otherwise; `COMPATIBILITY.md` says why. Each expression has a part of upstream's answer.
+/// Where we answer otherwise; `docs/reference/admission.md` says why. Each expression has a part of upstream's answer.
 const DIFFERENT: [(&str, &str); 2] = [
     ("google.protobuf.Duration{}", "duration(0ns)"),
     ("google.protobuf.Int32Value{value: 1}", "wrapper(int)"),

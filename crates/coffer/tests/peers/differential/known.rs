@@ -1,11 +1,11 @@
-//! Where answers may differ: each with its row in COMPATIBILITY.md, and regular expressions of what differs.
+//! Where answers may differ: each with its row in docs/reference/api-server.md, and regular expressions of what differs.
 
 /// How many rows there may be.
 pub(super) const AT_MOST: usize = 20;
 
 /// One difference.
 pub(super) struct Known {
-    /// The first cell of its row in COMPATIBILITY.md.
+    /// The first cell of its row in docs/reference/api-server.md.
     pub(super) row: &'static str,
     /// The titles of the requests whose answers may differ.
     pub(super) requests: &'static str,
@@ -70,7 +70,7 @@ pub(super) const KNOWN: &[Known] = &[
         ours: ANY,
     },
     Known {
-        row: "what a server says of itself",
+        row: "server identity",
         requests: r"transport: (GET /version/|POST /metrics|GET /healthz\?verbose.*)",
         fields: "/body(/(buildDate|compiler|gitCommit|gitVersion|gitTreeState|goVersion|platform))?|/headers/content-type/0",
         theirs: ANY,
@@ -119,7 +119,7 @@ pub(super) const KNOWN: &[Known] = &[
         ours: ANY,
     },
     Known {
-        row: "invalid definitions and custom resources",
+        row: "invalid CRDs and custom resources",
         requests: "(definitions|customresourcedefinitions|widgets): .*",
         fields: "/code|/body/(message|details|code|reason|status/conditions).*|/headers/warning",
         theirs: ANY,
@@ -133,14 +133,14 @@ pub(super) const KNOWN: &[Known] = &[
         ours: ANY,
     },
     Known {
-        row: "words about what does not decode",
+        row: "wording of decoding errors",
         requests: "(validation|apply|collections|access|discovery): .*",
         fields: "/body/message|/body/status/error",
         theirs: ANY,
         ours: ANY,
     },
     Known {
-        row: "list that goes on from the cache",
+        row: "continued list served from the cache",
         requests: "collections: GET .*resourceVersion=0&continue=.*",
         fields: "/body/(items|metadata/continue|metadata/remainingItemCount)",
         theirs: ANY,

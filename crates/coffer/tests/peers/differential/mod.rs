@@ -1,7 +1,7 @@
 //! The differential run: one set of requests to kube-apiserver and to Coffer, both on one etcd with one set of
 //! certificates, and the answers compared in status, headers and bodies.
 //!
-//! The set is stated in [`themes`]. What differs on purpose is in [`known`], a row of COMPATIBILITY.md each; a
+//! The set is stated in [`themes`]. What differs on purpose is in [`known`], a row of docs/reference/api-server.md each; a
 //! row whose answers no longer differ fails the test, and so does a request that differs and is not named in
 //! `differences/differential.txt` with the same codes and fields (written with `COFFER_TRANSCRIPTS=write`).
 //! Both transcripts are left below the target directory, in
@@ -316,11 +316,12 @@ impl Report {
                 self.failures.push(format!("{}\n    no longer differs", known.row));
             }
         }
-        let rows =
-            std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../COMPATIBILITY.md"));
-        let rows = rows.expect("COMPATIBILITY.md");
+        let rows = std::fs::read_to_string(
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/api-server.md"),
+        );
+        let rows = rows.expect("docs/reference/api-server.md");
         for known in KNOWN.iter().filter(|known| !rows.contains(&format!("| {} |", known.row))) {
-            self.failures.push(format!("{}\n    is no row of COMPATIBILITY.md", known.row));
+            self.failures.push(format!("{}\n    is no row of docs/reference/api-server.md", known.row));
         }
         assert!(KNOWN.len() <= AT_MOST, "{} known differences", KNOWN.len());
         self.failures

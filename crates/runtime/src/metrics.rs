@@ -188,7 +188,11 @@ impl Registry {
         kind: Kind,
     ) -> Arc<Family> {
         let mut families = self.families.write();
-        let new = || Arc::new(Family { name, help, kind, labels, series: Mutex::default() });
+        let new = || {
+            // The metrics reference is generated from these lines.
+            tracing::trace!(name, ?kind, labels = labels.join(", "), help, "registered a metric");
+            Arc::new(Family { name, help, kind, labels, series: Mutex::default() })
+        };
         families.entry(name).or_insert_with(new).clone()
     }
 }

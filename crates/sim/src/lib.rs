@@ -7,6 +7,7 @@ pub mod golden;
 pub mod history;
 pub mod marks;
 pub mod mocks;
+pub mod pages;
 pub mod peers;
 pub mod pod_fields;
 pub mod random;

@@ -2,6 +2,7 @@
 
 pub use coffer_http::{Answer, BODY_LIMIT, DEADLINE, Https, HttpsError, Tls};
 use http::{HeaderValue, Request};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::contract::{ProviderError, config};
 
@@ -28,13 +29,14 @@ pub(crate) fn with_json(
 
 /// Escapes one segment of a path or a value of a query: everything but unreserved characters.
 pub(crate) fn escape(text: &str) -> String {
-    let mut out = String::new();
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {
-            out.push(char::from(byte));
-        } else {
-            out.push_str(&format!("%{byte:02X}"));
-        }
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, RESERVED).to_string()
+}
+
+/// Escapes a name as one path segment. Rejects the names that would address a different resource.
+pub fn segment(name: &str) -> Result<String, ProviderError> {
+    match name {
+        "" | "." | ".." => Err(config(format!("invalid name {name:?}"))),
+        _ => Ok(escape(name)),
     }
-    out
 }

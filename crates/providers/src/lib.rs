@@ -6,10 +6,14 @@
 //! place. Absent on purpose: redirects, unbounded bodies, and error texts that
 //! quote a value.
 
+pub mod client;
 pub mod contract;
+pub mod credentials;
 pub mod duration;
 #[cfg(feature = "fake")]
 pub mod fake;
+pub mod generators;
+mod go_json;
 pub mod https;
 mod json;
 #[cfg(feature = "kubernetes")]
@@ -18,6 +22,8 @@ pub mod kubernetes;
 pub mod open_bao;
 mod property;
 pub mod references;
+pub mod registry;
+pub mod stores;
 pub mod strategies;
 #[cfg(any(feature = "vault", feature = "openbao", feature = "kubernetes"))]
 mod trust;
@@ -28,7 +34,7 @@ use contract::Provider;
 
 /// Every provider that is built in.
 pub fn all() -> Vec<std::sync::Arc<dyn Provider>> {
-    vec![
+    let mut all: Vec<std::sync::Arc<dyn Provider>> = vec![
         #[cfg(feature = "fake")]
         std::sync::Arc::new(fake::Fake),
         #[cfg(feature = "kubernetes")]
@@ -37,5 +43,7 @@ pub fn all() -> Vec<std::sync::Arc<dyn Provider>> {
         std::sync::Arc::new(open_bao::OpenBao),
         #[cfg(feature = "vault")]
         std::sync::Arc::new(vault::Vault),
-    ]
+    ];
+    all.extend(registry::stores().into_iter().map(|entry| entry.provider));
+    all
 }

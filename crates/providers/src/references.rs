@@ -1,6 +1,7 @@
 //! References from a store to Secrets, ConfigMaps and service accounts, and who may follow them.
 
 use coffer_types::SecretBytes;
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::contract::{Access, ProviderError, Scope};
@@ -9,24 +10,27 @@ const CROSS_NAMESPACE: &str =
     "namespace should either be empty or match the namespace of the SecretStore for a namespaced SecretStore";
 
 /// A key of a Secret.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema, Default)]
 #[serde(default)]
 pub struct SecretKeySelector {
     /// Name of the Secret.
     pub name: String,
-    /// Its namespace; only a cluster store may name one.
+    /// Its namespace. Only a ClusterSecretStore may set another one.
+    /// Defaults to the namespace of the object that uses the store.
     pub namespace: Option<String>,
-    /// The key in it.
+    /// The key in the Secret.
     pub key: String,
 }
 
 /// A service account.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema, Default)]
 #[serde(default)]
+#[schemars(extend("required" = ["name"]))]
 pub struct ServiceAccountSelector {
-    /// Its name.
+    /// Name of the ServiceAccount.
     pub name: String,
-    /// Its namespace; only a cluster store may name one.
+    /// Its namespace. Only a ClusterSecretStore may set another one.
+    /// Defaults to the namespace of the object that uses the store.
     pub namespace: Option<String>,
     /// Audiences of its token.
     pub audiences: Vec<String>,

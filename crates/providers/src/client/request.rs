@@ -1,0 +1,136 @@
+//! Building requests.
+
+use coffer_types::SecretBytes;
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use serde_json::Value as Json;
+
+use crate::contract::{Result, config};
+use crate::https::escape;
+
+/// A request. An invalid part is reported when it is sent.
+#[derive(Clone)]
+#[must_use]
+pub struct Request {
+    method: Method,
+    url: String,
+    /// Stands for the URL in errors.
+    label: Option<String>,
+    invalid_header: Option<String>,
+    pub(super) headers: HeaderMap,
+    pub(super) body: SecretBytes,
+    pub(super) idempotent: bool,
+    pub(super) follow_redirect: bool,
+}
+
+impl Request {
+    /// Starts a request. Escape names in `url` with [`crate::https::segment`].
+    pub fn new(method: Method, url: impl Into<String>) -> Self {
+        Self {
+            idempotent: method.is_safe(),
+            method,
+            url: url.into(),
+            label: None,
+            invalid_header: None,
+            headers: HeaderMap::new(),
+            body: Vec::new().into(),
+            follow_redirect: false,
+        }
+    }
+
+    /// Starts a GET request.
+    pub fn get(url: impl Into<String>) -> Self {
+        Self::new(Method::GET, url)
+    }
+
+    /// Starts a POST request.
+    pub fn post(url: impl Into<String>) -> Self {
+        Self::new(Method::POST, url)
+    }
+
+    /// Appends a query parameter, escaping it.
+    pub fn query(mut self, name: &str, value: &str) -> Self {
+        let separator = if self.url.contains('?') { '&' } else { '?' };
+        self.url.push_str(&format!("{separator}{}={}", escape(name), escape(value)));
+        self
+    }
+
+    /// Sets a header.
+    pub fn header(self, name: &str, value: impl AsRef<[u8]>) -> Self {
+        self.set_header(name, value.as_ref(), false)
+    }
+
+    /// Sets a header that holds a credential.
+    pub fn secret_header(self, name: &str, value: impl AsRef<[u8]>) -> Self {
+        self.set_header(name, value.as_ref(), true)
+    }
+
+    /// Sets `Authorization: Bearer`.
+    pub fn bearer(self, token: &SecretBytes) -> Self {
+        self.secret_header("authorization", [b"Bearer ", token.expose()].concat())
+    }
+
+    /// Sets the body.
+    pub fn body(self, body: impl Into<SecretBytes>) -> Self {
+        Self { body: body.into(), ..self }
+    }
+
+    /// Sets a JSON body and its content type.
+    pub fn json(self, body: &Json) -> Self {
+        self.header("content-type", "application/json").body(body.to_string())
+    }
+
+    /// Sets a form body and its content type.
+    pub fn form(self, fields: &[(&str, &str)]) -> Self {
+        let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
+        self.header("content-type", "application/x-www-form-urlencoded").body(body)
+    }
+
+    /// Sets whether the request may be retried. By default, only read methods such as GET are.
+    pub fn idempotent(self, idempotent: bool) -> Self {
+        Self { idempotent, ..self }
+    }
+
+    /// Follows one redirect with the same method, credentials and body, but never from HTTPS to HTTP.
+    pub fn follow_redirect(self) -> Self {
+        Self { follow_redirect: true, ..self }
+    }
+
+    /// Shows `label` in errors instead of a URL whose path may contain secrets.
+    pub fn label(self, label: impl Into<String>) -> Self {
+        Self { label: Some(label.into()), ..self }
+    }
+
+    /// The equivalent `http` request, for signing. `From` converts it back.
+    pub fn build(&self) -> Result<http::Request<Vec<u8>>> {
+        if let Some(name) = &self.invalid_header {
+            return Err(config(format!("invalid name or value of the header {name:?}")));
+        }
+        let mut request = http::Request::new(self.body.expose().to_vec());
+        *request.uri_mut() = self.url.parse().map_err(|error| config(format!("invalid request URL: {error}")))?;
+        *request.method_mut() = self.method.clone();
+        *request.headers_mut() = self.headers.clone();
+        Ok(request)
+    }
+
+    pub(super) fn describe(&self) -> String {
+        let target = self.label.clone().unwrap_or_else(|| coffer_http::redact_url(&self.url));
+        format!("{} {target}", self.method)
+    }
+
+    fn set_header(mut self, name: &str, value: &[u8], sensitive: bool) -> Self {
+        if let (Ok(name), Ok(mut value)) = (HeaderName::try_from(name), HeaderValue::from_bytes(value)) {
+            value.set_sensitive(sensitive);
+            self.headers.insert(name, value);
+        } else {
+            self.invalid_header = Some(name.to_owned());
+        }
+        self
+    }
+}
+
+impl From<http::Request<Vec<u8>>> for Request {
+    fn from(request: http::Request<Vec<u8>>) -> Self {
+        let (parts, body) = request.into_parts();
+        Self { headers: parts.headers, ..Self::new(parts.method, parts.uri.to_string()) }.body(body)
+    }
+}

@@ -1,0 +1,41 @@
+//! When to repeat a request.
+
+use std::time::Duration;
+
+use coffer_http::Answer;
+use jiff::Timestamp;
+
+use crate::contract::Context;
+
+/// Retries for a store without `retrySettings`.
+const DEFAULT_RETRIES: u32 = 2;
+/// The first delay without a `retryInterval`. It doubles with each retry.
+const FIRST_DELAY: Duration = Duration::from_millis(400);
+/// Longer waits are left to the work queue, where they do not occupy a worker.
+const MAX_DELAY: Duration = Duration::from_secs(10);
+
+/// The delay after the failed `attempt` (counted from 0), or `None` to give up.
+pub(super) fn delay(context: &Context, attempt: u32, answer: Option<&Answer>) -> Option<Duration> {
+    let retries = context.retry.map_or(DEFAULT_RETRIES, |retry| retry.max_retries.unwrap_or(0));
+    let requested = answer.and_then(|answer| retry_after(answer, context.clock.now())).unwrap_or_default();
+    if attempt >= retries || requested > MAX_DELAY {
+        return None;
+    }
+    let delay = context.retry.and_then(|retry| retry.interval).unwrap_or_else(|| {
+        let backoff = FIRST_DELAY.saturating_mul(2_u32.saturating_pow(attempt)).min(MAX_DELAY);
+        let mut byte = [0];
+        let jitter = context.random.fill(&mut byte).map_or(0, |()| u32::from(byte[0]));
+        backoff - backoff * jitter / 512
+    });
+    Some(delay.max(requested))
+}
+
+/// `Retry-After`, given in seconds or as a date.
+fn retry_after(answer: &Answer, now: Timestamp) -> Option<Duration> {
+    let value = answer.headers.get(http::header::RETRY_AFTER)?.to_str().ok()?;
+    if let Ok(seconds) = value.parse() {
+        return Some(Duration::from_secs(seconds));
+    }
+    let date = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(value).ok()?;
+    date.duration_since(now).try_into().ok()
+}

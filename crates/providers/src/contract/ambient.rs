@@ -1,0 +1,95 @@
+//! The network, environment variables and files of the process.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use async_trait::async_trait;
+use coffer_http::{Network, Proxies, SystemNetwork};
+use coffer_types::SecretBytes;
+use coffer_types::time::Clock;
+use tokio::io::AsyncReadExt as _;
+
+/// The largest credential file, equal to the largest Secret.
+const FILE_LIMIT: u64 = 1024 * 1024;
+
+/// What providers may use of the process they run in.
+#[derive(Clone)]
+pub struct Ambient {
+    /// Creates HTTP transports.
+    pub network: Arc<dyn Network>,
+    /// Supplies workload identity settings and token files.
+    pub environment: Arc<dyn Environment>,
+}
+
+impl Ambient {
+    /// The real network and files. Proxies are taken from `variables`.
+    pub fn system(variables: BTreeMap<String, String>, clock: Arc<dyn Clock>) -> Self {
+        let proxies = Proxies::from_variables(|name| variables.get(name).cloned());
+        let network = Arc::new(SystemNetwork::new(proxies, clock));
+        Self { network, environment: Arc::new(ProcessEnvironment { variables }) }
+    }
+
+    /// The real network, without proxies, variables or files.
+    pub fn direct(clock: Arc<dyn Clock>) -> Self {
+        let network = Arc::new(SystemNetwork::new(Proxies::default(), clock));
+        Self { network, environment: Arc::new(StaticEnvironment::default()) }
+    }
+}
+
+impl fmt::Debug for Ambient {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Ambient").finish_non_exhaustive()
+    }
+}
+
+/// Environment variables and credential files.
+#[async_trait]
+pub trait Environment: Send + Sync {
+    /// All variables.
+    fn variables(&self) -> &BTreeMap<String, String>;
+
+    /// The current content of a file.
+    async fn read_file(&self, path: &str) -> io::Result<SecretBytes>;
+}
+
+/// The given variables and the real file system.
+pub struct ProcessEnvironment {
+    /// The variables.
+    pub variables: BTreeMap<String, String>,
+}
+
+#[async_trait]
+impl Environment for ProcessEnvironment {
+    fn variables(&self) -> &BTreeMap<String, String> {
+        &self.variables
+    }
+
+    async fn read_file(&self, path: &str) -> io::Result<SecretBytes> {
+        let mut content = Vec::new();
+        let mut file = tokio::fs::File::open(path).await?.take(FILE_LIMIT + 1);
+        file.read_to_end(&mut content).await?;
+        let content = SecretBytes::new(content);
+        if file.limit() == 0 { Err(io::ErrorKind::FileTooLarge.into()) } else { Ok(content) }
+    }
+}
+
+/// Variables and files held in memory.
+#[derive(Clone, Default)]
+pub struct StaticEnvironment {
+    /// The variables.
+    pub variables: BTreeMap<String, String>,
+    /// File contents by path.
+    pub files: BTreeMap<String, SecretBytes>,
+}
+
+#[async_trait]
+impl Environment for StaticEnvironment {
+    fn variables(&self) -> &BTreeMap<String, String> {
+        &self.variables
+    }
+
+    async fn read_file(&self, path: &str) -> io::Result<SecretBytes> {
+        self.files.get(path).cloned().ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+}

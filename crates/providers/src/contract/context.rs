@@ -1,0 +1,184 @@
+//! The resolver: a provider's only route to credentials and the network.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use coffer_http::Options;
+use coffer_types::SecretBytes;
+use coffer_types::random::Random;
+use coffer_types::time::Clock;
+use parking_lot::Mutex;
+
+use super::{Ambient, Context, ProviderError, Result, RetrySettings, Scope, SecretMap, ServiceAccount, config};
+use crate::client::HttpClient;
+use crate::references::{SecretKeySelector, ServiceAccountSelector};
+
+/// Resolves the references of one store or generator for one caller. Clones are cheap and share state.
+///
+/// References of a namespaced store always resolve in its own namespace. For a ClusterSecretStore, the
+/// context records whether the caller's namespace was used, so that such clients are never shared.
+#[derive(Clone)]
+pub struct ProviderContext(Arc<Inner>);
+
+struct Inner {
+    scope: Scope,
+    base: Context,
+    ambient: Ambient,
+    usage: Mutex<Usage>,
+}
+
+#[derive(Default)]
+struct Usage {
+    per_namespace: bool,
+    shared: bool,
+}
+
+impl ProviderContext {
+    /// Binds `base` and `ambient` to `scope`.
+    pub fn new(scope: Scope, base: Context, ambient: Ambient) -> Self {
+        Self(Arc::new(Inner { scope, base, ambient, usage: Mutex::default() }))
+    }
+
+    /// The name of the store.
+    pub fn store_name(&self) -> &str {
+        &self.0.scope.store
+    }
+
+    /// Whether the store is a ClusterSecretStore.
+    pub fn is_cluster_store(&self) -> bool {
+        self.0.scope.cluster
+    }
+
+    /// The clock.
+    pub fn clock(&self) -> &Arc<dyn Clock> {
+        &self.0.base.clock
+    }
+
+    /// The source of randomness.
+    pub fn random(&self) -> &Arc<dyn Random> {
+        &self.0.base.random
+    }
+
+    /// The store's `retrySettings`.
+    pub fn retry_settings(&self) -> Option<RetrySettings> {
+        self.0.base.retry
+    }
+
+    /// Creates an HTTP client. `provider` is the label of its call metrics.
+    pub fn http(&self, provider: &'static str, options: Options) -> Result<HttpClient> {
+        let transport = self.0.ambient.network.transport(options).map_err(|error| config(error.to_string()))?;
+        Ok(HttpClient::new(provider, transport, self.0.base.clone()))
+    }
+
+    /// All environment variables of the operator.
+    pub fn variables(&self) -> &BTreeMap<String, String> {
+        self.0.ambient.environment.variables()
+    }
+
+    /// An environment variable of the operator, unless it is unset or empty.
+    pub fn variable(&self, name: &str) -> Option<&str> {
+        self.variables().get(name).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    /// Reads a file of the operator. Never pass a path that a store's author chose.
+    pub async fn read_file(&self, path: &str) -> Result<SecretBytes> {
+        let content = self.0.ambient.environment.read_file(path).await;
+        content.map_err(|error| ProviderError::Auth(format!("cannot read {path}: {error}")))
+    }
+
+    /// The namespace in which a reference resolves. `None` gives the caller's namespace.
+    pub fn namespace<'a>(&'a self, reference: Option<&'a str>) -> Result<&'a str> {
+        let scope = &self.0.scope;
+        if scope.is_referent(reference) {
+            let mut usage = self.0.usage.lock();
+            usage.per_namespace = true;
+            if usage.shared || scope.namespace.is_empty() {
+                return Err(namespace_required());
+            }
+        }
+        Ok(scope.resolve(reference))
+    }
+
+    /// The value that `selector` refers to.
+    pub async fn secret(&self, selector: &SecretKeySelector) -> Result<SecretBytes> {
+        self.secret_or(selector, "").await
+    }
+
+    /// The value that `selector` refers to, at `default_key` if it names no key.
+    pub async fn secret_or(&self, selector: &SecretKeySelector, default_key: &str) -> Result<SecretBytes> {
+        self.namespace(selector.namespace.as_deref())?;
+        selector.read(&self.0.scope, &*self.0.base.access, default_key).await
+    }
+
+    /// The value that `selector` refers to, as UTF-8 without surrounding white space.
+    pub async fn secret_text(&self, selector: &SecretKeySelector) -> Result<SecretBytes> {
+        self.namespace(selector.namespace.as_deref())?;
+        selector.read_text(&self.0.scope, &*self.0.base.access, "").await
+    }
+
+    /// All values of a Secret.
+    pub async fn secret_data(&self, namespace: Option<&str>, name: &str) -> Result<Arc<SecretMap>> {
+        self.0.base.access.secret(self.namespace(namespace)?, name).await.map_err(ProviderError::Auth)
+    }
+
+    /// The labels of a Secret.
+    pub async fn secret_labels(&self, namespace: Option<&str>, name: &str) -> Result<BTreeMap<String, String>> {
+        self.0.base.access.secret_labels(self.namespace(namespace)?, name).await.map_err(ProviderError::Auth)
+    }
+
+    /// One value of a ConfigMap.
+    pub async fn config_map_key(&self, namespace: Option<&str>, name: &str, key: &str) -> Result<String> {
+        let mut data = self.0.base.access.config_map(self.namespace(namespace)?, name).await.map_err(config)?;
+        data.remove(key).ok_or_else(|| config(format!("ConfigMap {name:?} has no key {key:?}")))
+    }
+
+    /// The ServiceAccount that `selector` refers to.
+    pub async fn service_account(&self, selector: &ServiceAccountSelector) -> Result<ServiceAccount> {
+        let namespace = self.namespace(selector.namespace.as_deref())?;
+        self.0.base.access.service_account(namespace, &selector.name).await.map_err(ProviderError::Auth)
+    }
+
+    /// Requests a token for exactly `audiences`. Providers differ in how they add the selector's own.
+    pub async fn service_account_token(
+        &self,
+        selector: &ServiceAccountSelector,
+        audiences: &[String],
+        seconds: i64,
+    ) -> Result<SecretBytes> {
+        let namespace = self.namespace(selector.namespace.as_deref())?;
+        let token = self.0.base.access.service_account_token(namespace, &selector.name, audiences, seconds);
+        token.await.map_err(ProviderError::Auth)
+    }
+
+    /// The ServiceAccount token of the operator's pod.
+    pub async fn pod_token(&self) -> Result<SecretBytes> {
+        self.0.base.access.pod_token().await.map_err(ProviderError::Auth)
+    }
+
+    /// Whether a ClusterSecretStore has asked for the caller's namespace.
+    pub fn is_per_namespace(&self) -> bool {
+        self.0.usage.lock().per_namespace
+    }
+
+    /// Declares the clients shared between namespaces, or returns false if they depend on one.
+    /// After that, asking for the caller's namespace fails instead of exposing the first caller's credentials.
+    pub fn try_share(&self) -> bool {
+        let mut usage = self.0.usage.lock();
+        usage.shared |= !usage.per_namespace;
+        !usage.per_namespace
+    }
+
+    /// Whether the caller's namespace was needed while validating a ClusterSecretStore, which has none.
+    pub(super) fn lacks_namespace(&self) -> bool {
+        self.is_per_namespace() && self.0.scope.namespace.is_empty()
+    }
+
+    /// The raw inputs, for providers that resolve references themselves.
+    pub(super) fn unchecked(&self) -> (&Scope, &Context) {
+        (&self.0.scope, &self.0.base)
+    }
+}
+
+pub(super) fn namespace_required() -> ProviderError {
+    ProviderError::Retryable("the store's credentials depend on the namespace that uses it".to_owned())
+}

@@ -1,0 +1,27 @@
+//! The interface between the operator and the providers.
+//!
+//! A store implements [`StoreBackend`] and returns a [`SecretsClient`] and, if it can write, a
+//! [`SecretWriter`]. A generator implements [`GeneratorBackend`]. Both reach the cluster, the network
+//! and the environment only through a [`ProviderContext`]. The operator uses the object-safe
+//! [`Provider`] and [`Generator`], which every backend implements automatically.
+
+mod access;
+mod ambient;
+mod backend;
+mod context;
+mod error;
+mod generator;
+mod provider;
+mod reader;
+mod writer;
+
+pub use access::{Access, Calls, Context, RetrySettings, Scope, ServiceAccount};
+pub use ambient::{Ambient, Environment, ProcessEnvironment, StaticEnvironment};
+pub use backend::StoreBackend;
+pub use context::ProviderContext;
+pub use error::ProviderError;
+pub(crate) use error::{Result, config, parse};
+pub use generator::{Generated, Generator, GeneratorBackend};
+pub use provider::{Capabilities, Clients, Maintenance, Provider};
+pub use reader::{Document, Find, RemoteKey, RemoteRef, SecretMap, SecretsClient, Validation, fetched_version};
+pub use writer::{Push, PushRef, SecretWriter, SourceSecret};

@@ -1,0 +1,107 @@
+//! A kind of store, as the operator sees it.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use serde_json::Value as Json;
+
+use super::{Context, ProviderContext, ProviderError, Scope, SecretWriter, SecretsClient};
+
+/// One kind of external store.
+#[async_trait]
+pub trait Provider: Send + Sync {
+    /// Its key in `spec.provider`.
+    fn key(&self) -> &'static str;
+
+    /// What it can do.
+    fn capabilities(&self) -> Capabilities;
+
+    /// Whether upstream maintains it.
+    fn maintenance(&self) -> Maintenance {
+        Maintenance::Maintained
+    }
+
+    /// Checks a specification without a network; returns warnings.
+    fn check(&self, spec: &Json, scope: &Scope) -> Result<Vec<String>, ProviderError>;
+
+    /// Whether a cluster store's credentials lie in the namespace of who asks, so that each has its own.
+    fn is_referent(&self, _spec: &Json, _scope: &Scope) -> bool {
+        false
+    }
+
+    /// Connects.
+    async fn connect(
+        &self,
+        spec: &Json,
+        scope: &Scope,
+        context: &Context,
+    ) -> Result<Arc<dyn SecretsClient>, ProviderError>;
+
+    /// Connects for reading and writing, through the caller's network and environment.
+    async fn open(&self, spec: &Json, context: &ProviderContext) -> Result<Clients, ProviderError> {
+        let (scope, base) = context.unchecked();
+        Ok(Clients { reader: self.connect(spec, scope, base).await?, writer: None })
+    }
+
+    /// The store's address for display, without credentials.
+    fn address(&self, _spec: &Json) -> Option<String> {
+        None
+    }
+}
+
+/// The clients of one store with one set of credentials.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Clients {
+    /// Reads, validates and closes. A write-only store returns errors from the read methods.
+    pub reader: Arc<dyn SecretsClient>,
+    /// Pushes and deletes, if the store supports it.
+    pub writer: Option<Arc<dyn SecretWriter>>,
+}
+
+impl Clients {
+    /// Wraps a client that cannot write.
+    pub fn read_only(client: impl SecretsClient + 'static) -> Self {
+        Self { reader: Arc::new(client), writer: None }
+    }
+
+    /// Wraps a client that implements both traits.
+    pub fn read_write(client: impl SecretsClient + SecretWriter + 'static) -> Self {
+        let client = Arc::new(client);
+        Self { reader: client.clone(), writer: Some(client) }
+    }
+}
+
+/// What can be done with a store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Capabilities {
+    /// Values are read only.
+    ReadOnly,
+    /// Values are written only.
+    WriteOnly,
+    /// Both.
+    ReadWrite,
+}
+
+impl Capabilities {
+    /// As `status.capabilities` says it.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::ReadOnly => "ReadOnly",
+            Self::WriteOnly => "WriteOnly",
+            Self::ReadWrite => "ReadWrite",
+        }
+    }
+}
+
+/// Whether upstream maintains a provider.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Maintenance {
+    /// It is.
+    Maintained,
+    /// Nobody does.
+    NotMaintained,
+    /// It will go away.
+    Deprecated,
+}
+

@@ -1,0 +1,155 @@
+//! Reading from a store.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use coffer_types::SecretBytes;
+
+use super::ProviderError;
+
+/// Values by key.
+pub type SecretMap = BTreeMap<String, SecretBytes>;
+
+/// The result of asking a store whether it works.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Validation {
+    /// It works.
+    Ready,
+    /// It cannot be known (credentials that differ by namespace), and that is no failure.
+    Unknown,
+    /// It could not be found out.
+    Undetermined(String),
+}
+
+/// What of the remote secret is read: the unit that several entries share.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
+pub struct RemoteKey {
+    /// The key.
+    pub key: String,
+    /// The version, or "".
+    pub version: String,
+    /// Whether the secret's metadata is wanted instead of its value.
+    pub metadata: bool,
+}
+
+/// One reference to a remote value.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+pub struct RemoteRef {
+    /// What is read.
+    pub remote: RemoteKey,
+    /// Which part of it, or "".
+    pub property: String,
+}
+
+/// A search for secrets.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
+pub struct Find {
+    /// Where to look.
+    pub path: Option<String>,
+    /// A regular expression on the name.
+    pub name: Option<String>,
+    /// Tags that must be equal.
+    pub tags: BTreeMap<String, String>,
+    /// How keys are converted by providers that do so themselves.
+    pub conversion: String,
+}
+
+/// The answer to one remote read; only its provider understands it.
+#[derive(Debug, Clone)]
+pub struct Document {
+    /// The answer itself.
+    pub content: Arc<SecretBytes>,
+    /// The version that the store reported of what was read, or "". Never a part of the value.
+    pub version: String,
+}
+
+impl Document {
+    /// Wraps an answer.
+    pub fn new(content: SecretBytes) -> Self {
+        Self { content: Arc::new(content), version: String::new() }
+    }
+
+    /// The same answer as of `version`.
+    #[must_use]
+    pub fn with_version(self, version: impl Into<String>) -> Self {
+        Self { version: version.into(), ..self }
+    }
+
+    /// The answer as text.
+    ///
+    /// # Errors
+    /// When it is not UTF-8.
+    pub fn text(&self) -> Result<&str, ProviderError> {
+        std::str::from_utf8(self.content.expose())
+            .map_err(|_| ProviderError::Config("the secret is not valid UTF-8".to_owned()))
+    }
+}
+
+/// A connection to one store with one set of credentials.
+#[async_trait]
+pub trait SecretsClient: Send + Sync {
+    /// One remote read. What is made of it ([`SecretsClient::value`], [`SecretsClient::map`]) costs no other.
+    async fn fetch(&self, remote: &RemoteKey) -> Result<Document, ProviderError>;
+
+    /// One value of what was read.
+    fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes, ProviderError>;
+
+    /// All values of what was read.
+    fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap, ProviderError>;
+
+    /// What [`SecretsClient::get_secret`] answers when `fetch` found nothing.
+    fn missing_value(&self, _remote: &RemoteRef) -> ProviderError {
+        ProviderError::NotFound
+    }
+
+    /// All secrets that `find` describes.
+    async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap, ProviderError>;
+
+    /// Whether the store works with these credentials.
+    async fn validate(&self) -> Result<Validation, ProviderError>;
+
+    /// Which version of `key` the store holds now; `None` when it tells none. Never the value: a provider that
+    /// can ask for the version alone does so, another one reads and drops the rest at once.
+    async fn current_version(&self, key: &str) -> Result<Option<String>, ProviderError> {
+        fetched_version(self, key).await
+    }
+
+    /// Gives back what the connection holds at the store.
+    async fn close(&self) {}
+
+    /// Whether one [`SecretsClient::fetch`] serves every property of a key. If not, callers use
+    /// [`SecretsClient::get_secret`] and [`SecretsClient::get_secret_map`], which the client overrides.
+    fn shares_reads(&self) -> bool {
+        true
+    }
+
+    /// Reads one value.
+    async fn get_secret(&self, remote: &RemoteRef) -> Result<SecretBytes, ProviderError> {
+        match self.fetch(&remote.remote).await {
+            Ok(document) => self.value(&document, remote),
+            Err(ProviderError::NotFound) => Err(self.missing_value(remote)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Reads all values of one secret.
+    async fn get_secret_map(&self, remote: &RemoteRef) -> Result<SecretMap, ProviderError> {
+        let document = self.fetch(&remote.remote).await?;
+        self.map(&document, remote)
+    }
+}
+
+/// The version that a read of `key` tells; what was read is dropped.
+///
+/// # Errors
+/// The read's.
+pub async fn fetched_version<C: SecretsClient + ?Sized>(
+    client: &C,
+    key: &str,
+) -> Result<Option<String>, ProviderError> {
+    let remote = RemoteKey { key: key.to_owned(), ..RemoteKey::default() };
+    let version = client.fetch(&remote).await?.version;
+    Ok((!version.is_empty()).then_some(version))
+}
+

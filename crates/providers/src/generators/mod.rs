@@ -1,0 +1,1 @@
+//! One module and one Cargo feature per generator.

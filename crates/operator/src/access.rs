@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use coffer_providers::contract::{Access, SecretMap};
+use coffer_providers::contract::{Access, SecretMap, ServiceAccount};
 use coffer_runtime::api::{Api, CONFIG_MAPS, ObjectKey, SECRETS, SERVICE_ACCOUNTS};
 use coffer_runtime::informer::Informer;
 use coffer_types::SecretBytes;
@@ -153,10 +153,45 @@ impl Access for Recording {
         }
     }
 
+    async fn secret_labels(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, String> {
+        // Records the version, so that a change of labels replaces the connection.
+        self.secret(namespace, name).await?;
+        let secret = self.credentials.api.get::<Object>(&SECRETS, &ObjectKey::new(namespace, name)).await;
+        let secret = secret.map_err(|error| error.to_string())?;
+        Ok(secret.ok_or_else(|| format!("secrets {name:?} not found"))?.metadata.labels)
+    }
+
+    async fn service_account(&self, namespace: &str, name: &str) -> Result<ServiceAccount, String> {
+        self.unwatched.store(true, std::sync::atomic::Ordering::Relaxed);
+        let account =
+            self.credentials.api.get::<Object>(&SERVICE_ACCOUNTS, &ObjectKey::new(namespace, name)).await;
+        let account = account.map_err(|error| error.to_string())?;
+        let Object { metadata, secrets } =
+            account.ok_or_else(|| format!("serviceaccounts {name:?} not found"))?;
+        let secrets = secrets.into_iter().map(|secret| secret.name).collect();
+        Ok(ServiceAccount { annotations: metadata.annotations, secrets })
+    }
+
     async fn pod_token(&self) -> Result<SecretBytes, String> {
         self.unwatched.store(true, std::sync::atomic::Ordering::Relaxed);
         let read = tokio::fs::read_to_string(POD_TOKEN).await;
         let text = read.map_err(|error| format!("cannot read {POD_TOKEN}: {error}"))?;
         Ok(SecretBytes::from(text.trim().to_owned()))
     }
+}
+
+/// A ServiceAccount, or a Secret without its data.
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct Object {
+    metadata: Metadata,
+    secrets: Vec<Metadata>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct Metadata {
+    name: String,
+    labels: BTreeMap<String, String>,
+    annotations: BTreeMap<String, String>,
 }

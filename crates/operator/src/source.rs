@@ -10,7 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use coffer_providers::contract::{Access, Calls, Context, ProviderError, Scope, SecretMap, SecretsClient};
+use coffer_providers::contract::{
+    Access, Ambient, Calls, Context, ProviderContext, ProviderError, Scope, SecretMap, SecretsClient,
+    ServiceAccount,
+};
 use coffer_runtime::api::Api;
 use coffer_types::SecretBytes;
 use coffer_types::random::Random;
@@ -42,11 +45,27 @@ impl StoreReader {
         store: &Json,
         namespace: &str,
     ) -> Result<Self, ProviderError> {
+        let ambient = Ambient::direct(clock.clone());
+        Self::connect_with(client, clock, random, store, namespace, ambient).await
+    }
+
+    /// Like [`StoreReader::connect`], through the network and environment of `ambient`.
+    ///
+    /// # Errors
+    /// The provider's, or why the store names none.
+    pub async fn connect_with(
+        client: kube::Client,
+        clock: Arc<dyn Clock>,
+        random: Arc<dyn Random>,
+        store: &Json,
+        namespace: &str,
+        ambient: Ambient,
+    ) -> Result<Self, ProviderError> {
         let config = |text: String| ProviderError::Config(text);
         let cluster = store["kind"] == "ClusterSecretStore";
         let store = Store::parse(store, cluster).ok_or_else(|| config("the store has no name".to_owned()))?;
         let (key, spec) = store.provider.map_err(config)?;
-        let provider = coffer_providers::all().into_iter().find(|provider| provider.key() == key);
+        let provider = coffer_providers::registry::store(&key);
         let provider = provider.ok_or_else(|| config(format!("there is no provider {key:?}")))?;
         let scope = Scope { cluster, store: store.key.name, namespace: namespace.to_owned() };
         let credentials = Arc::new(Credentials::new(Api::new(client), Arc::default()));
@@ -57,7 +76,8 @@ impl StoreReader {
             calls: Arc::new(Uncounted),
             retry: store.retry,
         };
-        let client = within(&*clock, provider.connect(&spec, &scope, &context)).await?;
+        let context = ProviderContext::new(scope, context, ambient);
+        let client = within(&*clock, provider.open(&spec, &context)).await?.reader;
         Ok(Self { client, clock })
     }
 
@@ -119,6 +139,14 @@ impl Access for Caller {
         seconds: i64,
     ) -> Result<SecretBytes, String> {
         self.0.service_account_token(namespace, name, audiences, seconds).await
+    }
+
+    async fn secret_labels(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, String> {
+        self.0.secret_labels(namespace, name).await
+    }
+
+    async fn service_account(&self, namespace: &str, name: &str) -> Result<ServiceAccount, String> {
+        self.0.service_account(namespace, name).await
     }
 
     /// The pod that the caller happens to run in is not the operator's.

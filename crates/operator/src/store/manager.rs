@@ -5,7 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use coffer_providers::contract::{Calls, Context, Provider, ProviderError, Scope, SecretsClient};
+use async_trait::async_trait;
+use coffer_providers::contract::{
+    Ambient, Calls, Context, Provider, ProviderContext, ProviderError, Push, PushRef, RetrySettings, Scope,
+    SecretWriter, SecretsClient,
+};
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::queue::core::backoff;
 use coffer_types::random::Random;
@@ -30,6 +34,7 @@ pub(crate) struct Connection {
     pub(crate) number: u64,
     pub(crate) client: Arc<dyn SecretsClient>,
     pub(crate) provider: Arc<dyn Provider>,
+    writer: Option<Arc<dyn SecretWriter>>,
 }
 
 /// All connections.
@@ -40,7 +45,9 @@ pub(crate) struct Manager {
     random: Arc<dyn Random>,
     calls: Arc<dyn Calls>,
     reads: Arc<Reads>,
-    slots: Mutex<HashMap<(StoreKey, String), SharedSlot>>,
+    ambient: Ambient,
+    /// By store and namespace. The slot without a namespace is shared by all of them.
+    slots: Mutex<HashMap<(StoreKey, Option<String>), SharedSlot>>,
     next: AtomicU64,
 }
 
@@ -58,7 +65,31 @@ struct Made {
     generation: i64,
     at: Duration,
     recording: Arc<Recording>,
+    context: ProviderContext,
     result: Result<Connection, ProviderError>,
+}
+
+impl Slot {
+    /// What was made for the store's current spec.
+    fn current(&self, store: &Store) -> Option<&Made> {
+        self.made.as_ref().filter(|made| made.uid == store.uid && made.generation == store.generation)
+    }
+
+    /// The earlier connection or failure, if it still applies.
+    fn reusable(
+        &self,
+        store: &Store,
+        now: Duration,
+        fresh: bool,
+    ) -> Option<Result<Connection, ProviderError>> {
+        let made = self.current(store).filter(|made| made.recording.is_current())?;
+        let age = now.saturating_sub(made.at);
+        let reusable = match made.result {
+            Ok(_) => age < UNWATCHED_AGE || !made.recording.unwatched.load(Ordering::Relaxed),
+            Err(_) => !fresh && age < backoff(BACKOFF_BASE, BACKOFF_MAX, self.failures.saturating_sub(1)),
+        };
+        reusable.then(|| made.result.clone())
+    }
 }
 
 impl Manager {
@@ -72,7 +103,13 @@ impl Manager {
     ) -> Self {
         let providers = providers.into_iter().map(|provider| (provider.key(), provider)).collect();
         let (slots, next) = (Mutex::default(), AtomicU64::new(1));
-        Self { providers, credentials, clock, random, calls, reads, slots, next }
+        let ambient = Ambient::direct(clock.clone());
+        Self { providers, credentials, clock, random, calls, reads, ambient, slots, next }
+    }
+
+    /// Gives providers a network and an environment. By default they have no proxies, variables or files.
+    pub(crate) fn with_ambient(self, ambient: Option<Ambient>) -> Self {
+        Self { ambient: ambient.unwrap_or(self.ambient), ..self }
     }
 
     /// The provider of a store.
@@ -104,53 +141,70 @@ impl Manager {
             store: store.key.name.clone(),
             namespace: namespace.to_owned(),
         };
-        // Only credentials that lie with who asks make connections differ.
-        let who = if provider.is_referent(&spec, &scope) { namespace } else { "" };
-        let slot = self.slots.lock().entry((store.key.clone(), who.to_owned())).or_default().clone();
-        let mut slot = slot.lock().await;
-        let now = self.clock.monotonic();
-        if let Some(made) = &slot.made
-            && made.uid == store.uid
-            && made.generation == store.generation
-            && made.recording.is_current()
-        {
-            let unwatched = made.recording.unwatched.load(Ordering::Relaxed);
-            match &made.result {
-                Ok(connection) if !unwatched || now.saturating_sub(made.at) < UNWATCHED_AGE => {
-                    return Ok(connection.clone());
-                }
-                Err(error) if !fresh => {
-                    let wait = backoff(BACKOFF_BASE, BACKOFF_MAX, slot.failures.saturating_sub(1));
-                    if now < made.at.saturating_add(wait) {
-                        return Err(error.clone());
-                    }
-                }
-                _ => {}
-            }
+        let mut shared = !provider.is_referent(&spec, &scope);
+        let mut slot = self.lock(store, (!shared).then_some(namespace)).await;
+        // The references that were resolved override the provider's estimate.
+        if shared && slot.current(store).is_some_and(|made| made.context.is_per_namespace()) {
+            drop(slot);
+            (shared, slot) = (false, self.lock(store, Some(namespace)).await);
         }
-        let recording = Arc::new(Recording::new(self.credentials.clone()));
-        let context = Context {
-            access: recording.clone(),
-            clock: self.clock.clone(),
-            random: self.random.clone(),
-            calls: self.calls.clone(),
-            retry: store.retry,
-        };
-        let client = provider.connect(&spec, &scope, &context).await;
+        if let Some(result) = slot.reusable(store, self.clock.monotonic(), fresh) {
+            return result;
+        }
+        let (recording, context) = self.context(scope, store.retry);
+        let clients = provider.open(&spec, &context).await;
+        if shared {
+            context.try_share();
+        }
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let result = client.map(|client| Connection { number, client, provider });
+        let result = clients.map(|clients| Connection {
+            number,
+            client: clients.reader,
+            provider,
+            writer: clients.writer,
+        });
         slot.failures = if result.is_err() { slot.failures.saturating_add(1) } else { 0 };
-        let made = Made {
-            uid: store.uid.clone(),
-            generation: store.generation,
-            at: now,
-            recording,
-            result: result.clone(),
-        };
+        let (uid, generation, at) = (store.uid.clone(), store.generation, self.clock.monotonic());
+        let made = Made { uid, generation, at, recording, context, result: result.clone() };
         if let Some(old) = slot.made.replace(made) {
             self.retire(old);
         }
         result
+    }
+
+    /// The store's writer for a PushSecret in `namespace`.
+    pub(crate) async fn writer(
+        &self,
+        store: &Store,
+        namespace: &str,
+    ) -> Result<Arc<dyn SecretWriter>, ProviderError> {
+        let Connection { number, provider, writer, .. } = self.connect(store, namespace, false).await?;
+        let writer = writer
+            .ok_or_else(|| ProviderError::Config(format!("the {} provider is read-only", provider.key())))?;
+        Ok(Arc::new(InvalidatingWriter { writer, reads: self.reads.clone(), connection: number }))
+    }
+
+    /// The context of a generator. Its references resolve only in `namespace`.
+    pub(crate) fn generator_context(&self, namespace: &str) -> ProviderContext {
+        self.context(Scope { cluster: false, store: String::new(), namespace: namespace.to_owned() }, None).1
+    }
+
+    fn context(&self, scope: Scope, retry: Option<RetrySettings>) -> (Arc<Recording>, ProviderContext) {
+        let recording = Arc::new(Recording::new(self.credentials.clone()));
+        let base = Context {
+            access: recording.clone(),
+            clock: self.clock.clone(),
+            random: self.random.clone(),
+            calls: self.calls.clone(),
+            retry,
+        };
+        (recording, ProviderContext::new(scope, base, self.ambient.clone()))
+    }
+
+    async fn lock(&self, store: &Store, namespace: Option<&str>) -> tokio::sync::OwnedMutexGuard<Slot> {
+        let key = (store.key.clone(), namespace.map(str::to_owned));
+        let slot = self.slots.lock().entry(key).or_default().clone();
+        slot.lock_owned().await
     }
 
     /// The Secrets that a store's connections read.
@@ -203,5 +257,31 @@ impl Manager {
             clock.sleep(CLOSE_AFTER).await;
             connection.client.close().await;
         });
+    }
+}
+
+/// Drops a connection's cached reads after each write. A failed write may have taken effect too.
+struct InvalidatingWriter {
+    writer: Arc<dyn SecretWriter>,
+    reads: Arc<Reads>,
+    connection: u64,
+}
+
+#[async_trait]
+impl SecretWriter for InvalidatingWriter {
+    async fn push(&self, push: &Push<'_>) -> Result<(), ProviderError> {
+        let result = self.writer.push(push).await;
+        self.reads.forget(self.connection);
+        result
+    }
+
+    async fn delete(&self, remote: &PushRef) -> Result<(), ProviderError> {
+        let result = self.writer.delete(remote).await;
+        self.reads.forget(self.connection);
+        result
+    }
+
+    async fn exists(&self, remote: &PushRef) -> Result<bool, ProviderError> {
+        self.writer.exists(remote).await
     }
 }

@@ -65,7 +65,11 @@ impl HttpClient {
         }
     }
 
-    async fn round_trip(&self, request: &Request, mut built: http::Request<Vec<u8>>) -> Result<Answer, HttpsError> {
+    async fn round_trip(
+        &self,
+        request: &Request,
+        mut built: http::Request<Vec<u8>>,
+    ) -> Result<Answer, HttpsError> {
         if request.follow_redirect {
             let answer = self.transport.round_trip(built.clone()).await?;
             let Some(location) = answer.redirect(built.uri())? else { return Ok(answer) };

@@ -106,7 +106,8 @@ impl Request {
             return Err(config(format!("invalid name or value of the header {name:?}")));
         }
         let mut request = http::Request::new(self.body.expose().to_vec());
-        *request.uri_mut() = self.url.parse().map_err(|error| config(format!("invalid request URL: {error}")))?;
+        *request.uri_mut() =
+            self.url.parse().map_err(|error| config(format!("invalid request URL: {error}")))?;
         *request.method_mut() = self.method.clone();
         *request.headers_mut() = self.headers.clone();
         Ok(request)

@@ -52,13 +52,18 @@ impl Response {
 
     /// The error for a body that is not what the service sends.
     pub fn malformed(&self) -> ProviderError {
-        ProviderError::Retryable(format!("{}: unexpected response body (status {})", self.describe(), self.status))
+        ProviderError::Retryable(format!(
+            "{}: unexpected response body (status {})",
+            self.describe(),
+            self.status
+        ))
     }
 
     /// The error for a failed request; never [`ProviderError::NotFound`]. `message` is the message field of
     /// the service's error format, or "". Never pass the whole body.
     pub fn error(&self, message: &str) -> ProviderError {
-        let status = StatusCode::from_u16(self.status).map_or(self.status.to_string(), |code| code.to_string());
+        let status =
+            StatusCode::from_u16(self.status).map_or(self.status.to_string(), |code| code.to_string());
         let separator = if message.is_empty() { "" } else { ": " };
         let text = format!("{}: {status}{separator}{}", self.describe(), self.redact(message));
         ProviderError::from_status(self.status, text)
@@ -74,7 +79,8 @@ impl Response {
         let mut values = sent_values(&self.request);
         values.retain(|value| value.len() >= MIN_REDACTED_LENGTH);
         values.sort_by_key(|value| std::cmp::Reverse(value.len()));
-        let redacted = values.iter().fold(message.to_owned(), |text, value| text.replace(value, "[redacted]"));
+        let redacted =
+            values.iter().fold(message.to_owned(), |text, value| text.replace(value, "[redacted]"));
         redacted.chars().take(MESSAGE_LIMIT).collect()
     }
 }

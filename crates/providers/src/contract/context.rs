@@ -9,7 +9,9 @@ use coffer_types::random::Random;
 use coffer_types::time::Clock;
 use parking_lot::Mutex;
 
-use super::{Ambient, Context, ProviderError, Result, RetrySettings, Scope, SecretMap, ServiceAccount, config};
+use super::{
+    Ambient, Context, ProviderError, Result, RetrySettings, Scope, SecretMap, ServiceAccount, config,
+};
 use crate::client::HttpClient;
 use crate::references::{SecretKeySelector, ServiceAccountSelector};
 
@@ -66,7 +68,8 @@ impl ProviderContext {
 
     /// Creates an HTTP client. `provider` is the label of its call metrics.
     pub fn http(&self, provider: &'static str, options: Options) -> Result<HttpClient> {
-        let transport = self.0.ambient.network.transport(options).map_err(|error| config(error.to_string()))?;
+        let transport =
+            self.0.ambient.network.transport(options).map_err(|error| config(error.to_string()))?;
         Ok(HttpClient::new(provider, transport, self.0.base.clone()))
     }
 
@@ -122,13 +125,18 @@ impl ProviderContext {
     }
 
     /// The labels of a Secret.
-    pub async fn secret_labels(&self, namespace: Option<&str>, name: &str) -> Result<BTreeMap<String, String>> {
+    pub async fn secret_labels(
+        &self,
+        namespace: Option<&str>,
+        name: &str,
+    ) -> Result<BTreeMap<String, String>> {
         self.0.base.access.secret_labels(self.namespace(namespace)?, name).await.map_err(ProviderError::Auth)
     }
 
     /// One value of a ConfigMap.
     pub async fn config_map_key(&self, namespace: Option<&str>, name: &str, key: &str) -> Result<String> {
-        let mut data = self.0.base.access.config_map(self.namespace(namespace)?, name).await.map_err(config)?;
+        let mut data =
+            self.0.base.access.config_map(self.namespace(namespace)?, name).await.map_err(config)?;
         data.remove(key).ok_or_else(|| config(format!("ConfigMap {name:?} has no key {key:?}")))
     }
 

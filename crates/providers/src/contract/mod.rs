@@ -23,5 +23,7 @@ pub use error::ProviderError;
 pub(crate) use error::{Result, config, parse};
 pub use generator::{Generated, Generator, GeneratorBackend};
 pub use provider::{Capabilities, Clients, Maintenance, Provider};
-pub use reader::{Document, Find, RemoteKey, RemoteRef, SecretMap, SecretsClient, Validation, fetched_version};
+pub use reader::{
+    Document, Find, RemoteKey, RemoteRef, SecretMap, SecretsClient, Validation, fetched_version,
+};
 pub use writer::{Push, PushRef, SecretWriter, SourceSecret};

@@ -104,4 +104,3 @@ pub enum Maintenance {
     /// It will go away.
     Deprecated,
 }
-

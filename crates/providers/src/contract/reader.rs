@@ -152,4 +152,3 @@ pub async fn fetched_version<C: SecretsClient + ?Sized>(
     let version = client.fetch(&remote).await?.version;
     Ok((!version.is_empty()).then_some(version))
 }
-

@@ -85,7 +85,9 @@ impl Push<'_> {
         };
         let Envelope { api_version, kind, spec } = parse(metadata, &prefix)?;
         if api_version != METADATA_API_VERSION {
-            return Err(config(format!("unexpected apiVersion {api_version:?}, expected {METADATA_API_VERSION:?}")));
+            return Err(config(format!(
+                "unexpected apiVersion {api_version:?}, expected {METADATA_API_VERSION:?}"
+            )));
         }
         if kind != METADATA_KIND {
             return Err(config(format!("unexpected kind {kind:?}, expected {METADATA_KIND:?}")));

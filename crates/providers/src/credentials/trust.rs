@@ -53,15 +53,17 @@ impl CaProvider {
         }
         match kind.as_str() {
             "Secret" => {
-                let pem = context.secret(&SecretKeySelector { name, namespace, key }).await.map_err(|error| {
-                    error.context("failed to get cert from secret: failed to resolve secret key ref")
-                })?;
+                let pem =
+                    context.secret(&SecretKeySelector { name, namespace, key }).await.map_err(|error| {
+                        error.context("failed to get cert from secret: failed to resolve secret key ref")
+                    })?;
                 decode_bundle(pem.expose())
             }
             "ConfigMap" => {
-                let pem = context.config_map_key(namespace.as_deref(), &name, &key).await.map_err(|error| {
-                    error.context(&format!("failed to get caProvider configMap {name} -> {key}"))
-                })?;
+                let pem =
+                    context.config_map_key(namespace.as_deref(), &name, &key).await.map_err(|error| {
+                        error.context(&format!("failed to get caProvider configMap {name} -> {key}"))
+                    })?;
                 decode_bundle(pem.as_bytes())
             }
             other => Err(config(format!("unsupported CA provider type: {other}"))),

@@ -1,0 +1,316 @@
+//! The checks that every store passes, selected by its features.
+
+use std::fmt::Debug;
+use std::time::Duration;
+
+use coffer_http::HttpsError;
+use coffer_providers::contract::{Clients, ProviderContext, ProviderError, SecretWriter, Validation};
+use coffer_providers::registry;
+use coffer_sim::mocks::Response;
+use coffer_types::time::Clock as _;
+use serde_json::Value as Json;
+
+use crate::network::Fault;
+use crate::subject::{Feature, Subject};
+use crate::world::{NAMESPACE, World, push, scope, text};
+
+/// Part of every value and faulty body. No error may contain it.
+const CANARY: &str = "canary";
+const VALUE: &[u8] = b"canary-value";
+const MATCHES: usize = 12;
+/// Shorter credentials, such as user names, occur in errors by chance.
+const MIN_CREDENTIAL_LENGTH: usize = 12;
+
+/// Runs all checks that apply to `subject`.
+pub(crate) async fn run(world: &World, subject: &dyn Subject) {
+    subject.seed("existing", VALUE);
+    let suite = Suite { world, subject };
+    let clients = suite.open().await;
+    assert!(matches!(clients.reader.validate().await.unwrap(), Validation::Ready | Validation::Unknown));
+    if suite.has(Feature::Read) {
+        suite.values_are_read_exactly().await;
+        suite.a_missing_secret_has_no_value().await;
+        suite.url_syntax_in_a_key_is_text().await;
+        suite.faulty_reads_are_errors().await;
+    }
+    if suite.has(Feature::Find) {
+        suite.find_returns_all_matches_or_fails().await;
+    }
+    if suite.has(Feature::Push) {
+        suite.pushes_create_update_and_delete().await;
+        suite.faulty_writes_are_errors().await;
+    }
+    if suite.has(Feature::Ownership) {
+        suite.foreign_secrets_are_kept().await;
+    }
+    if suite.has(Feature::Login) {
+        suite.an_expired_token_is_replaced().await;
+    }
+    if !suite.has(Feature::InMemory) {
+        suite.throttled_reads_wait_and_retry().await;
+        suite.credentials_stay_in_their_namespace().await;
+    }
+    assert!(!world.cluster.calls.lock().is_empty(), "calls are counted");
+}
+
+struct Suite<'a> {
+    world: &'a World,
+    subject: &'a dyn Subject,
+}
+
+impl Suite<'_> {
+    async fn values_are_read_exactly(&self) {
+        let large = vec![b'x'; 4000];
+        let cases: [(Feature, &str, &[u8]); 5] = [
+            (Feature::Read, "text", b"before rotation"),
+            (Feature::Read, "text", " <a> & \"b\" \\ %41 é\n".as_bytes()),
+            (Feature::Read, "large", &large),
+            (Feature::Empty, "empty", b""),
+            (Feature::Binary, "binary", b"\x00\xff\xfe\n"),
+        ];
+        let remote = self.open().await;
+        for (_, name, value) in cases.into_iter().filter(|(feature, ..)| self.has(*feature)) {
+            self.subject.seed(name, value);
+            let clients = if self.has(Feature::InMemory) { self.open().await } else { remote.clone() };
+            assert_eq!(self.read(&clients, name).await.unwrap(), value, "{name}");
+        }
+    }
+
+    async fn a_missing_secret_has_no_value(&self) {
+        let error = self.read(&self.open().await, "missing").await.unwrap_err();
+        assert_eq!(error == ProviderError::NotFound, self.has(Feature::Absent), "{error}");
+    }
+
+    async fn url_syntax_in_a_key_is_text(&self) {
+        let clients = self.open().await;
+        for key in [
+            "existing?x=1",
+            "existing#x",
+            "existing&x=1",
+            "existin%67",
+            "existing\r\nx: y",
+            "existing\"",
+            "..",
+        ] {
+            let error = self.read(&clients, key).await.expect_err(key);
+            self.assert_no_leak(&error);
+        }
+    }
+
+    async fn faulty_reads_are_errors(&self) {
+        let clients = self.open().await;
+        self.under_each_fault("read", async || self.read(&clients, "existing").await).await;
+        let connect = async || {
+            let clients = self.world.open(self.subject.key(), &self.subject.spec()).await?;
+            self.read(&clients, "existing").await
+        };
+        self.under_each_fault("login", connect).await;
+    }
+
+    async fn find_returns_all_matches_or_fails(&self) {
+        let value = |index| format!("{CANARY}-{index:02}");
+        for index in 0..MATCHES {
+            self.subject.seed(&format!("match{index:02}"), value(index).as_bytes());
+        }
+        let clients = self.open().await;
+        let found = clients.reader.get_all_secrets(&self.subject.find("match")).await.unwrap();
+        assert_eq!(found.len(), MATCHES, "{:?}", found.keys());
+        for index in 0..MATCHES {
+            assert!(found.values().any(|found| text(found).contains(&value(index))), "{index}");
+        }
+        let last = self.subject.find("match11");
+        self.under_each_fault("find", async || clients.reader.get_all_secrets(&last).await).await;
+    }
+
+    async fn pushes_create_update_and_delete(&self) {
+        let (clients, remote) = (self.open().await, self.subject.destination("pushed"));
+        if self.has(Feature::Exists) {
+            assert_eq!(writer(&clients).exists(&remote).await, Ok(false));
+        }
+        for value in [VALUE, VALUE, "<new> \"é\"".as_bytes()] {
+            push(&clients, &remote, value).await.unwrap();
+            assert_eq!(self.subject.stored("pushed").as_deref(), Some(value));
+            if self.has(Feature::Read) {
+                assert_eq!(self.read(&clients, "pushed").await.unwrap(), value);
+            }
+        }
+        if self.has(Feature::Exists) {
+            assert_eq!(writer(&clients).exists(&remote).await, Ok(true));
+            self.under_each_fault("exists", async || writer(&clients).exists(&remote).await).await;
+        }
+        if self.has(Feature::Delete) {
+            writer(&clients).delete(&remote).await.unwrap();
+            assert_eq!(self.subject.stored("pushed"), None);
+            writer(&clients).delete(&self.subject.destination("missing")).await.unwrap();
+        }
+        assert_eq!(self.subject.stored("existing").as_deref(), Some(VALUE));
+    }
+
+    async fn faulty_writes_are_errors(&self) {
+        let (clients, remote) = (self.open().await, self.subject.destination("kept"));
+        push(&clients, &remote, VALUE).await.unwrap();
+        for (name, fault) in self.faults() {
+            self.world.network.inject(0..usize::MAX, fault);
+            self.assert_no_leak(&push(&clients, &remote, b"canary-other").await.expect_err(name));
+            if self.has(Feature::Delete) {
+                self.assert_no_leak(&writer(&clients).delete(&remote).await.expect_err(name));
+            }
+        }
+        self.world.network.reset();
+    }
+
+    /// The ownership check also holds when the request that it depends on fails.
+    async fn foreign_secrets_are_kept(&self) {
+        let (clients, remote) = (self.open().await, self.subject.destination("existing"));
+        self.world.network.reset();
+        self.assert_no_leak(&push(&clients, &remote, b"canary-other").await.unwrap_err());
+        for position in 0..self.world.network.reset().len() {
+            for (name, fault) in self.faults() {
+                self.world.network.inject(position..position + 1, fault);
+                push(&clients, &remote, b"canary-other").await.expect_err(name);
+            }
+        }
+        self.world.network.reset();
+        // Providers differ in whether this is an error.
+        let _ = writer(&clients).delete(&remote).await;
+        assert_eq!(self.subject.stored("existing").as_deref(), Some(VALUE));
+    }
+
+    async fn an_expired_token_is_replaced(&self) {
+        let clients = self.open().await;
+        self.probe(&clients).await.unwrap();
+        self.subject.expire_tokens();
+        self.probe(&clients).await.unwrap();
+    }
+
+    async fn throttled_reads_wait_and_retry(&self) {
+        let clients = self.open().await;
+        self.probe(&clients).await.unwrap();
+        let start = self.world.clock.monotonic();
+        self.world.network.inject(0..1, Ok(Response::new(429, "").header("retry-after", "3")));
+        self.probe(&clients).await.unwrap();
+        assert_eq!(self.world.clock.monotonic() - start, Duration::from_secs(3));
+        self.world.network.reset();
+    }
+
+    async fn credentials_stay_in_their_namespace(&self) {
+        let provider = registry::store(self.subject.key()).unwrap();
+        let works = async |spec: &Json, context: &ProviderContext| match provider.open(spec, context).await {
+            Ok(clients) => self.probe(&clients).await.is_ok(),
+            Err(_) => false,
+        };
+        let context = |cluster, namespace| self.world.context_for(scope(cluster, namespace));
+        let relative = self.subject.spec();
+        let mut absolute = relative.clone();
+        self.qualify(&mut absolute);
+        assert!(works(&absolute, &context(true, "other")).await, "a cluster store may name a namespace");
+        assert!(!works(&absolute, &context(false, "other")).await, "a SecretStore may not");
+        assert!(!works(&relative, &context(true, "other")).await, "the caller has no credentials");
+        let referent = context(true, NAMESPACE);
+        // Some providers require a namespace in a cluster store.
+        if provider.check(&relative, &scope(true, "")).is_ok() {
+            assert!(works(&relative, &referent).await);
+            assert!(!referent.try_share(), "the clients hold one namespace's credentials");
+            let unresolved = provider.open(&relative, &context(true, "")).await.unwrap();
+            assert_eq!(unresolved.reader.validate().await, Ok(Validation::Unknown));
+        }
+    }
+
+    /// Starts each fault at each request of `operation`. It must fail, and never as "absent".
+    async fn under_each_fault<T: Debug + PartialEq>(
+        &self,
+        what: &str,
+        operation: impl AsyncFn() -> Result<T, ProviderError>,
+    ) {
+        let expected = operation().await.unwrap();
+        self.world.network.reset();
+        operation().await.unwrap();
+        for position in 0..self.world.network.reset().len() {
+            for (name, fault) in self.faults() {
+                self.world.network.inject(position..usize::MAX, fault);
+                let case = format!("{what}: {name} from request {position}");
+                let error = operation().await.expect_err(&case);
+                assert_ne!(error, ProviderError::NotFound, "{case}");
+                self.assert_no_leak(&error);
+            }
+        }
+        self.world.network.reset();
+        assert_eq!(operation().await.unwrap(), expected, "{what} recovers");
+    }
+
+    fn faults(&self) -> Vec<(&'static str, Fault)> {
+        if self.has(Feature::InMemory) {
+            return Vec::new();
+        }
+        let html =
+            |status| Ok(Response::new(status, "<html>canary</html>").header("content-type", "text/html"));
+        let mut faults = vec![
+            ("unauthorized", html(401)),
+            ("forbidden", html(403)),
+            ("throttled", html(429)),
+            ("unavailable", html(503)),
+            ("timed out", Err(HttpsError::TimedOut(30))),
+            ("oversized", Err(HttpsError::TooLarge)),
+            ("disconnected", Err(HttpsError::Unreachable("connection reset".to_owned()))),
+        ];
+        if !self.has(Feature::StatusOnly) {
+            faults.extend([
+                ("HTML 404", html(404)),
+                ("empty 404", Ok(Response::new(404, ""))),
+                ("foreign JSON 404", Ok(Response::new(404, r#"{"route":"canary"}"#))),
+                ("HTML 200", html(200)),
+                ("JSON of another type", Ok(Response::new(200, r#""canary""#))),
+                ("truncated JSON", Ok(Response::new(200, r#"{"data":{"value":"canary"#))),
+            ]);
+        }
+        faults
+    }
+
+    fn assert_no_leak(&self, error: &ProviderError) {
+        let message = error.to_string();
+        assert!(!message.contains(CANARY), "{message}");
+        for value in self.world.cluster.secrets.lock().values().flat_map(|secret| secret.values()) {
+            assert!(value.len() < MIN_CREDENTIAL_LENGTH || !message.contains(&text(value)), "{message}");
+        }
+    }
+
+    /// Adds the namespace to every reference in `spec`.
+    fn qualify(&self, spec: &mut Json) {
+        let cluster = &self.world.cluster;
+        let exists =
+            |name| cluster.secrets.lock().contains_key(name) || cluster.accounts.lock().contains_key(name);
+        if spec["name"].as_str().is_some_and(exists) {
+            spec["namespace"] = NAMESPACE.into();
+        }
+        match spec {
+            Json::Object(fields) => fields.values_mut().for_each(|field| self.qualify(field)),
+            Json::Array(items) => items.iter_mut().for_each(|item| self.qualify(item)),
+            _ => {}
+        }
+    }
+
+    /// Makes one authenticated call that changes nothing.
+    async fn probe(&self, clients: &Clients) -> Result<(), ProviderError> {
+        if self.has(Feature::Read) {
+            self.read(clients, "existing").await.map(drop)
+        } else {
+            writer(clients).exists(&self.subject.destination("existing")).await.map(drop)
+        }
+    }
+
+    async fn read(&self, clients: &Clients, name: &str) -> Result<Vec<u8>, ProviderError> {
+        Ok(clients.reader.get_secret(&self.subject.reference(name)).await?.expose().to_vec())
+    }
+
+    async fn open(&self) -> Clients {
+        self.world.open(self.subject.key(), &self.subject.spec()).await.unwrap()
+    }
+
+    fn has(&self, feature: Feature) -> bool {
+        self.subject.features().contains(&feature)
+    }
+}
+
+fn writer(clients: &Clients) -> &dyn SecretWriter {
+    clients.writer.as_deref().unwrap()
+}

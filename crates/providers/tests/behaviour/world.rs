@@ -1,0 +1,204 @@
+//! The cluster, clock and environment that a provider sees in tests.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use coffer_providers::contract::{
+    Access, Ambient, Calls, Clients, Context, ProviderContext, ProviderError, Push, PushRef, RemoteKey,
+    RemoteRef, Scope, SecretMap, ServiceAccount, SourceSecret, StaticEnvironment,
+};
+use coffer_providers::registry;
+use coffer_runtime::clock::SystemClock;
+use coffer_runtime::random::SystemRandom;
+use coffer_types::SecretBytes;
+use coffer_types::time::{Clock, Sleep, Timestamp};
+use parking_lot::Mutex;
+use serde_json::{Value as Json, json};
+
+use crate::network::TestNetwork;
+
+/// The namespace of the store and of every object in [`Cluster`].
+pub(crate) const NAMESPACE: &str = "team";
+
+type Strings = BTreeMap<String, String>;
+
+#[derive(Default)]
+pub(crate) struct World {
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) clock: Arc<SkippingClock>,
+    pub(crate) network: TestNetwork,
+    pub(crate) environment: StaticEnvironment,
+}
+
+impl World {
+    /// Sets one key of a Secret and returns its selector.
+    pub(crate) fn secret(&self, name: &str, key: &str, value: impl AsRef<[u8]>) -> Json {
+        let mut secrets = self.cluster.secrets.lock();
+        secrets.entry(name.to_owned()).or_default().insert(key.to_owned(), value.as_ref().to_vec().into());
+        json!({"name": name, "key": key})
+    }
+
+    /// Creates a ServiceAccount whose token requests return `token`, and returns its selector.
+    pub(crate) fn service_account(&self, name: &str, annotations: &[(&str, &str)], token: &str) -> Json {
+        let account = ServiceAccount { annotations: strings(annotations), secrets: Vec::new() };
+        self.cluster.accounts.lock().insert(name.to_owned(), account);
+        self.cluster.tokens.lock().insert(name.to_owned(), token.to_owned());
+        json!({"name": name})
+    }
+
+    /// The context of a SecretStore or generator in [`NAMESPACE`].
+    pub(crate) fn context(&self) -> ProviderContext {
+        self.context_for(scope(false, NAMESPACE))
+    }
+
+    pub(crate) fn context_for(&self, scope: Scope) -> ProviderContext {
+        let base = Context {
+            access: self.cluster.clone(),
+            clock: self.clock.clone(),
+            random: Arc::new(SystemRandom::default()),
+            calls: self.cluster.clone(),
+            retry: None,
+        };
+        let ambient = Ambient {
+            network: Arc::new(self.network.clone()),
+            environment: Arc::new(self.environment.clone()),
+        };
+        ProviderContext::new(scope, base, ambient)
+    }
+
+    /// Validates a SecretStore's spec and connects to it.
+    pub(crate) async fn open(&self, key: &str, spec: &Json) -> Result<Clients, ProviderError> {
+        let provider = registry::store(key).unwrap();
+        provider.check(spec, &scope(false, NAMESPACE))?;
+        provider.open(spec, &self.context()).await
+    }
+}
+
+/// Objects by name.
+#[derive(Default)]
+pub(crate) struct Cluster {
+    pub(crate) secrets: Mutex<BTreeMap<String, SecretMap>>,
+    pub(crate) secret_labels: Mutex<BTreeMap<String, Strings>>,
+    pub(crate) config_maps: Mutex<BTreeMap<String, Strings>>,
+    pub(crate) accounts: Mutex<BTreeMap<String, ServiceAccount>>,
+    /// Tokens by ServiceAccount. The pod's own is that of `operator`.
+    pub(crate) tokens: Mutex<Strings>,
+    /// The audiences and lifetime of each token request.
+    pub(crate) token_requests: Mutex<Vec<(Vec<String>, i64)>>,
+    /// The name and outcome of each counted call.
+    pub(crate) calls: Mutex<Vec<(&'static str, bool)>>,
+}
+
+fn lookup<T: Clone>(objects: &Mutex<BTreeMap<String, T>>, namespace: &str, name: &str) -> Result<T, String> {
+    let found = objects.lock().get(name).filter(|_| namespace == NAMESPACE).cloned();
+    found.ok_or_else(|| format!("{namespace}/{name} not found"))
+}
+
+#[async_trait]
+impl Access for Cluster {
+    async fn secret(&self, namespace: &str, name: &str) -> Result<Arc<SecretMap>, String> {
+        lookup(&self.secrets, namespace, name).map(Arc::new)
+    }
+
+    async fn secret_labels(&self, namespace: &str, name: &str) -> Result<Strings, String> {
+        lookup(&self.secrets, namespace, name)?;
+        Ok(lookup(&self.secret_labels, namespace, name).unwrap_or_default())
+    }
+
+    async fn config_map(&self, namespace: &str, name: &str) -> Result<Strings, String> {
+        lookup(&self.config_maps, namespace, name)
+    }
+
+    async fn service_account(&self, namespace: &str, name: &str) -> Result<ServiceAccount, String> {
+        lookup(&self.accounts, namespace, name)
+    }
+
+    async fn service_account_token(
+        &self,
+        namespace: &str,
+        name: &str,
+        audiences: &[String],
+        seconds: i64,
+    ) -> Result<SecretBytes, String> {
+        self.token_requests.lock().push((audiences.to_vec(), seconds));
+        lookup(&self.tokens, namespace, name).map(SecretBytes::from)
+    }
+
+    async fn pod_token(&self) -> Result<SecretBytes, String> {
+        lookup(&self.tokens, NAMESPACE, "operator").map(SecretBytes::from)
+    }
+}
+
+impl Calls for Cluster {
+    fn observe(&self, _: &'static str, call: &'static str, success: bool) {
+        self.calls.lock().push((call, success));
+    }
+}
+
+/// Sleeping advances monotonic time at once. Wall time is real, because servers check signatures against it.
+#[derive(Default)]
+pub(crate) struct SkippingClock(Mutex<Duration>);
+
+impl SkippingClock {
+    pub(crate) fn advance(&self, by: Duration) {
+        *self.0.lock() += by;
+    }
+}
+
+impl Clock for SkippingClock {
+    fn now(&self) -> Timestamp {
+        SystemClock::new().now()
+    }
+
+    fn monotonic(&self) -> Duration {
+        *self.0.lock()
+    }
+
+    fn sleep(&self, duration: Duration) -> Sleep {
+        self.advance(duration);
+        Box::pin(std::future::ready(()))
+    }
+}
+
+pub(crate) fn scope(cluster: bool, namespace: &str) -> Scope {
+    Scope { cluster, store: "store".to_owned(), namespace: namespace.to_owned() }
+}
+
+pub(crate) fn remote_ref(key: &str, property: &str) -> RemoteRef {
+    RemoteRef {
+        remote: RemoteKey { key: key.to_owned(), ..RemoteKey::default() },
+        property: property.to_owned(),
+    }
+}
+
+pub(crate) fn push_ref(key: &str, property: &str) -> PushRef {
+    PushRef { key: key.to_owned(), property: property.to_owned() }
+}
+
+/// Pushes one value.
+pub(crate) async fn push(clients: &Clients, remote: &PushRef, value: &[u8]) -> Result<(), ProviderError> {
+    let data = SecretMap::from([("value".to_owned(), value.to_vec().into())]);
+    let secret = SourceSecret { namespace: NAMESPACE.to_owned(), data, ..SourceSecret::default() };
+    let push = Push { secret: &secret, secret_key: "value", remote, metadata: None };
+    clients.writer.as_ref().unwrap().push(&push).await
+}
+
+/// Reads one value as text.
+pub(crate) async fn read(clients: &Clients, key: &str, property: &str) -> Result<String, ProviderError> {
+    clients.reader.get_secret(&remote_ref(key, property)).await.map(|value| text(&value))
+}
+
+pub(crate) fn text(value: &SecretBytes) -> String {
+    String::from_utf8_lossy(value.expose()).into_owned()
+}
+
+/// The values as a JSON object of strings, for comparing.
+pub(crate) fn shown(map: &SecretMap) -> Json {
+    map.iter().map(|(key, value)| (key.clone(), text(value))).collect()
+}
+
+pub(crate) fn strings(pairs: &[(&str, &str)]) -> Strings {
+    pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+}

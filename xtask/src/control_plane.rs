@@ -1,7 +1,6 @@
 //! A control plane for conformance runs: coffer's API server, and kube-controller-manager for the controllers that
 //! coffer does not have. Processes end, by their ids, with the value.
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -10,6 +9,7 @@ use anyhow::Context;
 
 use crate::peers::{cache, cargo};
 use crate::pki::Pki;
+use crate::port::free_port;
 
 /// How long a server may take until it is there, on a busy machine.
 const START: Duration = Duration::from_secs(120);
@@ -74,7 +74,7 @@ impl ControlPlane {
             pki.certificate("node", &format!("system:node:{NODE}"), "system:nodes", &[NODE, NODE_ADDRESS])?;
             pki.certificate("kubelets", "kubelet-client", "system:masters", &[])?;
         }
-        let port = free_port()?;
+        let port = free_port();
         let url = format!("https://127.0.0.1:{port}");
         let kubeconfig = pki.kubeconfig("admin", &url)?;
         if options.namespace.is_some() {
@@ -136,7 +136,7 @@ impl ControlPlane {
                 "--leader-elect=false",
                 "--use-service-account-credentials=true",
             ])
-            .arg(format!("--secure-port={}", free_port()?))
+            .arg(format!("--secure-port={}", free_port()))
             .arg(format!("--controllers=*{ours}"))
             // Else one spec takes minutes.
             .arg("--resource-quota-sync-period=20s")
@@ -228,10 +228,6 @@ pub(crate) fn inside(namespace: Option<u32>, program: &Path) -> Command {
             command
         }
     }
-}
-
-fn free_port() -> anyhow::Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }
 
 /// Where cargo builds.

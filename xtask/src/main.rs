@@ -2,15 +2,21 @@
 
 mod arrows;
 mod bench;
+mod citations;
 mod conformance;
 mod control_plane;
 mod deny;
+mod files;
 mod fuzz;
 mod generate;
 mod kubernetes;
+mod lint;
 mod node;
 mod peers;
 mod pki;
+// Included by path: a dependency on that crate would build the store before any task could start.
+#[path = "../../crates/sim/src/peers/port.rs"]
+mod port;
 mod test;
 
 use std::process::ExitCode;
@@ -18,51 +24,58 @@ use std::process::ExitCode;
 use anyhow::Context as _;
 
 const USAGE: &str = "\
-cargo xtask TASK
+Usage: cargo xtask TASK
 
-  test [--quick]         every check and every test; installs and starts the peers they need
-                         --quick: what needs no peer
-  check-arrows           holds the crates' dependencies and habits against ARCHITECTURE.md
-  deny                   holds licences, versions and sources of dependencies against deny.toml
-  generate [--check]     makes the generated files anew, or fails when one is stale
-  peers [NAME ...]       installs peers (all when none is named)
+Checks:
+  test                   Run all checks and tests, installing the peers that they need
+  test --quick           Run the checks and tests that need no peer
+  test --only [FILTER ...]
+                         Run only tests: all, or those whose CRATE/TARGET::NAME contains a filter
+  check-arrows           Check crate dependencies and direct I/O against ARCHITECTURE.md
+  check-docs             Check that the tests cited in Markdown pages exist
+  deny                   Check the licences, versions and sources of dependencies against deny.toml
+  lint                   Run ruff, mypy, gofmt and go vet
+  generate [--check]     Regenerate the generated files, or fail if one is stale
+  peers [NAME ...]       Install peers (default: those that the tests need)
   fuzz [TARGET ...] [--seconds N]
-                         fuzzes the named decoders, or all, for N seconds each (20)
+                         Fuzz the named targets, or all, for N seconds each (default: 20)
   fuzz TARGET --input FILE
-                         runs one input again
+                         Replay one input
+
+Long suites:
+  conformance differential [FILTER ...]
+                         Run the peer tests and their long variants against a live kube-apiserver
   conformance linearizability [--minutes N]
-                         concurrent clients on each engine under faults, for N minutes each (5)
-  conformance etcd       the store's suites on etcd 3.4, 3.5, 3.6 and 3.7
+                         Check concurrent clients under faults for N minutes per engine (default: 5)
+  conformance etcd       Run the store's suites on etcd 3.4, 3.5, 3.6 and 3.7
   conformance kubernetes [--alone] [--json] [--focus EXPRESSION]
-                         Kubernetes' own conformance tests that need an API server only, in protobuf or JSON,
-                         beside kube-controller-manager; --alone: those that need none of its controllers
+                         Run Kubernetes' API conformance tests; --alone omits kube-controller-manager,
+                         and --json uses JSON instead of protobuf
   conformance node [--focus EXPRESSION]
-                         the stock kubelet and kube-scheduler, and the conformance tests of Secrets, projected
-                         volumes, service accounts and webhooks on their node; needs root
+                         Run the conformance tests for Secrets, projected volumes, service accounts and
+                         webhooks with the upstream kubelet and kube-scheduler (needs root)
   conformance clients [--changes N]
-                         programs built on client-go and controller-runtime, through N changes each (20000)
-  conformance operator   the External Secrets Operator, unmodified: its controller's suite, and its binary beside
-                         kube-apiserver
+                         Run client-go and controller-runtime programs through N changes (default: 20000)
+  conformance operator   Run the unmodified External Secrets Operator and its controller suite on Coffer
   conformance cel [--seconds N]
-                         generated CEL expressions beside kube-apiserver's environment for N seconds (60), others
-                         each time
+                         Compare random CEL expressions with upstream for N seconds (default: 60)
   conformance fuzz [--minutes N]
-                         fuzzes every decoder for N minutes each (60)
-  bench trip             create, get, list, watch and memory beside kube-apiserver on the same etcd
-  bench store            create, update, get, list, memory and readiness beside kube-apiserver, with targets
-  bench clients          1,000 watchers, server-side apply, and the memory of many watches, with targets
-  bench transform        encryption and decryption beside the code of kube-apiserver, with targets
-  bench cel              rules compiled and evaluated beside the environment of kube-apiserver, with targets;
-                         time and memory of hostile ones, with limits
-  bench admission        writes under 50 policies and 64 match conditions beside kube-apiserver, with targets;
-                         hostile rules on each path that evaluates CEL, with limits
-  bench audit            the audit of a snapshot of 1 GiB beside etcdutl
-  bench demo             the time until the demo's first file, and its memory, against their limits
-  bench build            a release build into an empty directory, against its limit
+                         Fuzz every target for N minutes (default: 60)
+
+Benchmarks:
+  bench trip             Compare create, get, list, watch and memory with kube-apiserver on one etcd
+  bench store            Compare writes, reads, memory and start-up time with kube-apiserver
+  bench clients          Measure 1,000 watchers, server-side apply and memory per watch
+  bench transform        Compare encryption and decryption with kube-apiserver's code
+  bench cel              Compare CEL compilation and evaluation with upstream; measure hostile rules
+  bench admission        Compare writes under 50 policies and 64 match conditions with kube-apiserver
+  bench audit            Compare the audit of a 1 GiB snapshot with etcdutl
+  bench demo             Measure the demo's memory and the time to its first file
+  bench build            Time a cold release build
 ";
 
 fn number(text: &str) -> anyhow::Result<u32> {
-    text.parse().map_err(|_| anyhow::anyhow!("{text:?} is no number"))
+    text.parse().map_err(|_| anyhow::anyhow!("{text:?} is not a number"))
 }
 
 fn kubernetes_run(options: &[&str]) -> anyhow::Result<()> {
@@ -85,7 +98,10 @@ fn main() -> ExitCode {
     let done = match words.as_slice() {
         ["test"] => test::all(),
         ["test", "--quick"] => test::quick(),
+        ["test", "--only", filters @ ..] => test::only(filters),
         ["check-arrows"] => arrows::check(),
+        ["check-docs"] => citations::check(),
+        ["lint"] => lint::check(),
         ["deny"] => deny::check(),
         ["generate"] => generate::write(),
         ["generate", "--check"] => generate::check(),
@@ -99,6 +115,7 @@ fn main() -> ExitCode {
         ["conformance", "linearizability", "--minutes", minutes] => {
             number(minutes).and_then(conformance::linearizability)
         }
+        ["conformance", "differential", filters @ ..] => test::live(filters),
         ["conformance", "etcd"] => conformance::etcd(),
         ["conformance", "clients"] => conformance::clients(20_000),
         ["conformance", "clients", "--changes", changes] => number(changes).and_then(conformance::clients),

@@ -1,7 +1,7 @@
 //! Where the peers are, and how they get there.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use anyhow::Context;
 
@@ -53,6 +53,14 @@ pub(crate) fn run(command: &mut Command) -> anyhow::Result<()> {
     let status = command.current_dir(root()).status().with_context(|| format!("cannot start {shown}"))?;
     anyhow::ensure!(status.success(), "{shown} ended with {status}");
     Ok(())
+}
+
+/// Runs a command in the checkout and returns its standard output. Standard error is passed through.
+pub(crate) fn stdout(command: &mut Command) -> anyhow::Result<String> {
+    let output = command.current_dir(root()).stderr(Stdio::inherit()).output();
+    let output = output.with_context(|| format!("cannot start {command:?}"))?;
+    anyhow::ensure!(output.status.success(), "{command:?} ended with {}", output.status);
+    Ok(String::from_utf8(output.stdout)?)
 }
 
 /// The cargo that runs this task.

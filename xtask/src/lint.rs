@@ -1,0 +1,56 @@
+//! `cargo xtask lint`: ruff and mypy for Python, gofmt and go vet for Go.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::peers::{cache, install, root, run, stdout};
+use crate::{files, generate};
+
+const EXEMPT: &str = include_str!("../lint-exempt.txt");
+
+/// Lints every file that is not exempt.
+pub(crate) fn check() -> anyhow::Result<()> {
+    python(&checked("py")?)?;
+    go(&checked("go")?)
+}
+
+fn checked(extension: &str) -> anyhow::Result<Vec<PathBuf>> {
+    let mut files = files::with_extension(extension)?;
+    files.retain(|file| EXEMPT.lines().all(|exempt| root().join(exempt) != *file));
+    Ok(files)
+}
+
+fn python(files: &[PathBuf]) -> anyhow::Result<()> {
+    install(&["ruff", "mypy"])?;
+    let cache = cache()?;
+    // One by one: the scripts are independent, and mypy rejects two modules of the same name.
+    for file in files {
+        run(Command::new(cache.join("bin/ruff")).args(["check", "--no-cache"]).arg(file))?;
+        if !is_test(file.strip_prefix(root())?) {
+            run(Command::new(cache.join("bin/mypy"))
+                .args(["--strict", "--ignore-missing-imports", "--follow-imports=silent", "--cache-dir"])
+                .args([&cache.join("mypy"), file]))?;
+        }
+    }
+    Ok(())
+}
+
+fn is_test(file: &Path) -> bool {
+    file.iter().any(|part| part == "tests" || part.as_encoded_bytes().starts_with(b"test_"))
+}
+
+fn go(files: &[PathBuf]) -> anyhow::Result<()> {
+    if files.is_empty() {
+        return Ok(());
+    }
+    let go = generate::go()?;
+    let toolchain = stdout(Command::new(&go).args(["env", "GOROOT"]))?;
+    let unformatted =
+        stdout(Command::new(Path::new(toolchain.trim()).join("bin/gofmt")).arg("-l").args(files))?;
+    anyhow::ensure!(unformatted.is_empty(), "run gofmt -w on:\n{unformatted}");
+    for package in files.iter().filter_map(|file| file.parent()).collect::<BTreeSet<_>>() {
+        run(generate::go_command(&go, package, "vet").arg("."))?;
+    }
+    Ok(())
+}

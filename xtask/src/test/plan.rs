@@ -1,0 +1,154 @@
+//! Builds the test binaries and decides which of their tests run, and in what order.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Context as _;
+use serde_json::Value;
+
+use super::runner::Job;
+use crate::peers::{cache, cargo, root, stdout};
+
+/// Tests by binary (`folder/target`) and the start of their name.
+type Selection = &'static [(&'static str, &'static str)];
+
+/// Tests that mostly wait for a peer's timer. They start first and take no worker.
+const WAITING: Selection = &[
+    // kube-apiserver reads its encryption configuration once a minute.
+    ("coffer/peers", "reload::k7_"),
+    // Servers cache the status of a KMS plugin for 20 seconds.
+    ("coffer/peers", "kms::"),
+];
+
+/// Long variants of tests that the gate has. Only `cargo xtask conformance differential` runs them.
+const LONG: Selection = &[
+    // store/it runs the same tests on the same engine, with fewer rounds.
+    ("store/peers", "kv::crash::"),
+    ("store/peers", "kv::kill::"),
+    ("store/peers", "linearizability::"),
+];
+
+/// Tests at a time in each binary. Many wait for a server, so this exceeds a worker's one core.
+const THREADS: usize = 4;
+
+/// Which tests run.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Tier {
+    /// Those that need no peer.
+    Quick,
+    /// All except [`LONG`].
+    Gate,
+    /// All that need a peer, without recordings.
+    Live,
+}
+
+/// Compiles the tests. With filters, only those run whose `folder/target::name` contains one.
+pub(super) fn jobs(tier: Tier, filters: &[&str]) -> anyhow::Result<Vec<Job>> {
+    let mut jobs = Vec::new();
+    for binary in build(tier)? {
+        let mut tests = binary.tests()?;
+        let mut waiting = take(&mut tests, &binary.name, WAITING)?;
+        if tier == Tier::Gate {
+            for test in take(&mut tests, &binary.name, LONG)? {
+                eprintln!("xtask: left to `conformance differential`: {}::{test}", binary.name);
+            }
+        }
+        for (tests, waits) in [(&mut waiting, true), (&mut tests, false)] {
+            tests.retain(|test| {
+                let name = format!("{}::{test}", binary.name);
+                filters.is_empty() || filters.iter().any(|filter| name.contains(filter))
+            });
+            if !tests.is_empty() {
+                jobs.push(binary.job(tier, tests, waits)?);
+            }
+        }
+    }
+    Ok(jobs)
+}
+
+fn build(tier: Tier) -> anyhow::Result<Vec<Binary>> {
+    let messages = stdout(
+        cargo()
+            .args(["test", "--workspace", "--no-run", "--message-format=json-render-diagnostics"])
+            .args((tier != Tier::Quick).then_some("--all-features")),
+    )?;
+    let mut binaries = Vec::new();
+    for line in messages.lines() {
+        let message: Value = serde_json::from_str(line)?;
+        if message["profile"]["test"] == true {
+            binaries.push(
+                Binary::parse(&message).with_context(|| format!("unexpected output of cargo: {line}"))?,
+            );
+        }
+    }
+    binaries.retain(|binary| tier != Tier::Live || binary.needs_peers());
+    // The longest start first, so that none runs alone at the end.
+    binaries.sort_by_key(|binary| (!binary.needs_peers(), binary.name.clone()));
+    Ok(binaries)
+}
+
+/// Removes the selected tests and returns them. An entry that selects nothing is an error.
+fn take(tests: &mut Vec<String>, binary: &str, selection: Selection) -> anyhow::Result<Vec<String>> {
+    let mut taken = Vec::new();
+    for (_, prefix) in selection.iter().filter(|(name, _)| *name == binary) {
+        let before = taken.len();
+        taken.extend(tests.extract_if(.., |test| test.starts_with(prefix)));
+        anyhow::ensure!(before < taken.len(), "{binary} has no test {prefix}; update {}", file!());
+    }
+    Ok(taken)
+}
+
+struct Binary {
+    name: String,
+    executable: PathBuf,
+    package: PathBuf,
+}
+
+impl Binary {
+    fn parse(message: &Value) -> Option<Self> {
+        let package = Path::new(message["manifest_path"].as_str()?).parent()?;
+        Some(Self {
+            name: format!("{}/{}", package.file_name()?.display(), message["target"]["name"].as_str()?),
+            executable: message["executable"].as_str()?.into(),
+            package: package.to_owned(),
+        })
+    }
+
+    fn needs_peers(&self) -> bool {
+        self.name.ends_with("/peers")
+    }
+
+    fn tests(&self) -> anyhow::Result<Vec<String>> {
+        let list = stdout(Command::new(&self.executable).arg("--list"))?;
+        Ok(list.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
+    }
+
+    fn job(&self, tier: Tier, tests: &[String], waits: bool) -> anyhow::Result<Job> {
+        let threads = if waits { tests.len() } else { THREADS };
+        let mut command = Command::new(&self.executable);
+        command
+            .args([&format!("--test-threads={threads}"), "--exact"])
+            .args(tests)
+            .current_dir(&self.package)
+            .env("CARGO_MANIFEST_DIR", &self.package)
+            .env("COFFER_PEERS", root().join(cache()?))
+            // Short-lived Go programs, such as kubectl, spend much of their time collecting garbage.
+            .env("GOGC", "400")
+            .envs((tier == Tier::Live).then_some(("COFFER_LIVE", "1")));
+        Ok(Job { name: self.name.clone(), command, waits })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_selection_takes_only_its_own_tests_and_must_match() {
+        let selection = &[("a/peers", "kv::"), ("b/peers", "watch::")];
+        let mut tests = ["kv::one", "watch::kv::two"].map(str::to_owned).to_vec();
+        assert_eq!(take(&mut tests, "a/peers", selection).unwrap(), ["kv::one"]);
+        assert_eq!(tests, ["watch::kv::two"]);
+        assert!(take(&mut tests, "a/peers", selection).is_err());
+    }
+}

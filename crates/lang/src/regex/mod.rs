@@ -1,10 +1,14 @@
 //! Regular expressions as Go reads them: RE2's syntax, linear time, bounds on size.
 
+mod pattern;
+
 use std::fmt::Write as _;
 use std::iter::Peekable;
 use std::str::CharIndices;
 
 use regex::{Regex, RegexBuilder};
+
+pub use pattern::Pattern;
 
 /// Bounds of a pattern's compiled form: the least one that it fits is what it counts for.
 const SIZES: [usize; 3] = [16 << 10, 128 << 10, 1 << 20];
@@ -14,6 +18,9 @@ const CACHE_SIZE: usize = 1 << 20;
 const REPETITIONS: u32 = 1000;
 /// Deepest nesting of groups.
 const NESTING: usize = 250;
+/// The names that `[[:name:]]` accepts.
+const ASCII_CLASSES: &str =
+    "alnum alpha ascii blank cntrl digit graph lower print punct space upper word xdigit";
 
 /// Compiles a pattern in Go's dialect; the error is Go's message.
 pub fn compile(pattern: &str) -> Result<Regex, String> {
@@ -22,12 +29,19 @@ pub fn compile(pattern: &str) -> Result<Regex, String> {
 
 /// Compiles `pattern`, and tells what that counts for, in bytes; the error is Go's text.
 pub(crate) fn compile_measured(pattern: &str) -> (Result<Regex, String>, usize) {
-    let translated = match Translator::new(pattern).run() {
-        Ok(translated) => translated,
-        Err(error) => return (Err(format!("error parsing regexp: {error}")), SIZES[0]),
-    };
+    match translate(pattern) {
+        Ok(translated) => build(pattern, &translated.out),
+        Err(error) => (Err(error), SIZES[0]),
+    }
+}
+
+fn translate(pattern: &str) -> Result<Translator<'_>, String> {
+    Translator::new(pattern).run().map_err(|error| format!("error parsing regexp: {error}"))
+}
+
+fn build(pattern: &str, translated: &str) -> (Result<Regex, String>, usize) {
     for size in SIZES {
-        match RegexBuilder::new(&translated).size_limit(size).dfa_size_limit(CACHE_SIZE).build() {
+        match RegexBuilder::new(translated).size_limit(size).dfa_size_limit(CACHE_SIZE).build() {
             Ok(regex) => return (Ok(regex), size),
             Err(regex::Error::CompiledTooBig(_)) => {}
             Err(_) => {
@@ -43,6 +57,8 @@ struct Translator<'p> {
     characters: Peekable<CharIndices<'p>>,
     out: String,
     groups: usize,
+    /// The name of each capturing group, or the empty string.
+    names: Vec<&'p str>,
     /// Where the last repetition began, if nothing came since.
     repeated: Option<usize>,
     /// Whether there is something that can be repeated.
@@ -56,6 +72,7 @@ impl<'p> Translator<'p> {
             characters: pattern.char_indices().peekable(),
             out: String::with_capacity(pattern.len() + 16),
             groups: 0,
+            names: Vec::new(),
             repeated: None,
             repeatable: false,
         }
@@ -70,7 +87,7 @@ impl<'p> Translator<'p> {
         while self.characters.next_if(|(position, _)| *position < end).is_some() {}
     }
 
-    fn run(mut self) -> Result<String, String> {
+    fn run(mut self) -> Result<Self, String> {
         while let Some((position, character)) = self.characters.next() {
             match character {
                 '*' | '+' | '?' => self.repetition(position, position + 1)?,
@@ -104,7 +121,7 @@ impl<'p> Translator<'p> {
         if self.groups > 0 {
             return Err(format!("missing closing ): `{}`", self.pattern));
         }
-        Ok(self.out)
+        Ok(self)
     }
 
     fn atom(&mut self, text: &str) {
@@ -159,7 +176,10 @@ impl<'p> Translator<'p> {
         self.repeated = None;
         self.out.push('(');
         let rest = self.rest();
-        let Some(flags) = rest.strip_prefix('?') else { return Ok(()) };
+        let Some(flags) = rest.strip_prefix('?') else {
+            self.names.push("");
+            return Ok(());
+        };
         if let Some(named) = flags.strip_prefix("P<").or_else(|| flags.strip_prefix('<')) {
             let Some(length) = named.find('>') else {
                 return Err(format!("invalid named capture: `{}`", &self.pattern[start..]));
@@ -170,19 +190,27 @@ impl<'p> Translator<'p> {
                 let prefix = rest.len() - named.len();
                 return Err(format!("invalid named capture: `({}>`", &rest[..prefix + length]));
             }
-            // The name itself is never asked for, and Go's may begin with a digit.
+            // Kept aside, because Go's names may repeat or begin with a digit.
+            self.names.push(name);
             self.skip(rest.len() - named.len() + length + 1);
             return Ok(());
         }
         let length = flags.find([':', ')']).unwrap_or(flags.len());
         let valid = flags[..length].bytes().all(|byte| matches!(byte, b'i' | b'm' | b's' | b'U' | b'-'));
-        if !valid || length == flags.len() || flags[..length].ends_with('-') {
+        let (set, cleared) = flags[..length].split_once('-').unwrap_or((&flags[..length], ""));
+        if !valid || cleared.contains('-') || length == flags.len() || flags[..length].ends_with('-') {
             let bad = flags.find(|character: char| !matches!(character, 'i' | 'm' | 's' | 'U' | '-'));
             let end =
                 bad.map_or(flags.len(), |bad| bad + flags[bad..].chars().next().map_or(0, char::len_utf8));
             return Err(format!("invalid or unsupported Perl syntax: `(?{}`", &flags[..end]));
         }
-        self.out.push_str(&rest[..length + 1]);
+        // Go accepts repeated flags and none at all. `u` is on anyway and keeps the list non-empty.
+        self.out.push_str("?u");
+        self.out.extend("imsU".chars().filter(|flag| set.contains(*flag) && !cleared.contains(*flag)));
+        if !cleared.is_empty() {
+            self.out.push('-');
+            self.out.extend("imsU".chars().filter(|flag| cleared.contains(*flag)));
+        }
         self.skip(length + 1);
         if flags[length..].starts_with(')') {
             self.out.push(')');
@@ -217,11 +245,6 @@ impl<'p> Translator<'p> {
             }
             'A' | 'z' => {
                 self.atom(&self.pattern[start..position + 1]);
-                Ok(())
-            }
-            'C' => {
-                // A single byte; of text, that is a character of ASCII.
-                self.atom("(?s:.)");
                 Ok(())
             }
             _ => {
@@ -266,10 +289,13 @@ impl<'p> Translator<'p> {
                 };
                 self.skip(length);
                 let text = &self.pattern[start..after + length];
-                if Regex::new(text).is_err() {
+                let name =
+                    rest[..length].strip_prefix('{').map_or(&rest[..length], |name| &name[..length - 2]);
+                let set = format!("\\p{{{}}}", name.strip_prefix('^').unwrap_or(name));
+                if name.contains(['=', ':', '}']) || Regex::new(&set).is_err() {
                     return Err(format!("invalid character class range: `{text}`"));
                 }
-                text.to_owned()
+                return Ok(Item::Set(set, (escaped == 'P') != name.starts_with('^')));
             }
             'x' => {
                 let rest = &self.pattern[after..];
@@ -278,10 +304,12 @@ impl<'p> Translator<'p> {
                         Some(end) => (&braced[..end], end + 2),
                         None => return Err(invalid(self.pattern.len())),
                     },
-                    None => (rest.get(..2).unwrap_or(rest), 2.min(rest.len())),
+                    None => (rest.get(..2).unwrap_or_default(), 2),
                 };
                 let character = u32::from_str_radix(digits, 16).ok().and_then(char::from_u32);
-                let Some(character) = character else { return Err(invalid(after)) };
+                let Some(character) = character.filter(|_| !digits.starts_with('+')) else {
+                    return Err(invalid(after));
+                };
                 self.skip(length);
                 format!("\\x{{{:x}}}", u32::from(character))
             }
@@ -314,10 +342,11 @@ impl<'p> Translator<'p> {
                 ']' if !first => break,
                 '[' if self.pattern[position..].starts_with("[:") => {
                     let rest = &self.pattern[position..];
-                    match rest.find(":]") {
+                    match rest[2..].find(":]").map(|length| length + 2) {
                         Some(length) => {
                             let name = &rest[..length + 2];
-                            if Regex::new(&format!("[{name}]")).is_err() {
+                            let bare = rest[2..length].strip_prefix('^').unwrap_or(&rest[2..length]);
+                            if !ASCII_CLASSES.split(' ').any(|class| class == bare) {
                                 return Err(format!("invalid character class range: `{name}`"));
                             }
                             self.out.push_str(name);

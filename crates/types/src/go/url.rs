@@ -95,6 +95,18 @@ impl Url {
         self.user.as_ref().map(|(name, password)| (name.as_slice(), password.as_deref()))
     }
 
+    /// The user name and password, escaped.
+    pub fn userinfo(&self) -> String {
+        let parts = self.user.iter().flat_map(|(name, password)| std::iter::once(name).chain(password));
+        parts.map(|part| escape(part, Part::User)).collect::<Vec<_>>().join(":")
+    }
+
+    /// Replaces everything after the authority. `path` and `fragment` are not escaped yet.
+    pub fn with_resource(self, opaque: String, path: Vec<u8>, query: String, fragment: Vec<u8>) -> Self {
+        let Self { scheme, host, user, .. } = self;
+        Self { scheme, host, user, opaque, path, query, fragment, ..Self::default() }
+    }
+
     /// The query as it was written, without the question mark.
     pub fn raw_query(&self) -> &str {
         &self.query
@@ -146,12 +158,8 @@ impl std::fmt::Display for Url {
                 if !self.host.is_empty() || !self.path.is_empty() || self.user.is_some() {
                     written.push_str("//");
                 }
-                if let Some((name, password)) = &self.user {
-                    written.push_str(&escape(name, Part::User));
-                    if let Some(password) = password {
-                        written.push(':');
-                        written.push_str(&escape(password, Part::User));
-                    }
+                if self.user.is_some() {
+                    written.push_str(&self.userinfo());
                     written.push('@');
                 }
                 written.push_str(&escape(self.host.as_bytes(), Part::Host));

@@ -38,6 +38,15 @@ pub fn decode_untyped(bytes: &[u8]) -> Result<Decoded, DecodeError> {
     with_duplicates(duplicates, node.into_untyped()?)
 }
 
+/// Decodes the first document for a `map[string]string`: members that are numbers or booleans become strings.
+pub fn decode_string_map(bytes: &[u8]) -> Result<Value, DecodeError> {
+    let (mut node, _) = first(bytes)?;
+    if let Node::Object(members) = &mut node {
+        members.iter_mut().for_each(|(_, member)| coerce_one(Type::String, member));
+    }
+    Ok(node.into_untyped()?.object)
+}
+
 /// Decodes all documents as they are, in order; it ends after the first error.
 pub fn documents(bytes: &[u8]) -> impl Iterator<Item = Result<Decoded, DecodeError>> {
     let (stream, broken) = match read::Stream::new(bytes) {

@@ -1,0 +1,112 @@
+//! The memory and the budget of one render.
+//!
+//! Values live in arenas, so they are `Copy`, a map may contain itself without leaking,
+//! and stored strings are zeroed when the render ends.
+
+use std::cell::{Cell, OnceCell, RefCell};
+
+use coffer_types::SecretBytes;
+use typed_arena::Arena;
+
+use crate::engine::Engine;
+use crate::error::{Fallible, Fault};
+use crate::limits;
+use crate::value::{Entries, List, ListType, Map, MapType, Value};
+
+/// Estimated bytes of an allocation's bookkeeping, a map entry and a map's first tree node.
+const OVERHEAD: usize = 48;
+pub(crate) const ENTRY: usize = 96;
+const NODE: usize = 600;
+
+pub(crate) struct Context<'a> {
+    pub(crate) engine: &'a Engine,
+    pub(crate) name: &'a str,
+    pub(crate) source: &'a [u8],
+    steps_left: Cell<usize>,
+    memory_left: Cell<usize>,
+    strings: OnceCell<Arena<SecretBytes>>,
+    lists: OnceCell<Arena<Vec<Value<'a>>>>,
+    maps: OnceCell<Arena<RefCell<Entries<'a>>>>,
+}
+
+impl<'a> Context<'a> {
+    pub(crate) fn new(engine: &'a Engine, name: &'a str, source: &'a [u8]) -> Self {
+        Self {
+            engine,
+            name,
+            source,
+            steps_left: Cell::new(limits::STEPS),
+            memory_left: Cell::new(limits::MEMORY),
+            strings: OnceCell::new(),
+            lists: OnceCell::new(),
+            maps: OnceCell::new(),
+        }
+    }
+
+    pub(crate) fn spend(&self, steps: usize) -> Fallible {
+        let Some(left) = self.steps_left.get().checked_sub(steps) else { return Err(Fault::Steps) };
+        self.steps_left.set(left);
+        Ok(())
+    }
+
+    /// Pays for reading `bytes` once.
+    pub(crate) fn scan(&self, bytes: &[u8]) -> Fallible {
+        self.spend(1 + bytes.len() / 16)
+    }
+
+    /// Pays for one element of a recursive walk over a value.
+    pub(crate) fn visit(&self, depth: usize) -> Fallible {
+        if limits::DEPTH < depth { Err(Fault::Depth) } else { self.spend(1) }
+    }
+
+    /// Checks a size before it is allocated.
+    pub(crate) fn fits(&self, bytes: usize) -> Fallible {
+        if self.memory_left.get() < bytes { Err(Fault::Memory) } else { Ok(()) }
+    }
+
+    pub(crate) fn allocate(&self, bytes: usize) -> Fallible {
+        self.fits(bytes)?;
+        self.memory_left.set(self.memory_left.get() - bytes);
+        Ok(())
+    }
+
+    /// Appends to a string under construction.
+    pub(crate) fn append(&self, out: &mut Vec<u8>, bytes: &[u8]) -> Fallible {
+        self.fits(out.len() + bytes.len())?;
+        out.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    /// Whether `bytes` are part of the template source, and may therefore appear in an error.
+    pub(crate) fn is_literal(&self, bytes: &[u8]) -> bool {
+        self.source.as_ptr_range().contains(&bytes.as_ptr())
+    }
+
+    pub(crate) fn keep(&'a self, bytes: Vec<u8>) -> Fallible<&'a [u8]> {
+        self.allocate(bytes.capacity() + OVERHEAD)?;
+        Ok(self.strings.get_or_init(Arena::new).alloc(SecretBytes::new(bytes)).expose())
+    }
+
+    pub(crate) fn string(&'a self, bytes: impl Into<Vec<u8>>) -> Fallible<Value<'a>> {
+        self.keep(bytes.into()).map(Value::Str)
+    }
+
+    pub(crate) fn list(
+        &'a self,
+        of: ListType,
+        items: impl IntoIterator<Item = Value<'a>>,
+    ) -> Fallible<Value<'a>> {
+        let mut items: Vec<_> = items.into_iter().take(self.memory_left.get() / size_of::<Value>()).collect();
+        items.shrink_to_fit();
+        // The overhead exceeds one item, so a list that was cut short above fails here.
+        self.allocate(size_of_val(items.as_slice()) + OVERHEAD)?;
+        Ok(Value::List(List { of, nil: false, items: self.lists.get_or_init(Arena::new).alloc(items) }))
+    }
+
+    pub(crate) fn map(&'a self, of: MapType, entries: Entries<'a>) -> Fallible<Value<'a>> {
+        self.allocate(entries.len() * ENTRY + NODE)?;
+        Ok(Value::Map(Map::Built(of, self.maps.get_or_init(Arena::new).alloc(RefCell::new(entries)))))
+    }
+}
+
+const _: () = assert!(size_of::<Value>() < OVERHEAD);

@@ -1,0 +1,77 @@
+//! The entry point and its options.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use coffer_types::SecretBytes;
+use coffer_types::random::Random;
+use coffer_types::time::Clock;
+
+use crate::context::Context;
+use crate::error::Error;
+use crate::functions::PatternCache;
+use crate::{execute, syntax};
+
+/// Renders templates. Clones are cheap and share one cache of regular expressions.
+#[derive(Clone)]
+pub struct Engine {
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) random: Arc<dyn Random>,
+    pub(crate) patterns: Arc<PatternCache>,
+    pub(crate) left: Arc<str>,
+    pub(crate) right: Arc<str>,
+    pub(crate) missing_key: MissingKey,
+}
+
+/// The result of `.name` when the map has no such key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MissingKey {
+    /// The render fails: Go's `missingkey=error`.
+    #[default]
+    Error,
+    /// The value prints as `<no value>`: Go's default.
+    NoValue,
+}
+
+/// The initial value of `.`.
+#[derive(Clone, Copy)]
+pub enum Data<'a> {
+    /// Go's `map[string]string`.
+    Flat(&'a BTreeMap<String, SecretBytes>),
+    /// Go's `map[string]map[string]string`.
+    Nested(&'a BTreeMap<String, BTreeMap<String, SecretBytes>>),
+}
+
+impl Engine {
+    /// An engine with the delimiters `{{` and `}}` that fails on a missing key.
+    pub fn new(clock: Arc<dyn Clock>, random: Arc<dyn Random>) -> Self {
+        let (left, right) = ("{{".into(), "}}".into());
+        Self { clock, random, patterns: Arc::default(), left, right, missing_key: MissingKey::Error }
+    }
+
+    /// A copy with other delimiters. An empty string selects the default.
+    #[must_use]
+    pub fn with_delimiters(&self, left: &str, right: &str) -> Self {
+        let left = if left.is_empty() { "{{" } else { left }.into();
+        let right = if right.is_empty() { "}}" } else { right }.into();
+        Self { left, right, ..self.clone() }
+    }
+
+    /// A copy with another treatment of missing keys.
+    #[must_use]
+    pub fn with_missing_key(&self, missing_key: MissingKey) -> Self {
+        Self { missing_key, ..self.clone() }
+    }
+
+    /// Parses `source` without executing it. `name` appears in errors.
+    pub fn check(&self, name: &str, source: &[u8]) -> Result<(), Error> {
+        syntax::parse(&Context::new(self, name, source)).map(drop)
+    }
+
+    /// Parses and executes `source`. `name` appears in errors.
+    pub fn render(&self, name: &str, source: &[u8], data: Data<'_>) -> Result<SecretBytes, Error> {
+        let context = Context::new(self, name, source);
+        let tree = syntax::parse(&context)?;
+        execute::run(&context, &tree, data)
+    }
+}

@@ -1,0 +1,101 @@
+//! Errors. Messages are built from template source, type names and fixed strings, never from values.
+
+use std::fmt;
+
+use crate::context::Context;
+use crate::limits;
+
+/// A template could not be parsed or executed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Error(Box<Details>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Details {
+    name: String,
+    line: usize,
+    column: usize,
+    phase: Phase,
+    message: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Phase {
+    Parse,
+    Execute,
+}
+
+impl Error {
+    #[cold]
+    pub(crate) fn new(context: &Context<'_>, phase: Phase, offset: usize, message: String) -> Self {
+        let before = context.source.get(..offset).unwrap_or(context.source);
+        let line = 1 + memchr::memchr_iter(b'\n', before).count();
+        let column = before.iter().rev().take_while(|byte| **byte != b'\n').count();
+        Self(Box::new(Details { name: context.name.to_owned(), line, column, phase, message }))
+    }
+
+    /// Whether the template is invalid whatever its data.
+    pub fn is_parse(&self) -> bool {
+        self.0.phase == Phase::Parse
+    }
+
+    /// The line, starting at 1.
+    pub fn line(&self) -> usize {
+        self.0.line
+    }
+
+    /// The byte offset in the line, starting at 0 as in Go.
+    pub fn column(&self) -> usize {
+        self.0.column
+    }
+
+    /// The position only, for templates whose source is itself secret.
+    pub fn without_source(&self) -> String {
+        let what = if self.is_parse() { "syntax error" } else { "execution failed" };
+        let Details { name, line, column, .. } = &*self.0;
+        format!(
+            "template: {name}:{line}:{column}: {what} (details are hidden because the template is secret)"
+        )
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Details { name, line, column, message, .. } = &*self.0;
+        write!(formatter, "template: {name}:{line}:{column}: {message}")
+    }
+}
+
+impl std::error::Error for Error {}
+
+/// A failure without a position. Functions that ignore errors may ignore only `Invalid`.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Fault {
+    #[error("{0}")]
+    Invalid(String),
+    #[error("exceeded the limit of {} steps", limits::STEPS)]
+    Steps,
+    #[error("exceeded the memory limit of {} MiB", limits::MEMORY >> 20)]
+    Memory,
+    #[error("exceeded the output limit of {} MiB", limits::OUTPUT >> 20)]
+    Output,
+    #[error("exceeded maximum template depth ({})", limits::DEPTH)]
+    Recursion,
+    #[error("value contains itself or is nested deeper than {} levels", limits::DEPTH)]
+    Depth,
+    #[error(transparent)]
+    Random(#[from] coffer_types::random::RandomError),
+}
+
+pub(crate) type Fallible<T = ()> = Result<T, Fault>;
+
+impl From<&'static str> for Fault {
+    fn from(message: &'static str) -> Self {
+        Self::Invalid(message.to_owned())
+    }
+}
+
+impl From<String> for Fault {
+    fn from(message: String) -> Self {
+        Self::Invalid(message)
+    }
+}

@@ -1,0 +1,163 @@
+//! The format string of `printf`: flags, widths and argument indexes.
+
+use super::{Printer, Spec};
+use crate::context::Context;
+use crate::error::Fallible;
+use crate::text::{runes, utf8};
+use crate::value::Value;
+
+/// Go's bound on a width or precision.
+const WIDTH: usize = 1_000_000;
+
+/// `fmt.Sprintf`. As in Go, a mistake in the format is reported in the result.
+pub(crate) fn printf<'a>(context: &Context<'a>, format: &[u8], arguments: &[Value<'a>]) -> Fallible<Vec<u8>> {
+    let mut out = Vec::with_capacity(format.len() + 64);
+    let printer = Printer { context, out: &mut out };
+    Scanner { printer, rest: format, arguments, next: 0, reordered: false, bad_index: false }.run()?;
+    Ok(out)
+}
+
+struct Scanner<'p, 'a> {
+    printer: Printer<'p, 'a>,
+    rest: &'p [u8],
+    arguments: &'p [Value<'a>],
+    next: usize,
+    reordered: bool,
+    bad_index: bool,
+}
+
+impl<'a> Scanner<'_, 'a> {
+    fn run(mut self) -> Fallible {
+        while let Some(percent) = memchr::memchr(b'%', self.rest) {
+            self.printer.context.append(self.printer.out, &self.rest[..percent])?;
+            self.rest = &self.rest[percent + 1..];
+            self.directive()?;
+        }
+        self.printer.out.extend_from_slice(self.rest);
+        if !self.reordered && self.next < self.arguments.len() {
+            for (index, extra) in self.arguments[self.next..].iter().enumerate() {
+                self.printer.push(if index == 0 { "%!(EXTRA " } else { ", " });
+                self.printer.typed(*extra, Spec::plain())?;
+            }
+            self.printer.push(")");
+        }
+        Ok(())
+    }
+
+    fn directive(&mut self) -> Fallible {
+        self.bad_index = false;
+        let mut spec = self.flags();
+        self.sizes(&mut spec)?;
+        let Some((verb, raw)) = runes(self.rest).next() else {
+            self.printer.push("%!(NOVERB)");
+            return Ok(());
+        };
+        self.rest = &self.rest[raw.len()..];
+        spec.verb = verb;
+        spec.zero &= !spec.minus;
+        if verb == 'v' {
+            spec = Spec { go_syntax: spec.sharp, sharp: false, plus: false, ..spec };
+        }
+        if verb == '%' {
+            self.printer.push("%");
+        } else if self.bad_index {
+            self.printer.push(&format!("%!{verb}(BADINDEX)"));
+        } else if let Some(value) = self.argument() {
+            self.printer.value(value, spec, 0)?;
+        } else {
+            self.printer.push(&format!("%!{verb}(MISSING)"));
+        }
+        Ok(())
+    }
+
+    fn flags(&mut self) -> Spec {
+        let mut spec = Spec::default();
+        loop {
+            match self.rest.first() {
+                Some(b'+') => spec.plus = true,
+                Some(b'-') => spec.minus = true,
+                Some(b'#') => spec.sharp = true,
+                Some(b' ') => spec.space = true,
+                Some(b'0') => spec.zero = true,
+                _ => return spec,
+            }
+            self.rest = &self.rest[1..];
+        }
+    }
+
+    fn sizes(&mut self, spec: &mut Spec) -> Fallible {
+        let mut indexed = self.index()?;
+        if self.accept(b'*') {
+            indexed = false;
+            let width = self.star();
+            self.printer.push(if width.is_none() { "%!(BADWIDTH)" } else { "" });
+            spec.minus |= width.is_some_and(i64::is_negative);
+            spec.width = width.unwrap_or(0).unsigned_abs() as usize;
+        } else if let Some(width) = self.number() {
+            spec.width = width;
+            self.bad_index |= indexed;
+        }
+        if 1 < self.rest.len() && self.accept(b'.') {
+            self.bad_index |= indexed;
+            indexed = self.index()?;
+            if self.accept(b'*') {
+                indexed = false;
+                spec.precision = self.star().and_then(|precision| precision.try_into().ok());
+                self.printer.push(if spec.precision.is_none() { "%!(BADPREC)" } else { "" });
+            } else {
+                spec.precision = self.number().or(Some(0));
+            }
+        }
+        if !indexed {
+            self.index()?;
+        }
+        Ok(())
+    }
+
+    fn accept(&mut self, byte: u8) -> bool {
+        self.rest.first() == Some(&byte) && self.rest.split_off_first().is_some()
+    }
+
+    fn argument(&mut self) -> Option<Value<'a>> {
+        let value = *self.arguments.get(self.next)?;
+        self.next += 1;
+        Some(value)
+    }
+
+    fn star(&mut self) -> Option<i64> {
+        match self.argument()? {
+            Value::Int(size, _) if size.unsigned_abs() <= WIDTH as u64 => Some(size),
+            _ => None,
+        }
+    }
+
+    fn number(&mut self) -> Option<usize> {
+        let mut number = None;
+        while let [digit @ b'0'..=b'9', rest @ ..] = self.rest {
+            if Some(WIDTH) < number {
+                self.rest = &[];
+                return None;
+            }
+            number = Some(number.unwrap_or(0) * 10 + usize::from(digit - b'0'));
+            self.rest = rest;
+        }
+        number
+    }
+
+    /// Consumes `[n]` and returns whether it was well formed.
+    fn index(&mut self) -> Fallible<bool> {
+        if !self.accept(b'[') {
+            return Ok(false);
+        }
+        self.reordered = true;
+        let close = memchr::memchr(b']', self.rest);
+        self.printer.context.scan(&self.rest[..close.unwrap_or(self.rest.len())])?;
+        let index = close.and_then(|close| utf8(&self.rest[..close]).parse::<usize>().ok());
+        self.rest = &self.rest[close.map_or(0, |close| close + 1)..];
+        match index {
+            Some(index) if (1..=self.arguments.len()).contains(&index) => self.next = index - 1,
+            _ => self.bad_index = true,
+        }
+        Ok(index.is_some())
+    }
+}

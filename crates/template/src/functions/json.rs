@@ -1,0 +1,193 @@
+//! JSON and YAML. Every decoded number is a float, as in Go.
+
+use coffer_types::Value as Tree;
+use coffer_types::codec::{json, text, yaml};
+
+use super::Type::{Any, Str};
+use super::{Function, Outcome, function};
+use crate::context::Context;
+use crate::error::{Fallible, Fault};
+use crate::format;
+use crate::value::{Entries, ListType, MapType, Value};
+
+/// A bound on the bytes that a decoder's tree needs for one byte of input.
+const TREE_GROWTH: usize = 32;
+
+pub(super) const FUNCTIONS: &[Function] = &[
+    function("mustFromJson", &[Str], from_json),
+    function("fromJson", &[Str], |c, a| or_else(from_json(c, a), Value::Nil)),
+    function("mustToJson", &[Any], to_json),
+    function("toJson", &[Any], |c, a| or_else(to_json(c, a), Value::EMPTY)),
+    function("mustToPrettyJson", &[Any], to_pretty_json),
+    function("toPrettyJson", &[Any], |c, a| or_else(to_pretty_json(c, a), Value::EMPTY)),
+    function("toRawJson mustToRawJson", &[Any], |c, a| encode(c, a[0], Style::Raw)),
+    function("toYaml", &[Any], |c, a| or_else(to_yaml(c, a), Value::EMPTY)),
+    function("fromYaml", &[Str], from_yaml),
+];
+
+/// Ignores invalid input, but not an exceeded limit.
+pub(super) fn or_else<'a>(outcome: Outcome<'a>, fallback: Value<'a>) -> Outcome<'a> {
+    if let Err(Fault::Invalid(_)) = outcome { Ok(fallback) } else { outcome }
+}
+
+fn before_decoding(context: &Context<'_>, document: &[u8]) -> Fallible {
+    context.fits(document.len().saturating_mul(TREE_GROWTH))?;
+    context.spend(document.len() / 8)
+}
+
+fn from_json<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
+    before_decoding(context, arguments[0].bytes())?;
+    match json::decode_untyped(arguments[0].bytes()) {
+        Ok(decoded) => import(context, decoded.object, 0),
+        Err(error) if error.0.contains("exceeded max depth") => Err(Fault::Depth),
+        Err(_) => Err("the value is not valid JSON".into()),
+    }
+}
+
+fn from_yaml<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
+    before_decoding(context, arguments[0].bytes())?;
+    let message = match yaml::decode_untyped(arguments[0].bytes()).map(|decoded| decoded.object) {
+        Ok(Tree::Null) => return context.map(MapType::Any, Entries::new()),
+        Ok(tree @ Tree::Object(_)) => return import(context, tree, 0),
+        Ok(other) => crate::yaml::type_error(&other, "map[string]interface {}"),
+        Err(error) => crate::yaml::syntax_error(&error),
+    };
+    // Aliases may have been expanded before the document was rejected.
+    context.spend(if arguments[0].bytes().contains(&b'*') { 100_000 } else { 0 })?;
+    context.map(MapType::Any, Entries::from([(&b"Error"[..], context.string(message)?)]))
+}
+
+fn import<'a>(context: &'a Context<'a>, tree: Tree, depth: usize) -> Outcome<'a> {
+    context.visit(depth)?;
+    match tree {
+        Tree::Null => Ok(Value::Nil),
+        Tree::Bool(flag) => Ok(Value::Bool(flag)),
+        Tree::Int(number) => Ok(Value::Float(number as f64)),
+        Tree::Float(number) => Ok(Value::Float(number)),
+        Tree::String(text) => context.string(text),
+        Tree::Bytes(bytes) => context.string(bytes.expose()),
+        Tree::Array(items) => {
+            let items = items.into_iter().map(|item| import(context, item, depth + 1));
+            context.list(ListType::Any, items.collect::<Fallible<Vec<_>>>()?)
+        }
+        Tree::Object(members) => {
+            let mut entries = Entries::new();
+            for (key, member) in members {
+                entries.insert(context.keep(key.into())?, import(context, member, depth + 1)?);
+            }
+            context.map(MapType::Any, entries)
+        }
+    }
+}
+
+fn to_json<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
+    encode(context, arguments[0], Style::Compact)
+}
+
+fn to_pretty_json<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
+    encode(context, arguments[0], Style::Pretty)
+}
+
+fn to_yaml<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
+    let compact = to_json(context, arguments)?.bytes();
+    before_decoding(context, compact)?;
+    let mut out = Vec::new();
+    yaml::from_json(compact, &mut out).map_err(|_| Fault::Depth)?;
+    out.pop_if(|last| *last == b'\n');
+    context.string(out)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Style {
+    Compact,
+    Pretty,
+    /// Compact, without escaping `<`, `>` and `&`.
+    Raw,
+}
+
+fn encode<'a>(context: &'a Context<'a>, value: Value<'a>, style: Style) -> Outcome<'a> {
+    let mut encoder = Encoder { context, style, out: Vec::with_capacity(128) };
+    let result = encoder.value(value, 0);
+    let encoded = context.string(encoder.out)?;
+    result.map(|()| encoded)
+}
+
+struct Encoder<'a> {
+    context: &'a Context<'a>,
+    style: Style,
+    out: Vec<u8>,
+}
+
+impl<'a> Encoder<'a> {
+    fn value(&mut self, value: Value<'a>, depth: usize) -> Fallible {
+        self.context.visit(depth)?;
+        self.context.fits(self.out.len() + 6 * value.bytes().len())?;
+        match value {
+            Value::Missing | Value::Nil => self.out.extend_from_slice(b"null"),
+            Value::List(list) if list.nil => self.out.extend_from_slice(b"null"),
+            Value::Bool(_) => format::write(self.context, &mut self.out, value)?,
+            Value::Int(number, _) => text::int(&mut self.out, number),
+            Value::Float(number) if number.is_finite() => text::float(&mut self.out, number),
+            Value::Float(_) => return Err("json: unsupported value: the number is not finite".into()),
+            Value::Str(bytes) => self.string(bytes),
+            Value::Time(time) => self.string(time.format("2006-01-02T15:04:05.999999999Z07:00").as_bytes()),
+            Value::Version(_) => self.string(format::to_bytes(self.context, value)?),
+            Value::List(list) => {
+                self.members(*b"[]", &mut list.items.iter().map(|item| (&[][..], *item)), depth)?
+            }
+            Value::Map(map) => self.members(*b"{}", &mut map.entries(self.context)?.into_iter(), depth)?,
+            Value::Certificate(fields) => {
+                self.members(
+                    *b"{}",
+                    &mut [&b"Cert"[..], b"Key"].into_iter().zip(fields.iter().copied()),
+                    depth,
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    fn members(
+        &mut self,
+        [open, close]: [u8; 2],
+        members: &mut dyn Iterator<Item = (&'a [u8], Value<'a>)>,
+        depth: usize,
+    ) -> Fallible {
+        self.out.push(open);
+        for (key, member) in members {
+            self.new_line(depth + 1);
+            if open == b'{' {
+                self.value(Value::Str(key), depth)?;
+                self.out.extend_from_slice(if self.style == Style::Pretty { b": " } else { b":" });
+            }
+            self.value(member, depth + 1)?;
+            self.out.push(b',');
+        }
+        if self.out.pop_if(|last| *last == b',').is_some() {
+            self.new_line(depth);
+        }
+        self.out.push(close);
+        Ok(())
+    }
+
+    fn new_line(&mut self, depth: usize) {
+        if self.style == Style::Pretty {
+            self.out.push(b'\n');
+            self.out.resize(self.out.len() + 2 * depth, b' ');
+        }
+    }
+
+    fn string(&mut self, mut rest: &[u8]) {
+        // Each part is quoted alone; the unescaped character replaces the two quotes between parts.
+        let mut opening = b'"';
+        loop {
+            let end = if self.style == Style::Raw { memchr::memchr3(b'<', b'>', b'&', rest) } else { None };
+            let start = self.out.len();
+            text::quote(&mut self.out, &rest[..end.unwrap_or(rest.len())]);
+            self.out[start] = opening;
+            let Some(end) = end else { return };
+            self.out.pop();
+            (opening, rest) = (rest[end], &rest[end + 1..]);
+        }
+    }
+}

@@ -1,0 +1,14 @@
+//! The limits of one render. Exceeding one is always an error, never a truncated result.
+
+/// Bytes of template source: the size of a ConfigMap.
+pub const SOURCE: usize = 1 << 20;
+/// Bytes of output: a full Secret of 1 MiB still fits after encoding and indentation.
+pub const OUTPUT: usize = 4 << 20;
+/// Bytes of all intermediate values. They are freed together when the render ends.
+pub const MEMORY: usize = 64 << 20;
+/// Steps: one per action, operand, loop iteration, visited element or 16 bytes of string argument.
+pub const STEPS: usize = 5_000_000;
+/// Nested blocks and parentheses in the source.
+pub const NESTING: usize = 100;
+/// Nested blocks and template calls at run time, and nested lists and maps. Fits a 2 MiB stack.
+pub const DEPTH: usize = 200;

@@ -1,0 +1,50 @@
+//! Rendered YAML, read as External Secrets reads it.
+
+use std::collections::BTreeMap;
+
+use coffer_types::codec::{DecodeError, json, yaml};
+use coffer_types::{SecretBytes, Value};
+
+/// Reads the output of a `KeysAndValues` template: a map of scalars.
+///
+/// Numbers and booleans become strings by the rules of YAML 1.1, so `yes` is `true` and `007` is `7`.
+/// The error contains nothing of the document.
+pub fn string_map(document: &[u8]) -> Result<BTreeMap<String, SecretBytes>, String> {
+    let members = match yaml::decode_string_map(document).map_err(|error| syntax_error(&error))? {
+        Value::Null => return Ok(BTreeMap::new()),
+        Value::Object(members) => members,
+        other => return Err(type_error(&other, "map[string]string")),
+    };
+    let entries = members.into_iter().map(|(key, value)| match value {
+        Value::Null => Ok((key, SecretBytes::new(Vec::new()))),
+        Value::String(text) => Ok((key, text.into())),
+        other => Err(type_error(&other, "string")),
+    });
+    entries.collect()
+}
+
+/// Reads any document. The error contains nothing of it.
+pub fn to_json(document: &[u8]) -> Result<serde_json::Value, String> {
+    let mut compact = Vec::new();
+    json::encode_untyped(
+        &yaml::decode_untyped(document).map_err(|error| syntax_error(&error))?.object,
+        &mut compact,
+    );
+    serde_json::from_slice(&compact)
+        .map_err(|_| "error converting YAML to JSON: nested too deeply".to_owned())
+}
+
+/// Keeps only the line number: the parser's message can quote the document.
+pub(crate) fn syntax_error(error: &DecodeError) -> String {
+    let line =
+        error.0.strip_prefix("yaml: line ").and_then(|rest| rest.split(':').next()?.parse::<usize>().ok());
+    let line = line.map(|line| format!("line {line}: ")).unwrap_or_default();
+    format!("error converting YAML to JSON: yaml: {line}invalid YAML")
+}
+
+pub(crate) fn type_error(found: &Value, wanted: &str) -> String {
+    let found = found.json_kind();
+    format!(
+        "error unmarshaling JSON: while decoding JSON: json: cannot unmarshal {found} into Go value of type {wanted}"
+    )
+}

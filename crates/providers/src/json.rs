@@ -11,9 +11,12 @@ use serde::Deserializer as _;
 use serde::de::{MapAccess, Visitor};
 use serde_json::value::RawValue;
 
+/// The deepest nesting that is encoded again. Raw values are parsed without a limit of their own.
+const MAX_DEPTH: usize = 128;
+
 /// How a number becomes bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Numbers {
+pub enum Numbers {
     /// As it stands in the text (Go's `json.Number`).
     Raw,
     /// Through a float64 (Go's default).
@@ -21,7 +24,7 @@ pub(crate) enum Numbers {
 }
 
 /// The members of an object, in the order of the text; `None` when it is none.
-pub(crate) fn members(text: &str) -> Option<Vec<(String, &RawValue)>> {
+pub fn members(text: &str) -> Option<Vec<(String, &RawValue)>> {
     struct Members;
     impl<'de> Visitor<'de> for Members {
         type Value = Vec<(String, &'de RawValue)>;
@@ -60,13 +63,14 @@ pub(crate) fn member<'a>(members: &'a [(String, &'a RawValue)], name: &str) -> O
 }
 
 /// Decodes and encodes again as Go does: no space, keys sorted, `<`, `>` and `&` escaped when `html`.
-pub(crate) fn canonical(text: &str, numbers: Numbers, html: bool) -> Option<String> {
+pub fn canonical(text: &str, numbers: Numbers, html: bool) -> Option<String> {
     let mut out = String::with_capacity(text.len());
-    write_canonical(text.trim(), numbers, html, &mut out)?;
+    write_canonical(text.trim(), numbers, html, MAX_DEPTH, &mut out)?;
     Some(out)
 }
 
-fn write_canonical(text: &str, numbers: Numbers, html: bool, out: &mut String) -> Option<()> {
+fn write_canonical(text: &str, numbers: Numbers, html: bool, depth: usize, out: &mut String) -> Option<()> {
+    let depth = depth.checked_sub(1)?;
     match text.as_bytes().first()? {
         b'{' => {
             let mut members = members(text)?;
@@ -86,7 +90,7 @@ fn write_canonical(text: &str, numbers: Numbers, html: bool, out: &mut String) -
                 }
                 write_string(key, html, out);
                 out.push(':');
-                write_canonical(value.get(), numbers, html, out)?;
+                write_canonical(value.get(), numbers, html, depth, out)?;
             }
             out.push('}');
         }
@@ -96,7 +100,7 @@ fn write_canonical(text: &str, numbers: Numbers, html: bool, out: &mut String) -
                 if 0 < index {
                     out.push(',');
                 }
-                write_canonical(value.get(), numbers, html, out)?;
+                write_canonical(value.get(), numbers, html, depth, out)?;
             }
             out.push(']');
         }
@@ -104,14 +108,16 @@ fn write_canonical(text: &str, numbers: Numbers, html: bool, out: &mut String) -
         b't' | b'f' | b'n' => out.push_str(text),
         _ => match numbers {
             Numbers::Raw => out.push_str(text),
-            Numbers::Float => out.push_str(&json_float(text.parse().ok()?)),
+            Numbers::Float => {
+                out.push_str(&json_float(text.parse().ok().filter(|number: &f64| number.is_finite())?))
+            }
         },
     }
     Some(())
 }
 
 /// Appends `text` as a JSON string as Go writes it.
-pub(crate) fn write_string(text: &str, html: bool, out: &mut String) {
+pub fn write_string(text: &str, html: bool, out: &mut String) {
     use std::fmt::Write as _;
     out.push('"');
     for character in text.chars() {
@@ -139,7 +145,7 @@ pub(crate) fn write_string(text: &str, html: bool, out: &mut String) {
 }
 
 /// A value as bytes (upstream's `GetByteValue`): a string raw, a container as JSON, `null` as nothing.
-pub(crate) fn bytes(text: &str, numbers: Numbers) -> Option<SecretBytes> {
+pub fn bytes(text: &str, numbers: Numbers) -> Option<SecretBytes> {
     let text = text.trim();
     let plain = match text.as_bytes().first()? {
         b'"' => string(text)?,
@@ -154,24 +160,21 @@ pub(crate) fn bytes(text: &str, numbers: Numbers) -> Option<SecretBytes> {
     Some(SecretBytes::from(plain))
 }
 
-/// A value as bytes (upstream's `JSONToSecretDataMap`): a string unquoted, everything else as it stands.
-#[cfg(feature = "fake")]
-pub(crate) fn raw_bytes(value: &RawValue) -> SecretBytes {
+/// A value as bytes (upstream's `JSONToSecretDataMap`): a string unquoted, `null` empty, the rest as is.
+pub fn raw_bytes(value: &RawValue) -> SecretBytes {
     let text = value.get();
-    SecretBytes::from(string(text).unwrap_or_else(|| text.to_owned()))
+    SecretBytes::from(if text == "null" {
+        String::new()
+    } else {
+        string(text).unwrap_or_else(|| text.to_owned())
+    })
 }
 
 /// A float as Go's JSON encoder writes it: an exponent below 1e-6 and from 1e21 on.
 fn json_float(number: f64) -> String {
-    let size = number.abs();
-    if size == 0.0 || (1e-6..1e21).contains(&size) {
-        return number.to_string();
-    }
-    let text = format!("{number:e}");
-    match text.split_once('e') {
-        Some((digits, exponent)) if !exponent.starts_with('-') => format!("{digits}e+{exponent}"),
-        _ => text,
-    }
+    let mut out = Vec::new();
+    coffer_types::codec::text::float(&mut out, number);
+    String::from_utf8(out).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -194,7 +197,7 @@ mod tests {
             assert_eq!(canonical(text, Numbers::Float, true).as_deref(), Some(float), "{text}");
         }
         assert_eq!(canonical("\"<\"", Numbers::Raw, false).as_deref(), Some("\"<\""));
-        for bad in ["", "{", "{\"a\":}", "[1,]"] {
+        for bad in ["", "{", "{\"a\":}", "[1,]", &("[".repeat(5000) + &"]".repeat(5000))] {
             assert_eq!(canonical(bad, Numbers::Raw, false), None, "{bad}");
         }
     }

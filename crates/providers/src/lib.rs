@@ -15,7 +15,7 @@ pub mod fake;
 pub mod generators;
 mod go_json;
 pub mod https;
-mod json;
+pub mod json;
 #[cfg(feature = "kubernetes")]
 pub mod kubernetes;
 #[cfg(feature = "openbao")]

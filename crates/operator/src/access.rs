@@ -26,10 +26,8 @@ pub(crate) struct SecretMeta {
     pub(crate) managed: bool,
     /// The owner label.
     pub(crate) created_by: String,
-    /// The data-hash annotation.
-    pub(crate) data_hash: String,
-    /// Kind, name and UID of the controller owner.
-    pub(crate) controller: Option<(String, String, String)>,
+    /// The UID of the controller owner, or "".
+    pub(crate) controller: String,
 }
 
 /// The reader that all stores share.

@@ -4,9 +4,12 @@
 //! piece by piece, so that no second copy of a secret is made.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
+use std::hash::{DefaultHasher, Hash, Hasher as _};
 
 use coffer_providers::contract::SecretMap;
+use coffer_types::SecretBytes;
+use coffer_types::go::float::go_float;
+use serde_json::Value as Json;
 use sha3::{Digest, Sha3_224};
 
 /// The largest field manager.
@@ -59,11 +62,50 @@ pub(crate) fn owner_label(namespace: &str, name: &str) -> String {
 
 /// The field manager of an ExternalSecret's writes; hashed when it would be too long.
 pub(crate) fn field_manager(name: &str) -> String {
-    let plain = format!("{MANAGER_PREFIX}{name}");
+    let plain = unhashed_field_manager(name);
     if plain.len() <= MANAGER_LIMIT { plain } else { format!("{MANAGER_PREFIX}sha3/{}", text_hash(name)) }
 }
 
-fn text_hash(text: &str) -> String {
+/// The field manager that ESO 0.16 uses for a name of any length.
+pub(crate) fn unhashed_field_manager(name: &str) -> String {
+    format!("{MANAGER_PREFIX}{name}")
+}
+
+/// The data-hash annotation's value for the `spec` or `data` of a generic target.
+pub(crate) fn json_hash(content: &Json) -> String {
+    text_hash(&go_value(content))
+}
+
+/// A cheap digest for indexes and for detecting changes. It never leaves the process.
+pub(crate) fn digest(value: &impl Hash) -> u64 {
+    fingerprint(value, [])
+}
+
+/// Like [`digest`], with secret values.
+pub(crate) fn fingerprint<'a>(
+    context: &impl Hash,
+    data: impl IntoIterator<Item = (&'a String, &'a SecretBytes)>,
+) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    context.hash(&mut hasher);
+    for (key, value) in data {
+        (key, value.expose()).hash(&mut hasher);
+    }
+    hasher.finish()
+}
+
+fn go_value(value: &Json) -> String {
+    match value {
+        Json::Null => "<nil>".to_owned(),
+        Json::String(text) => text.clone(),
+        Json::Number(number) if !number.is_i64() => go_float(number.as_f64().unwrap_or_default()),
+        Json::Number(_) | Json::Bool(_) => value.to_string(),
+        Json::Array(items) => format!("[{}]", items.iter().map(go_value).collect::<Vec<_>>().join(" ")),
+        Json::Object(map) => go_map(&map.iter().map(|(key, value)| (key.clone(), go_value(value))).collect()),
+    }
+}
+
+pub(crate) fn text_hash(text: &str) -> String {
     hex(&Sha3_224::digest(text.as_bytes()))
 }
 
@@ -73,11 +115,7 @@ fn go_map(map: &BTreeMap<String, String>) -> String {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut out, byte| {
-        // Writing to a string does not fail.
-        let _ = write!(out, "{byte:02x}");
-        out
-    })
+    data_encoding::HEXLOWER.encode(bytes)
 }
 
 static DECIMAL: std::sync::LazyLock<[String; 256]> =
@@ -85,8 +123,6 @@ static DECIMAL: std::sync::LazyLock<[String; 256]> =
 
 #[cfg(test)]
 mod tests {
-    use coffer_types::SecretBytes;
-
     use super::*;
 
     fn data(entries: &[(&str, &[u8])]) -> SecretMap {

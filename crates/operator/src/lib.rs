@@ -11,37 +11,43 @@
 mod access;
 pub mod crd;
 mod external_secret;
+mod generator;
 mod hash;
 mod metrics;
+mod options;
 mod reads;
 mod secret;
 mod shared;
 pub mod source;
 mod store;
+mod watches;
+mod wire;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_providers::contract::Provider;
-use coffer_runtime::api::{Api, NAMESPACES, ObjectKey, Resource, SECRETS};
+use coffer_runtime::api::Api;
 use coffer_runtime::events;
-use coffer_runtime::informer::{self, Change, Informer, Kept};
 use coffer_runtime::lease::{Election, ElectionConfig, Ended};
 use coffer_runtime::metrics::Registry;
 use coffer_runtime::queue::{QueueConfig, WorkQueue};
+use coffer_template::Engine;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
-use kube::api::{DynamicObject, PartialObjectMeta};
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, join_all};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use access::{Credentials, SecretMeta};
-use external_secret::spec::ExternalSecret;
-use external_secret::target::{HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL};
-use shared::{CLUSTER_SECRET_STORES, Caches, EXTERNAL_SECRETS, SECRET_STORES, Settings, Shared};
+use access::Credentials;
+pub use external_secret::offline::render_external_secret;
+pub use external_secret::sources::TemplateSources;
+pub use external_secret::validate::validate_external_secret;
+pub use options::Options;
+use shared::{Caches, Settings, Shared};
 use store::manager::Manager;
-use store::spec::Store;
+use watches::Watches;
 
 /// What the operator is started with; the fields are named after upstream's flags.
 pub struct OperatorConfig {
@@ -109,41 +115,47 @@ impl OperatorConfig {
 ///
 /// A standby fills its caches before it stands for election, so that it takes over warm.
 pub async fn run(config: OperatorConfig, stop: CancellationToken) -> Ended {
+    run_with(config, Options::default(), stop).await
+}
+
+/// Like [`run`], with further settings.
+pub fn run_with(
+    config: OperatorConfig,
+    options: Options,
+    stop: CancellationToken,
+) -> BoxFuture<'static, Ended> {
+    // Boxed, so that the controllers are compiled here and not again in every caller.
+    operate(config, options, stop).boxed()
+}
+
+async fn operate(config: OperatorConfig, options: Options, stop: CancellationToken) -> Ended {
     let api = Api::new(config.client.clone());
     let clock = config.clock.clone();
     let (recorder, writer) = events::channel("external-secrets", api.clone(), clock.clone());
-    let shared = Arc::new(share(&config, api.clone(), recorder));
+    let shared = Arc::new(share(&config, options, api.clone(), recorder));
     let queue_config = QueueConfig { per_lane: config.concurrent.max(1), ..QueueConfig::default() };
-    let secrets_queue = Arc::new(WorkQueue::new(queue_config, clock.clone()));
-    let stores_queue = Arc::new(WorkQueue::new(queue_config, clock.clone()));
-    let secrets =
-        Arc::new(external_secret::controller::Controller::new(shared.clone(), secrets_queue.clone()));
-    let stores = Arc::new(store::controller::Controller::new(shared.clone(), stores_queue.clone()));
 
     // What ends with the leadership ends the watches too.
     let end = stop.child_token();
     let mut tasks = JoinSet::new();
     tasks.spawn(writer.run(end.clone()));
-    let watches = Watches {
-        shared: shared.clone(),
-        client: config.client,
-        namespace: config.namespace,
-        stop: end.clone(),
-    };
+    let watches = Watches { shared: shared.clone(), namespace: config.namespace, stop: end.clone() };
+    let secrets_queue = Arc::new(WorkQueue::new(queue_config, clock.clone()));
+    let stores_queue = Arc::new(WorkQueue::new(queue_config, clock.clone()));
+    let states_queue = Arc::new(WorkQueue::new(queue_config, clock.clone()));
+    let secrets = external_secret::controller::Controller::new(watches.clone(), secrets_queue.clone());
+    let stores = Arc::new(store::controller::Controller::new(shared.clone(), stores_queue.clone()));
     watches.spawn(&mut tasks, &secrets, &stores);
+    watches.spawn_generator_states(&mut tasks, states_queue.clone());
 
     let reconcile = |stop: CancellationToken| {
-        let run_stores = {
-            let stores = stores.clone();
-            stores_queue.run(stop.clone(), move |work| stores.clone().reconcile(work))
-        };
-        let run_secrets = {
-            let secrets = secrets.clone();
-            secrets_queue.run(stop, move |work| secrets.clone().reconcile(work))
-        };
-        async move {
-            tokio::join!(run_stores, run_secrets);
-        }
+        let shared = shared.clone();
+        let controllers = vec![
+            stores_queue.run(stop.clone(), move |work| stores.clone().reconcile(work)).boxed(),
+            secrets_queue.run(stop.clone(), move |work| secrets.clone().reconcile(work)).boxed(),
+            states_queue.run(stop, move |work| generator::state::reconcile(shared.clone(), work)).boxed(),
+        ];
+        join_all(controllers).map(drop)
     };
     let synced = tokio::select! {
         () = stop.cancelled() => false,
@@ -169,7 +181,7 @@ pub async fn run(config: OperatorConfig, stop: CancellationToken) -> Ended {
     ended
 }
 
-fn share(config: &OperatorConfig, api: Api, recorder: events::Recorder) -> Shared {
+fn share(config: &OperatorConfig, options: Options, api: Api, recorder: events::Recorder) -> Shared {
     let metrics = Arc::new(metrics::Metrics::new(&config.metrics));
     let reads = Arc::new(reads::Reads::new(config.clock.clone()));
     let caches = Caches::default();
@@ -181,7 +193,10 @@ fn share(config: &OperatorConfig, api: Api, recorder: events::Recorder) -> Share
         config.random.clone(),
         metrics.clone(),
         reads.clone(),
-    );
+    )
+    .with_ambient(options.ambient.clone());
+    let engine = Engine::new(config.clock.clone(), config.random.clone())
+        .with_delimiters(&options.template_left_delimiter, &options.template_right_delimiter);
     let settings = Settings {
         controller_class: config.controller_class.clone(),
         store_requeue_interval: config.store_requeue_interval,
@@ -191,138 +206,16 @@ fn share(config: &OperatorConfig, api: Api, recorder: events::Recorder) -> Share
         refuse_foreign_keys: config.refuse_foreign_keys,
         record_source_versions: config.record_source_versions,
     };
-    Shared { api, clock: config.clock.clone(), caches, manager, reads, metrics, recorder, settings }
-}
-
-/// The watches that fill the caches and wake the controllers.
-struct Watches {
-    shared: Arc<Shared>,
-    client: kube::Client,
-    namespace: String,
-    stop: CancellationToken,
-}
-
-impl Watches {
-    fn spawn(
-        &self,
-        tasks: &mut JoinSet<()>,
-        secrets: &Arc<external_secret::controller::Controller>,
-        stores: &Arc<store::controller::Controller>,
-    ) {
-        let caches = &self.shared.caches;
-        let controller = secrets.clone();
-        let changed = move |change: Change<'_, ExternalSecret>| controller.changed(&change);
-        self.objects(
-            tasks,
-            &EXTERNAL_SECRETS,
-            caches.external_secrets.clone(),
-            keep_external_secret,
-            changed,
-        );
-
-        let kinds = [
-            (&SECRET_STORES, &caches.secret_stores, self.shared.settings.secret_stores),
-            (&CLUSTER_SECRET_STORES, &caches.cluster_stores, self.shared.settings.cluster_stores),
-        ];
-        for (resource, cache, validated) in kinds {
-            if !resource.namespaced && !self.namespace.is_empty() {
-                continue;
-            }
-            let (secrets, stores) = (secrets.clone(), stores.clone());
-            let changed = move |change: Change<'_, Store>| {
-                if validated {
-                    stores.changed(&change);
-                }
-                if let Some(store) = &change.new {
-                    secrets.store_changed(store);
-                }
-            };
-            let cluster = !resource.namespaced;
-            self.objects(tasks, resource, cache.clone(), move |json| keep_store(&json, cluster), changed);
-        }
-
-        let (secrets, stores) = (secrets.clone(), stores.clone());
-        let changed = move |change: Change<'_, SecretMeta>| {
-            stores.secret_changed(&change);
-            secrets.secret_changed(&change);
-        };
-        self.metadata(tasks, &SECRETS, caches.secrets.clone(), keep_secret, changed);
-        if self.namespace.is_empty() {
-            self.metadata(tasks, &NAMESPACES, caches.namespaces.clone(), keep_namespace, |_| {});
-        }
+    Shared {
+        api,
+        clock: config.clock.clone(),
+        caches,
+        manager,
+        reads,
+        metrics,
+        recorder,
+        settings,
+        options,
+        engine,
     }
-
-    fn objects<T: Send + Sync + 'static>(
-        &self,
-        tasks: &mut JoinSet<()>,
-        resource: &Resource,
-        cache: Arc<Informer<T>>,
-        keep: impl Fn(serde_json::Value) -> Option<Kept<T>> + Send + 'static,
-        changed: impl Fn(Change<'_, T>) + Send + 'static,
-    ) {
-        let events = informer::objects(self.client.clone(), resource, &self.namespace);
-        let (clock, stop) = (self.shared.clock.clone(), self.stop.clone());
-        let keep = move |object: DynamicObject| keep(serde_json::to_value(object).ok()?);
-        tasks.spawn(async move { cache.run(events, keep, changed, clock.as_ref(), stop).await });
-    }
-
-    fn metadata<T: Send + Sync + 'static>(
-        &self,
-        tasks: &mut JoinSet<()>,
-        resource: &Resource,
-        cache: Arc<Informer<T>>,
-        keep: impl Fn(PartialObjectMeta<DynamicObject>) -> Option<Kept<T>> + Send + 'static,
-        changed: impl Fn(Change<'_, T>) + Send + 'static,
-    ) {
-        let events = informer::metadata(self.client.clone(), resource, &self.namespace);
-        let (clock, stop) = (self.shared.clock.clone(), self.stop.clone());
-        tasks.spawn(async move { cache.run(events, keep, changed, clock.as_ref(), stop).await });
-    }
-
-    /// Waits until every cache holds what is there.
-    async fn synced(&self) {
-        let caches = &self.shared.caches;
-        caches.external_secrets.wait_synced().await;
-        caches.secret_stores.wait_synced().await;
-        caches.secrets.wait_synced().await;
-        if self.namespace.is_empty() {
-            caches.cluster_stores.wait_synced().await;
-            caches.namespaces.wait_synced().await;
-        }
-    }
-}
-
-fn keep_external_secret(object: serde_json::Value) -> Option<Kept<ExternalSecret>> {
-    let parsed = ExternalSecret::parse(&object)?;
-    Some(Kept { key: parsed.key.clone(), resource_version: parsed.resource_version.clone(), object: parsed })
-}
-
-fn keep_store(object: &serde_json::Value, cluster: bool) -> Option<Kept<Store>> {
-    let store = Store::parse(object, cluster)?;
-    let key = ObjectKey::new(store.key.namespace.clone(), store.key.name.clone());
-    Some(Kept { key, resource_version: store.resource_version.clone(), object: store })
-}
-
-fn keep_secret(object: PartialObjectMeta<DynamicObject>) -> Option<Kept<SecretMeta>> {
-    let metadata = object.metadata;
-    let text = |map: &Option<BTreeMap<String, String>>, key: &str| {
-        map.as_ref().and_then(|map| map.get(key)).cloned().unwrap_or_default()
-    };
-    let controller = metadata.owner_references.iter().flatten().find(|owner| owner.controller == Some(true));
-    let meta = SecretMeta {
-        uid: metadata.uid.unwrap_or_default(),
-        managed: text(&metadata.labels, MANAGED_LABEL) == "true",
-        created_by: text(&metadata.labels, OWNER_LABEL),
-        data_hash: text(&metadata.annotations, HASH_ANNOTATION),
-        controller: controller.map(|owner| (owner.kind.clone(), owner.name.clone(), owner.uid.clone())),
-    };
-    let key = ObjectKey::new(metadata.namespace.unwrap_or_default(), metadata.name?);
-    Some(Kept { key, resource_version: metadata.resource_version.unwrap_or_default(), object: meta })
-}
-
-fn keep_namespace(object: PartialObjectMeta<DynamicObject>) -> Option<Kept<BTreeMap<String, String>>> {
-    let metadata = object.metadata;
-    let resource_version = metadata.resource_version.unwrap_or_default();
-    let object = metadata.labels.unwrap_or_default();
-    Some(Kept { key: ObjectKey::new("", metadata.name?), resource_version, object })
 }

@@ -30,14 +30,7 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     pub(crate) fn new(registry: &Registry) -> Self {
-        let kind = |condition, duration| KindMetrics {
-            condition: registry.gauge(condition, "The status condition of a specific object", CONDITION),
-            duration: registry.gauge(
-                duration,
-                "The duration time to reconcile the object, in nanoseconds",
-                OBJECT,
-            ),
-        };
+        let kind = |condition, duration| KindMetrics::new(registry, condition, duration);
         Self {
             external_secret: kind("externalsecret_status_condition", "externalsecret_reconcile_duration"),
             secret_store: kind("secretstore_status_condition", "secretstore_reconcile_duration"),
@@ -89,6 +82,18 @@ impl Metrics {
 }
 
 impl KindMetrics {
+    /// Registers the two gauges under these names.
+    pub(crate) fn new(registry: &Registry, condition: &'static str, duration: &'static str) -> Self {
+        Self {
+            condition: registry.gauge(condition, "The status condition of a specific object", CONDITION),
+            duration: registry.gauge(
+                duration,
+                "Duration of the object's last reconcile, in nanoseconds",
+                OBJECT,
+            ),
+        }
+    }
+
     pub(crate) fn took(&self, name: &str, namespace: &str, duration: Duration) {
         #[expect(clippy::cast_precision_loss, reason = "upstream's gauge is a float of nanoseconds, too")]
         self.duration.set(&[name, namespace], duration.as_nanos() as f64);

@@ -1,4 +1,4 @@
-//! What both controllers see: the caches, the API, the connections.
+//! What all controllers see: the caches, the API, the connections.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,11 +7,14 @@ use std::time::Duration;
 use coffer_runtime::api::{Api, ObjectKey, Resource};
 use coffer_runtime::events::Recorder;
 use coffer_runtime::informer::Informer;
+use coffer_template::Engine;
 use coffer_types::time::Clock;
 
 use crate::access::SecretMeta;
 use crate::external_secret::spec::ExternalSecret;
+use crate::generator::state::State;
 use crate::metrics::Metrics;
+use crate::options::Options;
 use crate::reads::Reads;
 use crate::store::StoreKey;
 use crate::store::manager::Manager;
@@ -23,6 +26,9 @@ pub(crate) const SECRET_STORES: Resource =
     Resource::namespaced("external-secrets.io", "v1", "secretstores", "SecretStore");
 pub(crate) const CLUSTER_SECRET_STORES: Resource =
     Resource::cluster("external-secrets.io", "v1", "clustersecretstores", "ClusterSecretStore");
+
+/// ESO's field manager for everything but target Secrets.
+pub(crate) const FIELD_MANAGER: &str = "external-secrets";
 
 /// What the flags set.
 #[derive(Debug, Clone)]
@@ -44,6 +50,8 @@ pub(crate) struct Caches {
     pub(crate) cluster_stores: Arc<Informer<Store>>,
     /// Metadata of every Secret, never a value.
     pub(crate) secrets: Arc<Informer<SecretMeta>>,
+    /// Stays empty while the CRD is not installed.
+    pub(crate) generator_states: Arc<Informer<State>>,
     /// Labels of every namespace.
     pub(crate) namespaces: Arc<Informer<BTreeMap<String, String>>>,
 }
@@ -58,6 +66,8 @@ pub(crate) struct Shared {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) recorder: Recorder,
     pub(crate) settings: Settings,
+    pub(crate) options: Options,
+    pub(crate) engine: Engine,
 }
 
 impl Shared {
@@ -65,6 +75,15 @@ impl Shared {
     pub(crate) fn store(&self, key: &StoreKey) -> Option<Arc<Store>> {
         let stores = if key.cluster { &self.caches.cluster_stores } else { &self.caches.secret_stores };
         stores.get(&ObjectKey::new(key.namespace.clone(), key.name.clone()))
+    }
+
+    /// Whether every store that `object` names leaves it to this operator. A missing store does not count.
+    pub(crate) fn manages(&self, object: &ExternalSecret) -> bool {
+        let top = object.spec.as_ref().ok().and_then(|spec| spec.store.as_ref());
+        if top.is_some_and(|store| store.kind == "ClusterSecretStore") && !self.settings.cluster_stores {
+            return false;
+        }
+        object.stores().iter().all(|key| self.store(key).is_none_or(|store| self.is_ours(&store)))
     }
 
     /// Whether a store's class lets this controller act.

@@ -1,5 +1,6 @@
 //! The data of a Secret, put together from what the stores give.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use parking_lot::Mutex;
 use super::rewrite;
 use super::spec::{DataEntry, DeletionPolicy, ExternalSecret, FromEntry, Source, Spec, StoreRef};
 use super::versions::SourceVersions;
+use crate::generator::{self, Resolved, Run, Unresolved};
 use crate::reads::{Answer, What};
 use crate::shared::Shared;
 use crate::store::manager::Connection;
@@ -32,61 +34,119 @@ pub(crate) struct Assembled {
     pub(crate) versions: SourceVersions,
 }
 
+/// The generators of a spec, by the index of their `dataFrom` entry.
+pub(crate) type Generators = BTreeMap<usize, Result<Resolved, Unresolved>>;
+
+/// Reads the generators that `spec` names. `None` if one of them belongs to another controller class.
+pub(crate) async fn resolve_generators(
+    shared: &Shared,
+    owner: &ExternalSecret,
+    spec: &Spec,
+) -> Option<Generators> {
+    let mut generators = Generators::new();
+    for (index, reference) in spec.generators().collect::<Vec<_>>() {
+        generators.insert(index, generator::resolve(shared, &owner.key.namespace, reference).await);
+    }
+    generators.values().flatten().all(|generator| generator.is_ours(shared)).then_some(generators)
+}
+
 /// Reads everything that `spec` names; a read that somebody else made at most `max_age` ago is shared.
+/// Without `generate`, the entries of generators are left out.
 pub(crate) async fn assemble(
     shared: &Shared,
     owner: &ExternalSecret,
     spec: &Spec,
     max_age: Duration,
+    generate: Option<(&Generators, &mut Run)>,
 ) -> Result<Assembled, Failure> {
     let reader = Reader { shared, owner, spec, max_age, versions: Mutex::default() };
-    let (mut data, mut skipped, mut missing) = (SecretMap::new(), Vec::new(), Vec::new());
-    let mut first_missing = None;
+    let mut absent = Absent::default();
+    let mut maps = Vec::with_capacity(spec.data_from.len());
     for (index, entry) in spec.data_from.iter().enumerate() {
-        match reader.from(entry).await {
-            Ok(map) => data.extend(map),
-            Err(Problem::Missing) => {
-                let kind = if matches!(entry.source, Source::Find(_)) { "find" } else { "extract" };
-                skipped.push(format!("secret does not exist at provider using spec.dataFrom[{index}]"));
-                missing.push(format!("spec.dataFrom[{index}]"));
-                first_missing.get_or_insert(format!(
-                    "error processing spec.dataFrom[{index}].{kind}, err: {}",
-                    ProviderError::NotFound
-                ));
-            }
-            Err(Problem::Failed(why)) => {
-                let kind = if matches!(entry.source, Source::Find(_)) { "find" } else { "extract" };
-                let text = format!("error processing spec.dataFrom[{index}].{kind}, err: {why}");
-                return Err(Failure { text, missing });
-            }
-        }
+        maps.push(absent.sort(Place::From(index, entry), reader.from(entry).await)?.unwrap_or_default());
     }
+    let mut values = SecretMap::new();
     for (index, entry) in spec.data.iter().enumerate() {
-        let key = &entry.remote.remote.key;
-        match reader.value(entry).await {
-            Ok(value) => {
-                data.insert(entry.secret_key.clone(), value);
-            }
-            Err(Problem::Missing) => {
-                // Upstream's text says dataFrom here too.
-                skipped.push(format!(
-                    "secret does not exist at provider using spec.dataFrom[{index}] (key={key})"
-                ));
-                missing.push(format!("spec.data[{index}] (key: {key})"));
-                first_missing.get_or_insert(format!(
-                    "error processing spec.data[{index}] (key: {key}), err: {}",
-                    ProviderError::NotFound
-                ));
-            }
-            Err(Problem::Failed(why)) => {
-                let text = format!("error processing spec.data[{index}] (key: {key}), err: {why}");
-                return Err(Failure { text, missing });
+        let value = absent.sort(Place::Data(index, &entry.remote.remote.key), reader.value(entry).await)?;
+        values.extend(value.map(|value| (entry.secret_key.clone(), value)));
+    }
+    if let Some(first) = absent.0.first().filter(|_| spec.target.deletion == DeletionPolicy::Retain) {
+        return Err(absent.failure(first, &ProviderError::NotFound.to_string()));
+    }
+    // Generators run last, so that retries against a failing store issue no credentials.
+    if let Some((generators, run)) = generate {
+        for (index, entry) in spec.data_from.iter().enumerate() {
+            let Some(generator) = generators.get(&index) else {
+                run.supersede(&index.to_string());
+                continue;
+            };
+            let generated = reader.generate(index, entry, generator, run).await;
+            maps[index] = absent.sort(Place::From(index, entry), generated)?.unwrap_or_default();
+        }
+    }
+    let mut data = SecretMap::new();
+    for mut map in maps.into_iter().chain([values]) {
+        data.append(&mut map);
+    }
+    let skipped = absent.0.iter().map(Place::skipped).collect();
+    Ok(Assembled { data, skipped, versions: reader.versions.into_inner() })
+}
+
+/// An entry of the spec, for messages.
+enum Place<'a> {
+    From(usize, &'a FromEntry),
+    /// With its remote key.
+    Data(usize, &'a str),
+}
+
+impl Place<'_> {
+    fn name(&self) -> String {
+        match self {
+            Self::From(index, _) => format!("spec.dataFrom[{index}]"),
+            Self::Data(index, key) => format!("spec.data[{index}] (key: {key})"),
+        }
+    }
+
+    fn field(&self) -> &'static str {
+        match self {
+            Self::From(_, FromEntry { source: Source::Find(_), .. }) => ".find",
+            Self::From(_, FromEntry { source: Source::Generator(_), .. }) => ".sourceRef.generatorRef",
+            Self::From(..) => ".extract",
+            Self::Data(..) => "",
+        }
+    }
+
+    fn skipped(&self) -> String {
+        match self {
+            Self::From(index, _) => format!("secret does not exist at provider using spec.dataFrom[{index}]"),
+            // Upstream's text says dataFrom here too.
+            Self::Data(index, key) => {
+                format!("secret does not exist at provider using spec.dataFrom[{index}] (key={key})")
             }
         }
     }
-    match first_missing {
-        Some(text) if spec.target.deletion == DeletionPolicy::Retain => Err(Failure { text, missing }),
-        _ => Ok(Assembled { data, skipped, versions: reader.versions.into_inner() }),
+}
+
+/// The entries that their store does not have.
+#[derive(Default)]
+struct Absent<'a>(Vec<Place<'a>>);
+
+impl<'a> Absent<'a> {
+    /// Separates a value, an absence (which it notes) and a failure.
+    fn sort<T>(&mut self, place: Place<'a>, result: Result<T, Problem>) -> Result<Option<T>, Failure> {
+        match result {
+            Ok(value) => Ok(Some(value)),
+            Err(Problem::Failed(why)) => Err(self.failure(&place, &why)),
+            Err(Problem::Missing) => {
+                self.0.push(place);
+                Ok(None)
+            }
+        }
+    }
+
+    fn failure(&self, place: &Place<'_>, why: &str) -> Failure {
+        let text = format!("error processing {}{}, err: {why}", place.name(), place.field());
+        Failure { text, missing: self.0.iter().map(Place::name).collect() }
     }
 }
 
@@ -116,11 +176,15 @@ struct Reader<'a> {
 impl Reader<'_> {
     async fn value(&self, entry: &DataEntry) -> Result<SecretBytes, Problem> {
         let connection = self.connection(entry.store.as_ref()).await?;
-        let document = self.document(&connection, &entry.remote).await.map_err(|error| match error {
-            ProviderError::NotFound => connection.client.missing_value(&entry.remote),
-            other => other,
-        })?;
-        let value = connection.client.value(&document, &entry.remote)?;
+        let value = if connection.client.shares_reads() {
+            let document = self.document(&connection, &entry.remote).await.map_err(|error| match error {
+                ProviderError::NotFound => connection.client.missing_value(&entry.remote),
+                other => other,
+            })?;
+            connection.client.value(&document, &entry.remote)?
+        } else {
+            connection.client.get_secret(&entry.remote).await?
+        };
         let value = strategies::decode(&entry.decoding, value).map_err(|why| {
             Problem::Failed(format!("error applying decoding strategy {} to data: {why}", entry.decoding))
         })?;
@@ -132,11 +196,14 @@ impl Reader<'_> {
 
     async fn from(&self, entry: &FromEntry) -> Result<SecretMap, Problem> {
         let map = match &entry.source {
-            Source::Nothing => return Ok(SecretMap::new()),
+            Source::Nothing | Source::Generator(_) => return Ok(SecretMap::new()),
             Source::Extract(remote) => {
                 let connection = self.connection(entry.store.as_ref()).await?;
-                let document = self.document(&connection, remote).await?;
-                connection.client.map(&document, remote)?
+                if connection.client.shares_reads() {
+                    connection.client.map(&self.document(&connection, remote).await?, remote)?
+                } else {
+                    connection.client.get_secret_map(remote).await?
+                }
             }
             Source::Find(find) => {
                 let connection = self.connection(entry.store.as_ref()).await?;
@@ -147,16 +214,36 @@ impl Reader<'_> {
                 let what = What::Find(find.clone());
                 let answer = self.shared.reads.get(connection.number, what, self.max_age, read).await;
                 let answer = answer.map_err(|error| error.context("error getting all secrets"))?;
-                let Answer::Map(map) = answer else { return Ok(SecretMap::new()) };
+                let Answer::Map(map) = answer else {
+                    return Err(Problem::Failed("the search returned a single value".to_owned()));
+                };
                 (*map).clone()
             }
         };
+        self.refine(entry, map)
+    }
+
+    async fn generate(
+        &self,
+        index: usize,
+        entry: &FromEntry,
+        generator: &Result<Resolved, Unresolved>,
+        run: &mut Run,
+    ) -> Result<SecretMap, Problem> {
+        let generator = generator.as_ref().map_err(|error| Problem::Failed(error.to_string()))?;
+        let generated = run.generate(generator, &index.to_string()).await;
+        self.refine(entry, generated.map_err(|why| Problem::Failed(format!("error using generator: {why}")))?)
+    }
+
+    /// Rewrites or converts the keys, validates them, and decodes the values.
+    fn refine(&self, entry: &FromEntry, map: SecretMap) -> Result<SecretMap, Problem> {
         let failed = |what: &str, why: String| Problem::Failed(format!("error applying {what}: {why}"));
-        let map = if entry.rewrites.is_empty() {
+        let map = if entry.rewrites.is_empty() && !matches!(entry.source, Source::Generator(_)) {
             let what = format!("conversion strategy {} to keys", entry.conversion);
             strategies::convert_keys(&entry.conversion, map).map_err(|why| failed(&what, why))?
         } else {
-            rewrite::apply(&entry.rewrites, map).map_err(|why| failed("rewrite to keys", why))?
+            rewrite::apply(&self.shared.engine, &entry.rewrites, map)
+                .map_err(|why| failed("rewrite to keys", why))?
         };
         let map = strategies::validate_keys(map).map_err(|why| {
             Problem::Failed(format!(
@@ -219,7 +306,9 @@ impl Reader<'_> {
         if self.shared.settings.flood_gate && !store.is_ready() {
             return Err(Problem::Failed(format!("{kind} {name:?} is not ready")));
         }
-        Ok(self.shared.manager.connect(&store, namespace, self.max_age.is_zero()).await?)
+        // A "not found" during login says nothing about the secret.
+        let connection = self.shared.manager.connect(&store, namespace, self.max_age.is_zero()).await;
+        connection.map_err(|error| Problem::Failed(error.to_string()))
     }
 }
 

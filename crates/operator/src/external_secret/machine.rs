@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use coffer_types::time::Timestamp;
 
-use super::spec::{CreationPolicy, DeletionPolicy, RefreshPolicy};
+use super::spec::{CreationPolicy, DeletionPolicy, RefreshPolicy, Spec, Status};
 
 /// Reasons of the Ready condition.
 pub(crate) const SYNCED: &str = "SecretSynced";
@@ -26,6 +26,13 @@ pub(crate) struct Snapshot<'a> {
     pub(crate) current: &'a str,
     pub(crate) refresh_time: Option<Timestamp>,
     pub(crate) now: Timestamp,
+}
+
+impl<'a> Snapshot<'a> {
+    pub(crate) fn new(spec: &Spec, status: &'a Status, current: &'a str, now: Timestamp) -> Self {
+        let (synced, refresh_time) = (&status.synced, status.refresh_time);
+        Self { refresh: spec.refresh, interval: spec.interval, synced, current, refresh_time, now }
+    }
 }
 
 /// Why a refresh is due.
@@ -164,8 +171,12 @@ pub(crate) enum Ending {
     Guarded,
     /// The specification is wrong or asks for what is not there; the message names the field.
     SpecRefused,
-    /// The template breaks a rule or needs the engine.
-    TemplateRefused,
+    /// The template breaks a rule, cannot be read or fails.
+    TemplateFailed,
+    /// Generic targets are not enabled.
+    GenericDisabled,
+    /// The generic target cannot be read.
+    TargetUnreadable,
     /// Somebody else wrote at the same time.
     Conflict,
 }
@@ -247,15 +258,42 @@ pub(crate) fn conclude(ending: Ending) -> Conclusion {
         }
         // The reason is the whole message.
         Ending::SpecRefused => row(false, SYNC_ERROR, "", false, Next::AtIntervalAsFailed),
-        Ending::TemplateRefused => {
-            row(false, SYNC_ERROR, "could not apply template", false, Next::AtIntervalAsFailed)
+        Ending::GenericDisabled => {
+            row(false, SYNC_ERROR, "invalid generic target", false, Next::AtIntervalAsFailed)
+        }
+        Ending::TargetUnreadable => {
+            row(false, SYNC_ERROR, "could not get target resource", false, Next::BackOff)
         }
         Ending::SweepFailed => {
             row(false, SYNC_ERROR, "could not delete orphaned secrets", false, Next::BackOff)
         }
-        Ending::WriteFailed => row(false, SYNC_ERROR, "could not update secret", false, Next::BackOff),
+        Ending::WriteFailed | Ending::TemplateFailed => {
+            row(false, SYNC_ERROR, "could not update secret", false, Next::BackOff)
+        }
         Ending::Conflict => Conclusion { ready: None, refreshed: false, next: Next::BackOff },
     }
+}
+
+/// Like [`conclude`], with the reasons and messages that ESO uses for generic targets.
+pub(crate) fn conclude_generic(ending: Ending) -> Conclusion {
+    let conclusion = conclude(ending);
+    let ready = conclusion.ready.map(|(ready, reason, message)| {
+        let reason = match reason {
+            _ if ending == Ending::GenericDisabled => reason,
+            SYNCED => "ResourceSynced",
+            DELETED => "ResourceDeleted",
+            MISSING => "ResourceMissing",
+            _ => "ResourceSyncedError",
+        };
+        let message = match ending {
+            Ending::DeletionRefused | Ending::DeleteFailed => "could not delete resource",
+            Ending::TemplateFailed => "could not apply template to manifest",
+            Ending::MergeTargetMissing => "resource will not be created due to CreationPolicy=Merge",
+            _ => message,
+        };
+        (ready, reason, message)
+    });
+    Conclusion { ready, ..conclusion }
 }
 
 /// Whether the Secret now holds what was read, so that its versions are those of the Secret.

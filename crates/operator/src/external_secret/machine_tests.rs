@@ -161,7 +161,7 @@ fn o25_no_failure_waits_for_an_edit() {
         Ending::Immutable,
         Ending::Guarded,
         Ending::SpecRefused,
-        Ending::TemplateRefused,
+        Ending::GenericDisabled,
     ];
     for ending in failures {
         assert_eq!(conclude(ending).next, Next::AtIntervalAsFailed, "{ending:?}");

@@ -2,11 +2,28 @@
 
 pub(crate) mod assemble;
 pub(crate) mod controller;
+pub(crate) mod generic;
 pub(crate) mod machine;
+pub(crate) mod offline;
+mod parse;
 mod refresh;
 pub(crate) mod rewrite;
+pub(crate) mod sources;
 pub(crate) mod spec;
 pub(crate) mod status;
 pub(crate) mod target;
-mod template;
+pub(crate) mod template;
+mod triggers;
+pub(crate) mod validate;
 pub(crate) mod versions;
+mod windows;
+mod write;
+
+#[cfg(test)]
+fn test_engine() -> coffer_template::Engine {
+    use std::sync::Arc;
+
+    use coffer_runtime::{clock::SystemClock, random::SystemRandom};
+
+    coffer_template::Engine::new(Arc::new(SystemClock::new()), Arc::new(SystemRandom::default()))
+}

@@ -1,37 +1,76 @@
 //! `dataFrom[].rewrite`: pure.
 
+use std::collections::BTreeMap;
+
+use coffer_lang::regex::Pattern;
 use coffer_providers::contract::SecretMap;
+use coffer_providers::json::{self, Numbers};
+use coffer_template::{Data, Engine, MissingKey};
 use coffer_types::SecretBytes;
-use regex::Regex;
-use serde_json::Value as Json;
+use serde_json::value::RawValue;
 
 use super::spec::{MergeRewrite, Rewrite};
+use super::template::text;
+
+/// The longest key between two operations. A Secret's keys have at most 253 bytes.
+const KEY_LIMIT: usize = 64 * 1024;
 
 /// Applies all operations in order.
-pub(crate) fn apply(rewrites: &[Rewrite], mut map: SecretMap) -> Result<SecretMap, String> {
+pub(crate) fn apply(engine: &Engine, rewrites: &[Rewrite], mut map: SecretMap) -> Result<SecretMap, String> {
     for (index, rewrite) in rewrites.iter().enumerate() {
-        let result = match rewrite {
-            Rewrite::Regexp { source, target } => {
-                regexp(source, target, map).map_err(|why| format!("regexp failed with {why}"))
-            }
-            Rewrite::Merge(merge) => {
-                merge_values(merge, map).map_err(|why| format!("merge failed with {why}"))
-            }
-            // Refused when the specification was parsed.
-            Rewrite::Transform { .. } => Err("transform is not supported".to_owned()),
-        };
-        map = result.map_err(|why| format!("failed rewrite operation[{index}]: {why}"))?;
+        map = apply_one(engine, rewrite, map)
+            .map_err(|why| format!("failed rewrite operation[{index}]: {why}"))?;
     }
     Ok(map)
 }
 
-fn regexp(source: &str, target: &str, map: SecretMap) -> Result<SecretMap, String> {
-    let pattern = Regex::new(source).map_err(|error| format!("failed to compile: {error}"))?;
-    // Of keys that become one the last in order wins; upstream's order is random.
-    Ok(map.into_iter().map(|(key, value)| (pattern.replace_all(&key, target).into_owned(), value)).collect())
+/// Rewrites a single key with a regexp or transform operation.
+pub(crate) fn key(engine: &Engine, rewrite: &Rewrite, key: &str) -> Result<String, String> {
+    let map = SecretMap::from([(key.to_owned(), SecretBytes::new(Vec::new()))]);
+    Ok(apply_one(engine, rewrite, map)?.into_keys().next().unwrap_or_default())
 }
 
-fn merge_values(merge: &MergeRewrite, map: SecretMap) -> Result<SecretMap, String> {
+fn apply_one(engine: &Engine, rewrite: &Rewrite, map: SecretMap) -> Result<SecretMap, String> {
+    let (name, result) = match rewrite {
+        Rewrite::Regexp { source, target } => ("regexp", regexp(source, target, map)),
+        Rewrite::Transform { template } => ("transform", transform(engine, template.as_bytes(), map)),
+        Rewrite::Merge(merge) => ("merge", merge_values(merge, map)),
+    };
+    result.map_err(|why| format!("{name} failed with {why}"))
+}
+
+fn regexp(source: &str, target: &str, map: SecretMap) -> Result<SecretMap, String> {
+    let pattern = Pattern::new(source).map_err(|why| format!("failed to compile: {why}"))?;
+    rename(map, &|key| pattern.replace_all(key, target).ok_or_else(too_long))
+}
+
+fn transform(engine: &Engine, template: &[u8], map: SecretMap) -> Result<SecretMap, String> {
+    // ESO applies neither its delimiter flags nor missingkey=error to a transform.
+    let engine = engine.clone().with_delimiters("", "").with_missing_key(MissingKey::NoValue);
+    engine.check("transform", template).map_err(|error| format!("failed to parse template: {error}"))?;
+    rename(map, &|key| {
+        let data = SecretMap::from([("value".to_owned(), SecretBytes::from(key.to_owned()))]);
+        let rendered = engine.render("transform", template, Data::Flat(&data));
+        rendered
+            .map(|key| text(&key))
+            .map_err(|error| format!("failed to execute template for key {key:?}: {error}"))
+    })
+}
+
+/// If two keys get the same name, the later one in sorted order wins. ESO picks one at random.
+fn rename(map: SecretMap, new_name: &dyn Fn(&str) -> Result<String, String>) -> Result<SecretMap, String> {
+    let entries = map.into_iter().map(|(key, value)| match new_name(&key)? {
+        key if KEY_LIMIT < key.len() => Err(too_long()),
+        key => Ok((key, value)),
+    });
+    entries.collect()
+}
+
+fn too_long() -> String {
+    format!("a key longer than {KEY_LIMIT} bytes")
+}
+
+fn merge_values(merge: &MergeRewrite, mut map: SecretMap) -> Result<SecretMap, String> {
     let strict = merge.priority_policy != "IgnoreNotFound";
     let mut order: Vec<&String> = map.keys().filter(|key| !merge.priority.contains(key)).collect();
     for key in &merge.priority {
@@ -41,17 +80,14 @@ fn merge_values(merge: &MergeRewrite, map: SecretMap) -> Result<SecretMap, Strin
             None => {}
         }
     }
-    let mut merged = serde_json::Map::new();
+    let mut merged = BTreeMap::new();
     let mut conflicts = Vec::new();
     for key in order {
         let Some(value) = map.get(key) else { continue };
         // The decoder's error may quote the value.
-        let object: Json = serde_json::from_slice(value.expose())
+        let object: Option<BTreeMap<String, &RawValue>> = serde_json::from_slice(value.expose())
             .map_err(|_| format!("failed to unmarshal JSON: the value of {key:?} is not a JSON object"))?;
-        let Json::Object(object) = object else {
-            return Err(format!("failed to unmarshal JSON: the value of {key:?} is not a JSON object"));
-        };
-        for (inner, value) in object {
+        for (inner, value) in object.unwrap_or_default() {
             if merged.contains_key(&inner) {
                 conflicts.push(inner.clone());
             }
@@ -63,56 +99,33 @@ fn merge_values(merge: &MergeRewrite, map: SecretMap) -> Result<SecretMap, Strin
         conflicts.dedup();
         return Err(format!("conflicts: {}", conflicts.join(", ")));
     }
+    let unreadable = || "failed to unmarshal JSON: a value is out of range or nested too deeply".to_owned();
     if merge.strategy == "JSON" {
         if merge.into.is_empty() {
             return Err("missing 'into' field".to_owned());
         }
-        let mut map = map;
-        let text = Json::Object(floats(merged)).to_string();
-        map.insert(merge.into.clone(), SecretBytes::from(text));
+        let text = serde_json::to_string(&merged)
+            .ok()
+            .and_then(|text| json::canonical(&text, Numbers::Float, false));
+        map.insert(merge.into.clone(), SecretBytes::from(text.ok_or_else(unreadable)?));
         return Ok(map);
     }
-    Ok(merged.into_iter().map(|(key, value)| (key, bytes(value))).collect())
-}
-
-/// Numbers as Go's floats print in JSON: whole ones without a fraction.
-fn floats(map: serde_json::Map<String, Json>) -> serde_json::Map<String, Json> {
-    map.into_iter().map(|(key, value)| (key, float(value))).collect()
-}
-
-fn float(value: Json) -> Json {
-    match value {
-        Json::Number(number) => {
-            let whole = number.as_f64().filter(|float| float.fract() == 0.0 && float.abs() < 9e15);
-            #[expect(clippy::cast_possible_truncation, reason = "whole and below 2^53")]
-            whole.map_or(Json::Number(number), |float| Json::from(float as i64))
-        }
-        Json::Array(items) => Json::Array(items.into_iter().map(float).collect()),
-        Json::Object(map) => Json::Object(floats(map)),
-        other => other,
-    }
-}
-
-fn bytes(value: Json) -> SecretBytes {
-    SecretBytes::from(match value {
-        Json::String(text) => text,
-        Json::Null => String::new(),
-        Json::Number(number) => number.as_f64().map_or_else(|| number.to_string(), |float| float.to_string()),
-        other => float(other).to_string(),
-    })
+    let entries =
+        merged.into_iter().map(|(key, value)| Some((key, json::bytes(value.get(), Numbers::Float)?)));
+    entries.collect::<Option<_>>().ok_or_else(unreadable)
 }
 
 #[cfg(test)]
 mod tests {
     use serde::Deserialize;
-    use serde_json::json;
+    use serde_json::{Value as Json, json};
 
     use super::*;
 
     fn check(rewrites: Json, map: &[(&str, &str)]) -> Result<Vec<String>, String> {
         let rewrites = Vec::<Rewrite>::deserialize(rewrites).unwrap();
         let map = map.iter().map(|(key, value)| ((*key).to_owned(), SecretBytes::from((*value).to_owned())));
-        let map = apply(&rewrites, map.collect())?;
+        let map = apply(&crate::external_secret::test_engine(), &rewrites, map.collect())?;
         Ok(map
             .iter()
             .map(|(key, value)| format!("{key}={}", String::from_utf8_lossy(value.expose())))
@@ -125,6 +138,22 @@ mod tests {
         const B: &str = r#"{"host":"dbb","pass":"yolb"}"#;
         type Case = (Json, Vec<(&'static str, &'static str)>, Result<Vec<&'static str>, &'static str>);
         let cases: Vec<Case> = vec![
+            (
+                json!([{"regexp": {"source": r"[^\w-.]", "target": "_"}}]),
+                vec![("a/b-c.d", "1")],
+                Ok(vec!["a_b-c.d=1"]),
+            ),
+            (json!([{"regexp": {"source": r"\W", "target": "_"}}]), vec![("clé", "1")], Ok(vec!["cl_=1"])),
+            (
+                json!([{"transform": {"template": r#"{{ .value | upper | replace "-" "_" }}"#}}]),
+                vec![("app-key", "1")],
+                Ok(vec!["APP_KEY=1"]),
+            ),
+            (
+                json!([{"merge": {}}]),
+                vec![("a", r#"{"list": ["<", 1.0], "none": null}"#), ("b", "null")],
+                Ok(vec![r#"list=["\u003c",1]"#, "none="]),
+            ),
             (
                 json!([{"regexp": {"source": "f(.*)o", "target": "a_new_path_$1"}}]),
                 vec![("foo", "1"), ("foodaloo", "2")],

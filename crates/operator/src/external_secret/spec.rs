@@ -1,19 +1,23 @@
 //! An ExternalSecret as it is read from the API: parsed once, valid after.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_providers::contract::{Find, RemoteKey, RemoteRef};
-use coffer_providers::duration;
+use coffer_providers::contract::{Find, RemoteRef};
 use coffer_runtime::api::ObjectKey;
+use coffer_runtime::events::Reference;
+use coffer_runtime::informer::{Informer, Kept};
 use coffer_types::time::Timestamp;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-use super::template::{self, RawTemplate, Template};
-use super::versions;
-use crate::hash;
+use super::template::Template;
+use super::windows::SyncWindows;
+use super::{parse, target, versions};
+use crate::generator::GeneratorRef;
 use crate::store::StoreKey;
+use crate::{hash, wire};
 
 /// Without `spec.refreshInterval`.
 pub(crate) const DEFAULT_INTERVAL: Duration = Duration::from_secs(3600);
@@ -33,23 +37,8 @@ pub(crate) struct ExternalSecret {
     pub(crate) finalizers: Vec<String>,
     pub(crate) deleting: bool,
     /// The specification, or why it cannot be followed.
-    pub(crate) spec: Result<Spec, Refused>,
+    pub(crate) spec: Result<Arc<Spec>, String>,
     pub(crate) status: Status,
-}
-
-/// Why a specification cannot be followed. The text names the field.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Refused {
-    /// It is wrong, or asks for what this operator does not do.
-    Spec(String),
-    /// Its template breaks a rule or needs the engine.
-    Template(String),
-}
-
-impl From<String> for Refused {
-    fn from(why: String) -> Self {
-        Self::Spec(why)
-    }
 }
 
 /// What is wanted.
@@ -60,8 +49,35 @@ pub(crate) struct Spec {
     /// Zero for never.
     pub(crate) interval: Duration,
     pub(crate) target: Target,
-    pub(crate) data: Vec<DataEntry>,
-    pub(crate) data_from: Vec<FromEntry>,
+    pub(crate) data: Box<[DataEntry]>,
+    pub(crate) data_from: Box<[FromEntry]>,
+    pub(crate) windows: Option<Box<SyncWindows>>,
+}
+
+impl Spec {
+    /// The generators that `dataFrom` names, with the index of their entry.
+    pub(crate) fn generators(&self) -> impl Iterator<Item = (usize, &GeneratorRef)> {
+        self.data_from.iter().enumerate().filter_map(|(index, entry)| match &entry.source {
+            Source::Generator(reference) => Some((index, reference)),
+            _ => None,
+        })
+    }
+
+    pub(crate) fn has_generators(&self) -> bool {
+        self.generators().next().is_some()
+    }
+
+    /// Whether it refreshes at an interval.
+    pub(crate) fn is_periodic(&self) -> bool {
+        self.refresh == RefreshPolicy::Periodic && !self.interval.is_zero()
+    }
+
+    /// The template, if an edit of its sources brings the next refresh forward. Such an edit never regenerates
+    /// a password or overrides a refresh policy or sync window.
+    pub(crate) fn followed_template(&self) -> Option<&Template> {
+        let follows = self.is_periodic() && self.windows.is_none() && !self.has_generators();
+        self.target.template.as_deref().filter(|template| follows && template.sources().next().is_some())
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,6 +107,11 @@ impl CreationPolicy {
         }
     }
 
+    /// Whether a target that was edited or deleted is restored before the next refresh.
+    pub(crate) fn repairs_drift(self) -> bool {
+        !matches!(self, Self::Orphan | Self::None)
+    }
+
     /// Whether keys of others stay.
     pub(crate) fn keeps_foreign_keys(self) -> bool {
         matches!(self, Self::Merge | Self::CreateOrMerge)
@@ -111,7 +132,22 @@ pub(crate) struct Target {
     pub(crate) creation: CreationPolicy,
     pub(crate) deletion: DeletionPolicy,
     pub(crate) immutable: bool,
-    pub(crate) template: Option<Template>,
+    pub(crate) template: Option<Box<Template>>,
+    pub(crate) manifest: Option<Box<Manifest>>,
+}
+
+/// The kind of a generic target.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Manifest {
+    pub(crate) api_version: String,
+    pub(crate) kind: String,
+}
+
+impl Manifest {
+    pub(crate) fn is_secret(&self) -> bool {
+        self.api_version == "v1" && self.kind == "Secret"
+    }
 }
 
 /// A store by kind and name; its namespace is the ExternalSecret's.
@@ -156,6 +192,7 @@ pub(crate) struct FromEntry {
 pub(crate) enum Source {
     Find(Find),
     Extract(RemoteRef),
+    Generator(GeneratorRef),
     /// A store and nothing to read from it: upstream takes it and it gives nothing.
     Nothing,
 }
@@ -209,27 +246,50 @@ impl Status {
 impl ExternalSecret {
     /// From the API's JSON; `None` when it has no name.
     pub(crate) fn parse(object: &Json) -> Option<Self> {
-        let metadata = &object["metadata"];
-        let text = |field: &str| metadata[field].as_str().unwrap_or_default().to_owned();
-        if text("name").is_empty() {
-            return None;
-        }
-        let finalizers = metadata["finalizers"].as_array().into_iter().flatten();
-        let mut annotations = texts(&metadata["annotations"]);
+        Self::from_wire(wire::Object::deserialize(object).ok()?, None)
+    }
+
+    /// Shares the parsed spec with the copy in `cache` if the generation is the same.
+    pub(crate) fn from_wire(object: wire::Object, cache: Option<&Informer<Self>>) -> Option<Self> {
+        let metadata = object.metadata;
+        let name = metadata.name.filter(|name| !name.is_empty())?;
+        let key = ObjectKey::new(metadata.namespace.unwrap_or_default(), name);
+        let (uid, generation) = (metadata.uid.unwrap_or_default(), metadata.generation.unwrap_or_default());
+        let spec = match cache.and_then(|cache| cache.get(&key)) {
+            Some(cached) if cached.uid == uid && cached.generation == generation => cached.spec.clone(),
+            _ => parse::parse_spec(&object.spec).map(Arc::new),
+        };
+        let mut annotations = metadata.annotations.unwrap_or_default();
         let source_versions = annotations.remove(versions::ANNOTATION);
         Some(Self {
-            key: ObjectKey::new(text("namespace"), text("name")),
-            uid: text("uid"),
-            resource_version: text("resourceVersion"),
-            generation: metadata["generation"].as_i64().unwrap_or_default(),
-            labels: texts(&metadata["labels"]),
-            annotations,
+            key,
+            uid,
+            resource_version: metadata.resource_version.unwrap_or_default(),
+            generation,
+            labels: metadata.labels.unwrap_or_default(),
+            // An emptied map keeps its allocation.
+            annotations: if annotations.is_empty() { BTreeMap::new() } else { annotations },
             source_versions,
-            finalizers: finalizers.filter_map(|item| item.as_str().map(str::to_owned)).collect(),
-            deleting: metadata["deletionTimestamp"].is_string(),
-            spec: parse_spec(&object["spec"]),
-            status: parse_status(&object["status"]),
+            finalizers: metadata.finalizers.unwrap_or_default(),
+            deleting: metadata.deletion_timestamp.is_some(),
+            spec,
+            status: parse_status(&object.status),
         })
+    }
+
+    pub(crate) fn into_kept(self) -> Kept<Self> {
+        Kept { key: self.key.clone(), resource_version: self.resource_version.clone(), object: self }
+    }
+
+    pub(crate) fn reference(&self) -> Reference {
+        Reference {
+            api_version: target::API_VERSION.to_owned(),
+            kind: "ExternalSecret".to_owned(),
+            namespace: self.key.namespace.clone(),
+            name: self.key.name.clone(),
+            uid: self.uid.clone(),
+            resource_version: self.resource_version.clone(),
+        }
     }
 
     /// Name of the Secret.
@@ -239,19 +299,34 @@ impl ExternalSecret {
         ObjectKey::new(self.key.namespace.clone(), name)
     }
 
-    /// What `status.syncedResourceVersion` is after a sync of this state.
+    /// What `status.syncedResourceVersion` must be for this state to count as synced. Earlier releases left the
+    /// source versions out of the hash; that form still counts.
     pub(crate) fn current(&self) -> String {
-        hash::synced_version(self.generation, &self.labels, &self.annotations)
+        let without = self.synced_version(None);
+        match self.source_versions.as_deref() {
+            Some(versions) if without != self.status.synced => self.synced_version(Some(versions)),
+            _ => without,
+        }
     }
 
-    /// The store whose lane this waits in.
-    pub(crate) fn lane(&self) -> StoreKey {
-        let Ok(spec) = &self.spec else { return StoreKey::default() };
-        let entries = spec.data_from.iter().map(|entry| entry.store.as_ref());
-        let entries = entries.chain(spec.data.iter().map(|entry| entry.store.as_ref()));
-        let store = spec.store.as_ref().filter(|store| !store.name.is_empty());
-        let store = store.or_else(|| entries.flatten().next());
-        store.map_or_else(StoreKey::default, |store| store.key(&self.key.namespace))
+    /// The `syncedResourceVersion` that ESO computes once the object has these source versions. ESO hashes every
+    /// annotation, and would refresh after a hand-back if one were left out.
+    pub(crate) fn synced_version(&self, source_versions: Option<&str>) -> String {
+        let Some(versions) = source_versions else {
+            return hash::synced_version(self.generation, &self.labels, &self.annotations);
+        };
+        let mut annotations = self.annotations.clone();
+        annotations.insert(versions::ANNOTATION.to_owned(), versions.to_owned());
+        hash::synced_version(self.generation, &self.labels, &annotations)
+    }
+
+    /// The queue lane. ExternalSecrets share one if they depend on the same stores and kinds of generator, so
+    /// an unresponsive store delays only those that use it.
+    pub(crate) fn lane(&self) -> u64 {
+        let generators = self.spec.iter().flat_map(|spec| spec.generators());
+        let generators: Vec<_> =
+            generators.map(|(_, generator)| (&self.key.namespace, &generator.kind)).collect();
+        hash::digest(&(self.stores(), generators))
     }
 
     /// Every store that is named.
@@ -273,229 +348,17 @@ pub(crate) fn texts(map: &Json) -> BTreeMap<String, String> {
     members.map(|(key, value)| (key.clone(), value.as_str().unwrap_or_default().to_owned())).collect()
 }
 
-#[derive(Deserialize, Default)]
-#[serde(default, rename_all = "camelCase")]
-struct RawSpec {
-    secret_store_ref: Option<StoreRef>,
-    refresh_policy: String,
-    refresh_interval: Option<String>,
-    target: RawTarget,
-    data: Vec<RawData>,
-    data_from: Vec<RawFrom>,
-    sync_windows: Option<Json>,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(default, rename_all = "camelCase")]
-struct RawTarget {
-    name: String,
-    creation_policy: String,
-    deletion_policy: String,
-    immutable: bool,
-    manifest: Option<Json>,
-    template: Option<RawTemplate>,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(default, rename_all = "camelCase")]
-struct RawData {
-    secret_key: String,
-    remote_ref: RawRemote,
-    source_ref: Option<RawSource>,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(default, rename_all = "camelCase")]
-struct RawRemote {
-    key: String,
-    property: String,
-    version: String,
-    metadata_policy: String,
-    conversion_strategy: String,
-    decoding_strategy: String,
-    null_byte_policy: String,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(default, rename_all = "camelCase")]
-struct RawFrom {
-    extract: Option<RawRemote>,
-    find: Option<RawFind>,
-    rewrite: Vec<Rewrite>,
-    source_ref: Option<RawSource>,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(default, rename_all = "camelCase")]
-struct RawFind {
-    path: Option<String>,
-    name: Option<RawFindName>,
-    tags: BTreeMap<String, String>,
-    conversion_strategy: String,
-    decoding_strategy: String,
-    null_byte_policy: String,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(default)]
-struct RawFindName {
-    regexp: String,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(default, rename_all = "camelCase")]
-struct RawSource {
-    store_ref: Option<StoreRef>,
-    generator_ref: Option<Json>,
-}
-
-fn parse_spec(spec: &Json) -> Result<Spec, Refused> {
-    let raw = if spec.is_null() { RawSpec::default() } else { decode(spec)? };
-    let interval = match &raw.refresh_interval {
-        Some(text) => duration::parse(text).map_err(|why| format!("invalid refreshInterval: {why}"))?,
-        None => DEFAULT_INTERVAL,
-    };
-    let refresh = match raw.refresh_policy.as_str() {
-        "" | "Periodic" => RefreshPolicy::Periodic,
-        "CreatedOnce" => RefreshPolicy::CreatedOnce,
-        "OnChange" => RefreshPolicy::OnChange,
-        other => return Err(format!("unknown refreshPolicy {other:?}").into()),
-    };
-    if raw.sync_windows.is_some() {
-        return Err(unsupported("spec.syncWindows").into());
-    }
-    if raw.target.manifest.is_some() {
-        return Err(unsupported("spec.target.manifest").into());
-    }
-    let creation = match raw.target.creation_policy.as_str() {
-        "" | "Owner" => CreationPolicy::Owner,
-        "Orphan" => CreationPolicy::Orphan,
-        "Merge" => CreationPolicy::Merge,
-        "CreateOrMerge" => CreationPolicy::CreateOrMerge,
-        "None" => CreationPolicy::None,
-        other => return Err(format!("unknown creationPolicy {other:?}").into()),
-    };
-    let deletion = match raw.target.deletion_policy.as_str() {
-        "" | "Retain" => DeletionPolicy::Retain,
-        "Delete" => DeletionPolicy::Delete,
-        "Merge" => DeletionPolicy::Merge,
-        other => return Err(format!("unknown deletionPolicy {other:?}").into()),
-    };
-    let target = Target {
-        name: raw.target.name,
-        creation,
-        deletion,
-        immutable: raw.target.immutable,
-        template: raw.target.template.map(template::checked).transpose().map_err(Refused::Template)?,
-    };
-    let data = raw.data.into_iter().enumerate().map(|(index, entry)| entry.parse(index));
-    let data_from = raw.data_from.into_iter().enumerate().map(|(index, entry)| entry.parse(index));
-    Ok(Spec {
-        store: raw.secret_store_ref,
-        refresh,
-        interval,
-        target,
-        data: data.collect::<Result<_, _>>()?,
-        data_from: data_from.collect::<Result<_, _>>()?,
-    })
-}
-
-fn decode(spec: &Json) -> Result<RawSpec, String> {
-    RawSpec::deserialize(spec).map_err(|error| match error.classify() {
-        // The decoder quotes what it found, which may be a literal of a template.
-        serde_json::error::Category::Data => "the specification does not fit its schema".to_owned(),
-        _ => "the specification cannot be decoded".to_owned(),
-    })
-}
-
-impl RawRemote {
-    fn reference(&self) -> RemoteRef {
-        let metadata = self.metadata_policy == "Fetch";
-        let remote = RemoteKey { key: self.key.clone(), version: self.version.clone(), metadata };
-        RemoteRef { remote, property: self.property.clone() }
-    }
-}
-
-impl RawData {
-    fn parse(self, index: usize) -> Result<DataEntry, String> {
-        let source = self.source_ref.unwrap_or_default();
-        if source.generator_ref.is_some() {
-            return Err(unsupported(&format!("spec.data[{index}].sourceRef.generatorRef")));
-        }
-        Ok(DataEntry {
-            secret_key: self.secret_key,
-            remote: self.remote_ref.reference(),
-            decoding: self.remote_ref.decoding_strategy,
-            refuse_null_bytes: self.remote_ref.null_byte_policy == "Fail",
-            store: source.store_ref,
-        })
-    }
-}
-
-impl RawFrom {
-    fn parse(self, index: usize) -> Result<FromEntry, String> {
-        let source = self.source_ref.unwrap_or_default();
-        if source.generator_ref.is_some() {
-            return Err(unsupported(&format!("spec.dataFrom[{index}].sourceRef.generatorRef")));
-        }
-        if self.find.is_some() && self.extract.is_some() {
-            return Err("extract, find, or generatorRef cannot be set at the same time".to_owned());
-        }
-        let transform = |rewrite: &Rewrite| matches!(rewrite, Rewrite::Transform { .. });
-        if let Some(at) = self.rewrite.iter().position(transform) {
-            return Err(unsupported(&format!("spec.dataFrom[{index}].rewrite[{at}].transform")));
-        }
-        let (rewrites, store) = (self.rewrite, source.store_ref);
-        if let Some(find) = self.find {
-            return Ok(FromEntry {
-                source: Source::Find(Find {
-                    path: find.path,
-                    name: find.name.map(|name| name.regexp),
-                    tags: find.tags,
-                    conversion: find.conversion_strategy.clone(),
-                }),
-                conversion: find.conversion_strategy,
-                decoding: find.decoding_strategy,
-                refuse_null_bytes: find.null_byte_policy == "Fail",
-                rewrites,
-                store,
-            });
-        }
-        let Some(extract) = self.extract else {
-            let (conversion, decoding) = (String::new(), String::new());
-            return Ok(FromEntry {
-                source: Source::Nothing,
-                conversion,
-                decoding,
-                refuse_null_bytes: false,
-                rewrites,
-                store,
-            });
-        };
-        Ok(FromEntry {
-            source: Source::Extract(extract.reference()),
-            conversion: extract.conversion_strategy,
-            decoding: extract.decoding_strategy,
-            refuse_null_bytes: extract.null_byte_policy == "Fail",
-            rewrites,
-            store,
-        })
-    }
-}
-
 fn parse_status(status: &Json) -> Status {
     let conditions = status["conditions"].as_array().into_iter().flatten();
+    let mut conditions: Vec<_> =
+        conditions.filter_map(|condition| Condition::deserialize(condition).ok()).collect();
+    conditions.shrink_to_fit();
     Status {
         refresh_time: status["refreshTime"].as_str().and_then(|time| time.parse().ok()),
         synced: status["syncedResourceVersion"].as_str().unwrap_or_default().to_owned(),
         binding: status["binding"]["name"].as_str().unwrap_or_default().to_owned(),
-        conditions: conditions.filter_map(|condition| Condition::deserialize(condition).ok()).collect(),
+        conditions,
     }
-}
-
-/// The refusal of a field that is not implemented.
-fn unsupported(path: &str) -> String {
-    format!("{path} is not supported by this operator")
 }
 
 #[cfg(test)]
@@ -504,7 +367,7 @@ mod tests {
 
     use super::*;
 
-    fn spec(spec: Json) -> Result<Spec, Refused> {
+    fn spec(spec: Json) -> Result<Arc<Spec>, String> {
         ExternalSecret::parse(&json!({"metadata": {"name": "a", "namespace": "ns"}, "spec": spec}))
             .unwrap()
             .spec
@@ -529,40 +392,26 @@ mod tests {
             (json!({"target": {"creationPolicy": "Rent"}}), "unknown creationPolicy \"Rent\""),
             (json!({"target": {"deletionPolicy": "Burn"}}), "unknown deletionPolicy \"Burn\""),
             (
-                json!({"syncWindows": {"kind": "allow", "windows": []}}),
-                "spec.syncWindows is not supported by this operator",
+                json!({"syncWindows": {"kind": "allow", "windows": [{"duration": "long"}]}}),
+                "invalid syncWindows duration: time: invalid duration \"long\"",
             ),
             (
                 json!({"target": {"manifest": {"kind": "ConfigMap"}}}),
-                "spec.target.manifest is not supported by this operator",
-            ),
-            (
-                json!({"data": [{"sourceRef": {"generatorRef": {"kind": "Fake", "name": "f"}}}]}),
-                "spec.data[0].sourceRef.generatorRef is not supported by this operator",
-            ),
-            (
-                json!({"dataFrom": [{"find": {}}, {"sourceRef": {"generatorRef": {"kind": "Fake", "name": "f"}}}]}),
-                "spec.dataFrom[1].sourceRef.generatorRef is not supported by this operator",
+                "target.manifest.apiVersion is required",
             ),
             (
                 json!({"dataFrom": [{"find": {}, "extract": {"key": "k"}}]}),
                 "extract, find, or generatorRef cannot be set at the same time",
             ),
-            (
-                json!({"dataFrom": [{"find": {}, "rewrite": [{"transform": {"template": "x"}}]}]}),
-                "spec.dataFrom[0].rewrite[0].transform is not supported by this operator",
-            ),
-            (json!({"data": "hunter2"}), "the specification does not fit its schema"),
+            (json!({"data": "hunter2"}), "spec.data does not match the schema"),
         ];
         for (object, expected) in cases {
             let refused = spec(object.clone()).unwrap_err();
-            assert_eq!(refused, Refused::Spec(expected.to_owned()), "{object}");
+            assert_eq!(refused, expected, "{object}");
         }
-        let engine = spec(json!({"target": {"template": {"engineVersion": "v1"}}})).unwrap_err();
-        assert_eq!(engine, Refused::Template("unsupported template engine version: v1".to_owned()));
     }
 
-    /// It is no change of the object: it is neither hashed nor copied into the Secret.
+    /// It is no change of the object: it causes no refresh and is not copied into the Secret.
     #[test]
     fn o5_the_own_annotation_is_none_of_the_users() {
         let object = |annotations: Json| {
@@ -576,7 +425,8 @@ mod tests {
         ];
         let plain = object(json!({"note": "x"}));
         for (annotations, expected) in cases {
-            let found = object(annotations);
+            let mut found = object(annotations);
+            found.status.synced = plain.current();
             assert_eq!(found.source_versions.as_deref(), expected);
             assert_eq!((&found.annotations, found.current()), (&plain.annotations, plain.current()));
         }
@@ -589,7 +439,9 @@ mod tests {
             "dataFrom": [{"extract": {"key": "k"}, "sourceRef": {"storeRef": {"name": "one"}}}],
         }});
         let secret = ExternalSecret::parse(&object).unwrap();
-        assert_eq!(secret.lane().to_string(), "SecretStore/ns/one");
+        let mut one_store = object.clone();
+        one_store["spec"]["data"] = json!([]);
+        assert_ne!(secret.lane(), ExternalSecret::parse(&one_store).unwrap().lane());
         let stores: Vec<String> = secret.stores().iter().map(ToString::to_string).collect();
         assert_eq!(stores, ["SecretStore/ns/one", "ClusterSecretStore/two"]);
     }

@@ -1,12 +1,14 @@
 //! What the Secret becomes: pure, from what is there and what was fetched.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use coffer_providers::contract::SecretMap;
-use coffer_types::SecretBytes;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use coffer_template::Engine;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
+use super::sources::TemplateSources;
 use super::spec::{CreationPolicy, ExternalSecret, Spec};
+use super::template::Rendered;
 use crate::hash;
 use crate::secret::Secret;
 
@@ -24,33 +26,79 @@ pub(crate) enum Refusal {
     Immutable(String),
 }
 
+impl Refusal {
+    pub(crate) fn into_text(self) -> String {
+        let (Self::OwnedByForeigner(text) | Self::OwnedByExternalSecret(text) | Self::Immutable(text)) = self;
+        text
+    }
+}
+
 /// What an ExternalSecret wrote into a Secret that others may write too (O23).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Own {
-    /// The data-hash annotation: that of all data at that time.
-    annotation: String,
-    keys: BTreeSet<String>,
-    /// Of the own keys alone.
-    hash: String,
+    /// Sorted.
+    keys: Box<[String]>,
+    /// Covers the values of these keys and the data-hash annotation.
+    fingerprint: u64,
 }
 
 impl Own {
-    fn of(secret: &Secret, keys: BTreeSet<String>) -> Self {
-        let annotation = secret.annotation(HASH_ANNOTATION).unwrap_or_default().to_owned();
-        let hash = Self::hash(secret, &keys);
-        Self { annotation, keys, hash }
+    fn of(secret: &Secret, keys: Box<[String]>) -> Self {
+        Self { fingerprint: Self::fingerprint(secret, &keys), keys }
     }
 
-    fn hash(secret: &Secret, keys: &BTreeSet<String>) -> String {
-        let own = secret.data.iter().filter(|(key, _)| keys.contains(*key));
-        hash::data_hash(&own.map(|(key, value)| (key.clone(), value.clone())).collect())
+    fn fingerprint(secret: &Secret, keys: &[String]) -> u64 {
+        let own = secret.data.iter().filter(|(key, _)| keys.binary_search(key).is_ok());
+        hash::fingerprint(&secret.annotation(HASH_ANNOTATION), own)
     }
 
     /// Whether `secret` still holds it, whatever became of the keys of others.
     pub(crate) fn is_in(&self, secret: &Secret) -> bool {
-        secret.annotation(HASH_ANNOTATION) == Some(&self.annotation)
-            && Self::hash(secret, &self.keys) == self.hash
+        Self::fingerprint(secret, &self.keys) == self.fingerprint
     }
+}
+
+/// Whether `secret` is managed and its data matches its hash annotation or, failing that, `own`.
+pub(crate) fn is_intact(secret: &Secret, own: Option<&Own>) -> bool {
+    secret.label(MANAGED_LABEL) == Some("true")
+        && (own.is_some_and(|own| own.is_in(secret))
+            || secret.annotation(HASH_ANNOTATION) == Some(&hash::data_hash(&secret.data)))
+}
+
+/// The data, labels and annotations that an ExternalSecret contributes to its Secret.
+pub(crate) fn content(
+    owner: &ExternalSecret,
+    spec: &Spec,
+    mut fetched: SecretMap,
+    sources: &TemplateSources,
+    engine: &Engine,
+) -> Result<Rendered, String> {
+    let Some(template) = &spec.target.template else {
+        return Ok(Rendered {
+            data: fetched,
+            labels: owner.labels.clone(),
+            annotations: owner.annotations.clone(),
+        });
+    };
+    template.check(true)?;
+    let mut rendered = template.render(engine, &fetched, sources)?;
+    if template.keeps_fetched() {
+        fetched.append(&mut rendered.data);
+        rendered.data = fetched;
+    }
+    Ok(rendered)
+}
+
+/// The field manager for a write to `existing`. ESO 0.16 does not hash long names; a Secret that it wrote keeps
+/// its manager, so that it still recognises its keys after a hand-back.
+pub(crate) fn field_manager(owner: &ExternalSecret, existing: Option<&Secret>) -> String {
+    let (current, unhashed) =
+        (hash::field_manager(&owner.key.name), hash::unhashed_field_manager(&owner.key.name));
+    let has = |manager: &String| {
+        let mut entries = existing.iter().flat_map(|secret| secret.metadata.managed_fields.iter().flatten());
+        entries.any(|entry| entry.manager.as_ref() == Some(manager))
+    };
+    if has(&unhashed) && !has(&current) { unhashed } else { current }
 }
 
 /// The Secret as it shall be.
@@ -66,14 +114,14 @@ pub(crate) struct Wanted {
 pub(crate) fn build(
     owner: &ExternalSecret,
     spec: &Spec,
-    fetched: &SecretMap,
+    content: Rendered,
     existing: Option<&Secret>,
 ) -> Result<Wanted, Refusal> {
     let key = owner.target();
     let mut secret = existing.cloned().unwrap_or_else(|| Secret::new(&key.namespace, &key.name));
     let was_managed = secret.label(MANAGED_LABEL) == Some("true");
-    let manager = hash::field_manager(&owner.key.name);
-    let owned = Owned::of(&secret, &manager);
+    let owned = Owned::of(&secret, &field_manager(owner, existing));
+    let own_keys = content.data.keys().cloned().collect();
     let creation = spec.target.creation;
     if spec.target.immutable {
         secret.immutable = Some(true);
@@ -81,24 +129,16 @@ pub(crate) fn build(
     let mut dropped = Vec::new();
     if existing.is_none() || !spec.target.immutable {
         secret.data.retain(|key, _| !owned.data.contains(key));
-        apply_metadata(&mut secret, owner, spec, &owned);
+        secret.metadata.labels.get_or_insert_default().retain(|key, _| !owned.labels.contains(key));
+        secret.metadata.annotations.get_or_insert_default().retain(|key, _| !owned.annotations.contains(key));
         if !creation.keeps_foreign_keys() {
             dropped = secret.data.keys().cloned().collect();
             secret.data.clear();
         }
-        apply_data(&mut secret, spec, fetched);
+        apply(&mut secret, spec, content);
         dropped.retain(|key| !was_managed && !secret.data.contains_key(key));
     }
-    take_ownership(&mut secret, owner, creation)?;
-    let hash = hash::data_hash(&secret.data);
-    let labels = secret.metadata.labels.get_or_insert_default();
-    labels.insert(MANAGED_LABEL.to_owned(), "true".to_owned());
-    if creation == CreationPolicy::Owner {
-        labels.insert(OWNER_LABEL.to_owned(), hash::owner_label(&owner.key.namespace, &owner.key.name));
-    } else {
-        labels.remove(OWNER_LABEL);
-    }
-    secret.metadata.annotations.get_or_insert_default().insert(HASH_ANNOTATION.to_owned(), hash);
+    mark(&mut secret.metadata, owner, creation, hash::data_hash(&secret.data))?;
     if let Some(existing) = existing
         && existing.immutable == Some(true)
         && (existing.data != secret.data
@@ -108,16 +148,27 @@ pub(crate) fn build(
         let name = &key.name;
         return Err(Refusal::Immutable(format!("unable to update secret {name}: secret is immutable")));
     }
-    let own = Own::of(&secret, own_keys(spec, fetched));
+    let own = Own::of(&secret, own_keys);
     Ok(Wanted { secret, own, dropped })
 }
 
-/// The keys that [`apply_data`] writes.
-fn own_keys(spec: &Spec, fetched: &SecretMap) -> BTreeSet<String> {
-    let template = spec.target.template.as_ref();
-    let copied = template.is_none_or(|template| template.merge).then(|| fetched.keys().cloned());
-    let made = template.map(|template| template.data.keys().cloned());
-    copied.into_iter().flatten().chain(made.into_iter().flatten()).collect()
+/// Sets the owner reference and the operator's labels and hash annotation on a target of any kind.
+pub(crate) fn mark(
+    metadata: &mut ObjectMeta,
+    owner: &ExternalSecret,
+    creation: CreationPolicy,
+    hash: String,
+) -> Result<(), Refusal> {
+    take_ownership(metadata, owner, creation)?;
+    let labels = metadata.labels.get_or_insert_default();
+    labels.insert(MANAGED_LABEL.to_owned(), "true".to_owned());
+    if creation == CreationPolicy::Owner {
+        labels.insert(OWNER_LABEL.to_owned(), hash::owner_label(&owner.key.namespace, &owner.key.name));
+    } else {
+        labels.remove(OWNER_LABEL);
+    }
+    metadata.annotations.get_or_insert_default().insert(HASH_ANNOTATION.to_owned(), hash);
+    Ok(())
 }
 
 /// Whether `existing` differs from `wanted` in keys of others only, which `policy` keeps: then the hash that was
@@ -166,55 +217,31 @@ impl Owned {
     }
 }
 
-fn apply_metadata(secret: &mut Secret, owner: &ExternalSecret, spec: &Spec, owned: &Owned) {
-    let (labels, annotations) = match &spec.target.template {
-        Some(template) => (&template.labels, &template.annotations),
-        None => (&owner.labels, &owner.annotations),
-    };
-    merge(secret.metadata.labels.get_or_insert_default(), &owned.labels, labels);
-    merge(secret.metadata.annotations.get_or_insert_default(), &owned.annotations, annotations);
-    if let Some(template) = &spec.target.template
-        && secret.metadata.deletion_timestamp.is_none()
-    {
-        let finalizers = secret.metadata.finalizers.get_or_insert_default();
-        for finalizer in &template.finalizers {
+/// Adds `content` and the template's type and finalizers to `secret`.
+pub(super) fn apply(secret: &mut Secret, spec: &Spec, content: Rendered) {
+    secret.data.extend(content.data);
+    secret.metadata.labels.get_or_insert_default().extend(content.labels);
+    secret.metadata.annotations.get_or_insert_default().extend(content.annotations);
+    let Some(template) = &spec.target.template else { return };
+    if !template.secret_type.is_empty() {
+        secret.secret_type = Some(template.secret_type.clone());
+    }
+    if secret.metadata.deletion_timestamp.is_none() {
+        for finalizer in &template.metadata.finalizers {
+            let finalizers = secret.metadata.finalizers.get_or_insert_default();
             if !finalizers.contains(finalizer) {
                 finalizers.push(finalizer.clone());
             }
         }
-        if finalizers.is_empty() {
-            secret.metadata.finalizers = None;
-        }
     }
-}
-
-fn merge(map: &mut BTreeMap<String, String>, owned: &BTreeSet<String>, wanted: &BTreeMap<String, String>) {
-    map.retain(|key, _| !owned.contains(key));
-    map.extend(wanted.iter().map(|(key, value)| (key.clone(), value.clone())));
-}
-
-fn apply_data(secret: &mut Secret, spec: &Spec, fetched: &SecretMap) {
-    let copy = |secret: &mut Secret| {
-        secret.data.extend(fetched.iter().map(|(key, value)| (key.clone(), value.clone())));
-    };
-    let Some(template) = &spec.target.template else { return copy(secret) };
-    if !template.secret_type.is_empty() {
-        secret.secret_type = Some(template.secret_type.clone());
-    }
-    if template.merge {
-        copy(secret);
-    }
-    secret
-        .data
-        .extend(template.data.iter().map(|(key, value)| (key.clone(), SecretBytes::from(value.0.clone()))));
 }
 
 fn take_ownership(
-    secret: &mut Secret,
+    metadata: &mut ObjectMeta,
     owner: &ExternalSecret,
     creation: CreationPolicy,
 ) -> Result<(), Refusal> {
-    let references = secret.metadata.owner_references.get_or_insert_default();
+    let references = metadata.owner_references.get_or_insert_default();
     let controller = references.iter().position(|reference| reference.controller == Some(true));
     let is_ours = |reference: &OwnerReference| {
         group(reference) == GROUP && reference.kind == "ExternalSecret" && reference.name == owner.key.name
@@ -257,7 +284,7 @@ fn take_ownership(
         references.remove(index);
     }
     if references.is_empty() {
-        secret.metadata.owner_references = None;
+        metadata.owner_references = None;
     }
     Ok(())
 }

@@ -1,3 +1,4 @@
+use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
 use super::*;
@@ -21,7 +22,9 @@ fn secret(object: Json) -> Secret {
 }
 
 fn built(owner: &ExternalSecret, fetched: &SecretMap, existing: Option<&Secret>) -> Result<Wanted, Refusal> {
-    build(owner, owner.spec.as_ref().unwrap(), fetched, existing)
+    let (spec, engine) = (owner.spec.as_ref().unwrap(), crate::external_secret::test_engine());
+    let content = content(owner, spec, fetched.clone(), &TemplateSources::default(), &engine).unwrap();
+    build(owner, spec, content, existing)
 }
 
 fn keys(wanted: &Wanted) -> String {

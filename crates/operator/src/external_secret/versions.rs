@@ -1,7 +1,7 @@
 //! Which version of each remote value a refresh used, as an annotation of the ExternalSecret: pure.
 //!
 //! A stock operator does not write it. So that it changes nothing else, it is no
-//! part of the annotations that are hashed, compared or copied into the Secret.
+//! part of the annotations that are compared or copied into the Secret.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -1,0 +1,152 @@
+//! What a generic target becomes. Pure.
+
+use coffer_providers::contract::SecretMap;
+use coffer_template::{Engine, yaml};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::Deserialize as _;
+use serde_json::{Value as Json, json};
+
+use super::path::{self, Step};
+use crate::external_secret::sources::{SourceKind, TemplateSources};
+use crate::external_secret::spec::{ExternalSecret, Manifest, Spec};
+use crate::external_secret::target;
+use crate::external_secret::template::{Origin, Part, Section, Template, text};
+use crate::hash;
+
+const LABELS: &[Step<'_>] = &[Step::Key("metadata"), Step::Key("labels")];
+const ANNOTATIONS: &[Step<'_>] = &[Step::Key("metadata"), Step::Key("annotations")];
+const DATA: &[Step<'_>] = &[Step::Key("data")];
+const SPEC: &[Step<'_>] = &[Step::Key("spec")];
+const SPEC_DATA: &[Step<'_>] = &[Step::Key("spec"), Step::Key("data")];
+
+/// Everything that a generic target is made of.
+pub(crate) struct Inputs<'a> {
+    pub(crate) owner: &'a ExternalSecret,
+    pub(crate) spec: &'a Spec,
+    pub(crate) kind: &'a Manifest,
+    pub(crate) data: &'a SecretMap,
+    pub(crate) sources: &'a TemplateSources,
+    pub(crate) engine: &'a Engine,
+}
+
+impl Inputs<'_> {
+    /// The object to write in place of `existing`, with the operator's labels, hash and owner reference.
+    pub(crate) fn build(&self, existing: Option<&Json>) -> Result<Json, String> {
+        let creation = self.spec.target.creation;
+        let mut object = self.render(existing.filter(|_| creation.keeps_foreign_keys()))?;
+        for field in ["uid", "resourceVersion", "ownerReferences", "finalizers"] {
+            if let Some(value) = existing.and_then(|existing| existing["metadata"].get(field)) {
+                object["metadata"][field] = value.clone();
+            }
+        }
+        let hash = content_hash(&object)
+            .ok_or("generic target content does not have a spec or data field for content hashing")?;
+        let mut metadata = ObjectMeta::deserialize(&object["metadata"])
+            .map_err(|_| "the template renders invalid metadata")?;
+        target::mark(&mut metadata, self.owner, creation, hash).map_err(target::Refusal::into_text)?;
+        object["metadata"] = json!(metadata);
+        Ok(object)
+    }
+
+    /// Applies the data or the template to `base`, or to a new object.
+    pub(crate) fn render(&self, base: Option<&Json>) -> Result<Json, String> {
+        let has_data = matches!(self.kind.kind.as_str(), "ConfigMap" | "Secret");
+        let empty = || if has_data { json!({"data": {}}) } else { json!({"spec": {}}) };
+        let mut object = base.cloned().unwrap_or_else(empty);
+        let template = self.spec.target.template.as_deref();
+        let (labels, annotations) = match template {
+            Some(template) => (&template.metadata.labels, &template.metadata.annotations),
+            None => (&self.owner.labels, &self.owner.annotations),
+        };
+        insert(&mut object, LABELS, labels.clone())?;
+        insert(&mut object, ANNOTATIONS, annotations.clone())?;
+        if let Some(template) = template {
+            self.apply_template(&mut object, template)?;
+        } else {
+            let steps = if self.kind.kind == "ConfigMap" { DATA } else { SPEC_DATA };
+            *path::place(&mut object, steps, &mut 0)? = texts(self.data).collect();
+        }
+        // Set last, so that no template can redirect the write.
+        let key = self.owner.target();
+        let identity = [("name".to_owned(), key.name), ("namespace".to_owned(), key.namespace)];
+        insert(
+            &mut object,
+            &[Step::Key("metadata")],
+            identity.into_iter().filter(|(_, value)| !value.is_empty()),
+        )?;
+        object["apiVersion"] = self.kind.api_version.as_str().into();
+        object["kind"] = self.kind.kind.as_str().into();
+        Ok(object)
+    }
+
+    fn apply_template(&self, object: &mut Json, template: &Template) -> Result<(), String> {
+        template.check(self.kind.is_secret())?;
+        let wrap = |(origin, why): (Origin, String)| match origin {
+            Origin::Literal => format!("failed to execute literal template: {why}"),
+            Origin::Source(SourceKind::ConfigMap) => format!("failed to merge configmap template: {why}"),
+            Origin::Source(SourceKind::Secret) => format!("failed to merge secret template: {why}"),
+            Origin::Data | Origin::Metadata => format!("failed to execute template.data: {why}"),
+        };
+        let mut total = 0;
+        // ESO copies `template.metadata` to a generic target without rendering it.
+        for part in
+            template.parts(self.sources).map_err(wrap)?.iter().filter(|part| part.origin != Origin::Metadata)
+        {
+            self.apply_part(object, part, &mut total).map_err(|why| wrap((part.origin, why)))?;
+        }
+        Ok(())
+    }
+
+    fn apply_part(&self, object: &mut Json, part: &Part<'_>, total: &mut usize) -> Result<(), String> {
+        let output = part.execute(self.engine, self.data, total)?;
+        let map = match Section::parse(part.target) {
+            Some(Section::Data) => Some(DATA),
+            Some(Section::Labels) => Some(LABELS),
+            Some(Section::Annotations) => Some(ANNOTATIONS),
+            None => (!part.is_document && part.target.eq_ignore_ascii_case("spec")).then_some(SPEC),
+        };
+        if let Some(map) = map {
+            return insert(object, map, texts(&part.entries(output)?));
+        }
+        let value = if part.is_document {
+            yaml::to_json(output.expose())
+                .map_err(|why| format!("could not unmarshal template YAML: {why}"))?
+        } else {
+            let decoded = part.decode(part.key, output)?;
+            yaml::to_json(decoded.expose()).unwrap_or_else(|_| text(&decoded).into())
+        };
+        let steps = path::parse(part.target)?;
+        let place = path::place(object, &steps, total)
+            .map_err(|why| format!("failed to set path {}: {why}", part.target))?;
+        match (place, value) {
+            (Json::Object(old), Json::Object(new)) if part.is_document && 1 < steps.len() => old.extend(new),
+            (place, value) => *place = value,
+        }
+        Ok(())
+    }
+}
+
+/// The part of a generic target that its hash annotation covers.
+pub(crate) fn content(object: &Json) -> Option<&Json> {
+    [&object["spec"], &object["data"]].into_iter().find(|content| !content.is_null())
+}
+
+pub(crate) fn content_hash(object: &Json) -> Option<String> {
+    content(object).map(hash::json_hash)
+}
+
+fn texts(data: &SecretMap) -> impl Iterator<Item = (String, String)> {
+    data.iter().map(|(key, value)| (key.clone(), text(value)))
+}
+
+fn insert(
+    object: &mut Json,
+    map: &[Step<'_>],
+    entries: impl IntoIterator<Item = (String, String)>,
+) -> Result<(), String> {
+    for (key, value) in entries {
+        let map = path::place(object, map, &mut 0)?;
+        *path::place(map, &[Step::Key(&key)], &mut 0)? = value.into();
+    }
+    Ok(())
+}

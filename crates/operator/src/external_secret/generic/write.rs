@@ -1,0 +1,129 @@
+//! Reads and writes of generic targets.
+
+use coffer_runtime::api::{ApiError, Preconditions, Resource};
+use coffer_runtime::events::Severity;
+use serde_json::Value as Json;
+
+use super::render::{Inputs, content_hash};
+use crate::external_secret::controller::Controller;
+use crate::external_secret::machine::{self, Ending, Step};
+use crate::external_secret::refresh::{End, failed};
+use crate::external_secret::spec::{ExternalSecret, Manifest};
+use crate::shared::FIELD_MANAGER;
+
+impl Controller {
+    /// Reads the target and makes sure that its kind is watched for drift.
+    async fn read_generic(
+        &self,
+        object: &ExternalSecret,
+        kind: &Manifest,
+    ) -> Result<(Resource, Option<Json>), ApiError> {
+        let found = self.kinds.get(&self.shared.api, kind, &object.target()).await?;
+        self.watch(&found.0);
+        Ok(found)
+    }
+
+    pub(crate) async fn is_generic_intact(
+        &self,
+        object: &ExternalSecret,
+        kind: &Manifest,
+    ) -> Result<bool, ApiError> {
+        let (_, existing) = self.read_generic(object, kind).await?;
+        let stored = self.remember(object, |memory| memory.generic_hash.clone());
+        Ok(existing.is_some_and(|existing| super::is_intact(&existing, stored.as_deref())))
+    }
+
+    pub(crate) async fn sync_generic(&self, inputs: &Inputs<'_>) -> End {
+        let (object, target) = (inputs.owner, &inputs.spec.target);
+        let (resource, existing) = match self.read_generic(object, inputs.kind).await {
+            Ok(found) => found,
+            Err(error) => {
+                return failed(Ending::TargetUnreadable, format!("failed to get target resource: {error}"));
+            }
+        };
+        match machine::fetched(inputs.data.is_empty(), target.deletion, target.creation, existing.is_some()) {
+            Step::Leave(Ending::DeletionRefused) => {
+                let policy = target.creation.as_str();
+                failed(
+                    Ending::DeletionRefused,
+                    format!("unable to delete resource: creationPolicy={policy} is not Owner"),
+                )
+            }
+            Step::Leave(ending) => ending.into(),
+            Step::Delete => match self.delete_generic(object, inputs.kind).await {
+                Ok(()) => Ending::Deleted.into(),
+                Err(error) => {
+                    failed(Ending::DeleteFailed, format!("failed to delete target resource: {error}"))
+                }
+            },
+            Step::Write { .. } => match inputs.build(existing.as_ref()) {
+                Ok(wanted) => self.put_generic(object, &resource, &wanted, existing.is_some()).await,
+                Err(why) => failed(Ending::TemplateFailed, why),
+            },
+        }
+    }
+
+    async fn put_generic(
+        &self,
+        object: &ExternalSecret,
+        resource: &Resource,
+        wanted: &Json,
+        exists: bool,
+    ) -> End {
+        let (api, key) = (&self.shared.api, object.target());
+        let (result, verb, reason): (Result<Json, _>, _, _) = if exists {
+            (api.update(resource, &key, wanted, FIELD_MANAGER).await, "update", "Updated")
+        } else {
+            (api.create(resource, &key, "", wanted, FIELD_MANAGER).await, "create", "Created")
+        };
+        match result {
+            Ok(stored) => {
+                let hash = content_hash(&stored).unwrap_or_default();
+                self.remember(object, |memory| memory.generic_hash = Some(hash.into()));
+                self.event(
+                    object,
+                    Severity::Normal,
+                    reason,
+                    format!("{reason} {} {}", resource.kind, key.name),
+                );
+                Ending::Synced.into()
+            }
+            Err(error) if error.is_conflict() || error.is_already_exists() => Ending::Conflict.into(),
+            Err(error) => {
+                // The API server does not know that these fields are secret, and quotes them in its messages.
+                let why = match error.code {
+                    0 => error.message,
+                    code => format!("the API server responded with {code} {}", error.reason),
+                };
+                failed(Ending::WriteFailed, format!("failed to {verb} target resource: {why}"))
+            }
+        }
+    }
+
+    /// Deletes the target if `object` controls it.
+    pub(crate) async fn delete_generic(
+        &self,
+        object: &ExternalSecret,
+        kind: &Manifest,
+    ) -> Result<(), ApiError> {
+        let (resource, existing) = match self.read_generic(object, kind).await {
+            Ok((resource, Some(existing))) => (resource, existing),
+            Err(error) if !error.is_not_found() => return Err(error),
+            _ => return Ok(()),
+        };
+        let (key, metadata) = (object.target(), &existing["metadata"]);
+        let mut owners = metadata["ownerReferences"].as_array().into_iter().flatten();
+        let owned = owners.any(|owner| owner["controller"] == true && owner["uid"] == object.uid);
+        let preconditions =
+            Preconditions { uid: metadata["uid"].as_str().unwrap_or_default(), resource_version: "" };
+        if owned && self.shared.api.delete(&resource, &key, preconditions).await? {
+            self.event(
+                object,
+                Severity::Normal,
+                "Deleted",
+                format!("Deleted {} {}", resource.kind, key.name),
+            );
+        }
+        Ok(())
+    }
+}

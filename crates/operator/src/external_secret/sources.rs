@@ -1,0 +1,97 @@
+//! The ConfigMaps and Secrets from which `templateFrom` reads templates.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use coffer_providers::contract::SecretMap;
+use coffer_runtime::api::{Api, CONFIG_MAPS, ObjectKey, Resource, SECRETS};
+use coffer_types::SecretBytes;
+use serde_json::Value as Json;
+
+use super::template::Template;
+use crate::hash;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum SourceKind {
+    ConfigMap,
+    Secret,
+}
+
+impl SourceKind {
+    pub(crate) fn resource(self) -> &'static Resource {
+        match self {
+            Self::ConfigMap => &CONFIG_MAPS,
+            Self::Secret => &SECRETS,
+        }
+    }
+}
+
+/// The ConfigMaps and Secrets that a template's `templateFrom` can read, by name.
+#[derive(Default)]
+pub struct TemplateSources(BTreeMap<(SourceKind, String), SecretMap>);
+
+impl TemplateSources {
+    /// Adds the manifest of a ConfigMap or Secret.
+    ///
+    /// # Errors
+    /// If it has another kind, no name, or a value that cannot be decoded.
+    pub fn add(&mut self, manifest: &Json) -> Result<(), String> {
+        let kind = match manifest["kind"].as_str() {
+            Some("ConfigMap") => SourceKind::ConfigMap,
+            Some("Secret") => SourceKind::Secret,
+            _ => return Err("a template source must be a ConfigMap or a Secret".to_owned()),
+        };
+        let name = manifest["metadata"]["name"].as_str().ok_or("a template source needs metadata.name")?;
+        self.insert(kind, name, manifest)
+    }
+
+    /// Reads the sources of `template`. A missing one is reported when the template is rendered.
+    pub(crate) async fn load(api: &Api, namespace: &str, template: &Template) -> Result<Self, String> {
+        let mut sources = Self::default();
+        let mut wanted: Vec<(SourceKind, &str)> = template.sources().collect();
+        wanted.sort_unstable();
+        wanted.dedup();
+        for (kind, name) in wanted {
+            let found = api.get::<Json>(kind.resource(), &ObjectKey::new(namespace, name)).await;
+            if let Some(object) =
+                found.map_err(|error| format!("error fetching templateFrom data: {error}"))?
+            {
+                sources.insert(kind, name, &object)?;
+            }
+        }
+        Ok(sources)
+    }
+
+    fn insert(&mut self, kind: SourceKind, name: &str, object: &Json) -> Result<(), String> {
+        let mut data = SecretMap::new();
+        for (field, encoded) in [("data", kind == SourceKind::Secret), ("stringData", false)] {
+            for (key, value) in object[field].as_object().into_iter().flatten() {
+                let invalid = |what| format!("{} {name}: {field}.{key} is not {what}", kind.resource().kind);
+                let text =
+                    if value.is_null() { "" } else { value.as_str().ok_or_else(|| invalid("a string"))? };
+                let bytes = if encoded {
+                    STANDARD.decode(text.replace(['\r', '\n'], "")).map_err(|_| invalid("base64"))?
+                } else {
+                    text.into()
+                };
+                data.insert(key.clone(), SecretBytes::new(bytes));
+            }
+        }
+        self.0.insert((kind, name.to_owned()), data);
+        Ok(())
+    }
+
+    pub(super) fn text(&self, kind: SourceKind, name: &str, key: &str) -> Result<&[u8], String> {
+        let resource = kind.resource();
+        let data = self.0.get(&(kind, name.to_owned()));
+        let data = data.ok_or_else(|| format!("{} {name:?} not found", resource.plural))?;
+        let missing = || format!("error in {} {name}: missing key {key}", resource.kind.to_lowercase());
+        data.get(key).map(SecretBytes::expose).ok_or_else(missing)
+    }
+
+    /// Changes when the data of a source does.
+    pub(super) fn fingerprint(&self) -> u64 {
+        self.0.values().fold(1, |before, data| hash::fingerprint(&before, data))
+    }
+}

@@ -1,0 +1,266 @@
+//! Which changes in the cluster queue which ExternalSecrets.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+
+use coffer_runtime::api::{ObjectKey, Resource, SECRETS};
+use coffer_runtime::informer::Change;
+use coffer_runtime::queue::Urgency;
+
+use super::controller::{Controller, FINALIZER};
+use super::spec::ExternalSecret;
+use crate::access::SecretMeta;
+use crate::store::spec::Store;
+use crate::{hash, wire};
+
+/// What the watch told of a Secret while it was being written.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Writing {
+    heard: bool,
+}
+
+/// A relation between objects of one namespace.
+#[derive(Hash)]
+pub(super) enum Link<'a> {
+    /// From a Secret's name to the ExternalSecrets that write it.
+    Secret(&'a str),
+    /// From a kind and name to the ExternalSecrets whose generic target it is.
+    GenericTarget(&'a str, &'a str),
+    /// From a kind and name to the ExternalSecrets that read templates from it.
+    TemplateSource(&'a str, &'a str),
+    /// From an owner label to the Secrets that have it.
+    OwnerLabel(&'a str),
+}
+
+#[derive(Default)]
+pub(super) struct Indexes {
+    /// Names by the digest of a namespace and a link. A collision only yields a name too many.
+    links: BTreeSet<(u64, Box<str>)>,
+    /// The resources that are watched on demand.
+    watched: HashSet<Resource>,
+}
+
+impl Indexes {
+    fn set(&mut self, link: &Link<'_>, key: &ObjectKey, present: bool) {
+        let entry = (hash::digest(&(&key.namespace, link)), key.name.as_str().into());
+        if present {
+            self.links.insert(entry);
+        } else {
+            self.links.remove(&entry);
+        }
+    }
+
+    pub(super) fn get(&self, namespace: &str, link: &Link<'_>) -> Vec<ObjectKey> {
+        let digest = hash::digest(&(namespace, link));
+        let found = self.links.range((digest, Box::default())..).take_while(|(other, _)| *other == digest);
+        found.map(|(_, name)| ObjectKey::new(namespace, &**name)).collect()
+    }
+
+    fn change(&mut self, object: &ExternalSecret, present: bool) {
+        let Ok(spec) = &object.spec else { return };
+        let name = object.target().name;
+        let generic =
+            spec.target.manifest.as_ref().map(|manifest| Link::GenericTarget(&manifest.kind, &name));
+        self.set(&generic.unwrap_or(Link::Secret(&name)), &object.key, present);
+        for (kind, name) in spec.target.template.iter().flat_map(|template| template.sources()) {
+            self.set(&Link::TemplateSource(kind.resource().kind, name), &object.key, present);
+        }
+    }
+}
+
+impl Controller {
+    /// An ExternalSecret changed. Its own status does not count.
+    pub(crate) fn changed(&self, change: &Change<'_, ExternalSecret>) {
+        if let (Some(old), Some(new)) = (&change.old, &change.new)
+            && !counts(old, new)
+        {
+            return;
+        }
+        {
+            let mut indexes = self.indexes.lock();
+            for (object, add) in [(&change.old, false), (&change.new, true)] {
+                if let Some(object) = object {
+                    indexes.change(object, add);
+                }
+            }
+        }
+        let urgency = match (&change.old, &change.new) {
+            (_, None) => Urgency::Deletion,
+            (_, Some(new)) if new.deleting => Urgency::Deletion,
+            (None, Some(new)) if new.status.synced.is_empty() => Urgency::Fresh,
+            // After a start: everything that is in order can wait for what is new.
+            (None, Some(_)) => Urgency::Periodic,
+            (Some(_), Some(_)) => Urgency::Fresh,
+        };
+        let lane =
+            change.new.as_ref().or(change.old.as_ref()).map(|object| object.lane()).unwrap_or_default();
+        self.queue.add(change.key.clone(), lane, urgency);
+    }
+
+    /// A Secret changed: whoever writes it looks after it.
+    pub(crate) fn secret_changed(&self, change: &Change<'_, SecretMeta>) {
+        for (meta, present) in [(&change.old, false), (&change.new, true)] {
+            if let Some(meta) = meta.as_ref().filter(|meta| !meta.created_by.is_empty()) {
+                self.indexes.lock().set(&Link::OwnerLabel(&meta.created_by), change.key, present);
+            }
+        }
+        let managed = [&change.old, &change.new].into_iter().flatten().any(|meta| meta.managed);
+        // A Secret of others concerns only those that could not take it.
+        self.wake(change.key, &Link::Secret(&change.key.name), &|object| {
+            (managed || object.status.ready() != "True") && !self.is_own_echo(&object.key, change)
+        });
+        self.related_changed(SECRETS.kind, change.key, managed);
+    }
+
+    /// Starts to watch a kind of generic target or template source, unless it is watched already.
+    pub(super) fn watch(&self, resource: &Resource) {
+        if *resource == SECRETS || !self.indexes.lock().watched.insert(*resource) {
+            return;
+        }
+        let (Some(this), kind) = (self.this.upgrade(), resource.kind) else { return };
+        let keep = |object: wire::Metadata| {
+            let managed = object.label(super::target::MANAGED_LABEL) == "true";
+            object.keep(managed)
+        };
+        let changed = move |change: Change<'_, bool>| {
+            this.related_changed(kind, change.key, change.new.is_some_and(|managed| *managed));
+        };
+        tokio::spawn(self.watches.feed(resource, &Arc::default(), keep, changed));
+    }
+
+    fn related_changed(&self, kind: &str, key: &ObjectKey, managed: bool) {
+        self.wake(key, &Link::GenericTarget(kind, &key.name), &|_| true);
+        // Templates that read each other's targets must not wake each other forever.
+        self.wake(key, &Link::TemplateSource(kind, &key.name), &|object| {
+            !managed || object.status.ready() != "True"
+        });
+    }
+
+    fn wake(&self, changed: &ObjectKey, link: &Link<'_>, concerned: &dyn Fn(&ExternalSecret) -> bool) {
+        let linked = self.indexes.lock().get(&changed.namespace, link);
+        for key in linked {
+            if let Some(object) =
+                self.shared.caches.external_secrets.get(&key).filter(|object| concerned(object))
+            {
+                self.queue.add(key, object.lane(), Urgency::Fresh);
+            }
+        }
+    }
+
+    /// Whether `owner` has seen this state of its Secret already, or will when its write is answered.
+    fn is_own_echo(&self, owner: &ObjectKey, change: &Change<'_, SecretMeta>) -> bool {
+        let Some((version, _)) = self.shared.caches.secrets.get_versioned(change.key) else { return false };
+        let mut memory = self.memory.lock();
+        let Some(memory) = memory.get_mut(owner) else { return false };
+        if let Some(writing) = &mut memory.writing {
+            writing.heard = true;
+            return true;
+        }
+        memory.seen(change.key, &version).is_some()
+    }
+
+    /// From now until what is returned is dropped, changes of its Secret wait for the answer to the write.
+    pub(super) fn writing<'a>(&'a self, object: &'a ExternalSecret) -> WritingGuard<'a> {
+        self.remember(object, |memory| memory.writing = Some(Writing::default()));
+        WritingGuard { controller: self, object, written: None }
+    }
+
+    /// A store became ready or changed: those that failed with it try again at once.
+    pub(crate) fn store_changed(&self, store: &Store) {
+        if !store.is_ready() {
+            return;
+        }
+        let waiting = self.shared.caches.external_secrets.select(&store.key.namespace, |key, object| {
+            (object.status.ready() != "True" && object.stores().contains(&store.key))
+                .then(|| (key.clone(), object.lane()))
+        });
+        for (key, lane) in waiting {
+            self.queue.add(key, lane, Urgency::Fresh);
+        }
+    }
+}
+
+/// The time of one write to a Secret. It also ends when the write is given up.
+pub(super) struct WritingGuard<'a> {
+    controller: &'a Controller,
+    object: &'a ExternalSecret,
+    /// The version that the write made.
+    pub(super) written: Option<String>,
+}
+
+impl Drop for WritingGuard<'_> {
+    fn drop(&mut self) {
+        let mut memory = self.controller.memory.lock();
+        let writing = memory.get_mut(&self.object.key).and_then(|memory| memory.writing.take());
+        drop(memory);
+        if !writing.is_some_and(|writing| writing.heard) {
+            return;
+        }
+        let cached = self.controller.shared.caches.secrets.get_versioned(&self.object.target());
+        // Somebody else wrote too: that is a change like any other.
+        if cached.map(|(version, _)| version) != self.written {
+            self.controller.queue.add(self.object.key.clone(), self.object.lane(), Urgency::Fresh);
+        }
+    }
+}
+
+/// Whether a change is more than one of the status, and not the finalizer that this controller sets first of all.
+pub(super) fn counts(old: &ExternalSecret, new: &ExternalSecret) -> bool {
+    let foreign = |object: &ExternalSecret| -> Vec<String> {
+        object.finalizers.iter().filter(|finalizer| *finalizer != FINALIZER).cloned().collect()
+    };
+    let ours = |object: &ExternalSecret| object.finalizers.iter().any(|finalizer| finalizer == FINALIZER);
+    old.uid != new.uid
+        || old.generation != new.generation
+        || old.labels != new.labels
+        || old.annotations != new.annotations
+        || foreign(old) != foreign(new)
+        || (ours(old) && !ours(new))
+        || old.deleting != new.deleting
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value as Json, json};
+
+    use super::*;
+
+    /// Upstream's table of update events that pass.
+    #[test]
+    fn o3_changes_that_count() {
+        let base = json!({"metadata": {"name": "a", "namespace": "ns", "uid": "u", "generation": 1}});
+        let with = |path: &[&str], value: Json| {
+            let mut object = base.clone();
+            let mut at = &mut object;
+            for key in path {
+                at = &mut at[*key];
+            }
+            *at = value;
+            ExternalSecret::parse(&object).unwrap()
+        };
+        let old = ExternalSecret::parse(&base).unwrap();
+        let cases = [
+            ("status", with(&["status"], json!({"syncedResourceVersion": "1"})), false),
+            ("resourceVersion", with(&["metadata", "resourceVersion"], json!("9")), false),
+            ("generation", with(&["metadata", "generation"], json!(2)), true),
+            ("labels", with(&["metadata", "labels"], json!({"a": "b"})), true),
+            ("annotations", with(&["metadata", "annotations"], json!({"a": "b"})), true),
+            (
+                "the operator's own annotation",
+                with(&["metadata", "annotations"], json!({"coffer.dev/source-versions": "{}"})),
+                false,
+            ),
+            ("finalizers", with(&["metadata", "finalizers"], json!(["x"])), true),
+            ("the own finalizer is set", with(&["metadata", "finalizers"], json!([FINALIZER])), false),
+            ("and another one with it", with(&["metadata", "finalizers"], json!(["x", FINALIZER])), true),
+            ("deletion", with(&["metadata", "deletionTimestamp"], json!("2020-01-01T00:00:00Z")), true),
+            ("another object", with(&["metadata", "uid"], json!("v")), true),
+        ];
+        for (name, new, expected) in cases {
+            assert_eq!(counts(&old, &new), expected, "{name}");
+        }
+        // Somebody took the operator's own away: it is set again.
+        let held = with(&["metadata", "finalizers"], json!([FINALIZER]));
+        assert!(counts(&held, &old));
+    }
+}

@@ -1,0 +1,106 @@
+//! `spec.syncWindows`: the times at which a periodic refresh may run. Pure.
+
+use std::time::Duration;
+
+use coffer_types::go::duration;
+use coffer_types::time::Timestamp;
+use croner::parser::{CronParser, Seconds, Year};
+use serde::Deserialize;
+
+/// The wait when no window will ever open.
+const RECHECK: Duration = Duration::from_secs(3600);
+
+#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct SyncWindows {
+    kind: String,
+    windows: Vec<Window>,
+}
+
+#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
+#[serde(default)]
+struct Window {
+    schedule: String,
+    duration: String,
+}
+
+impl SyncWindows {
+    pub(super) fn check(&self) -> Result<(), String> {
+        let checked = self.windows.iter().try_for_each(|window| duration::parse(&window.duration).map(drop));
+        checked.map_err(|why| format!("invalid syncWindows duration: {why}"))
+    }
+
+    /// How long a refresh that is due at `now` has to wait, or `None` if it may run.
+    pub(crate) fn blocked_for(&self, now: Timestamp) -> Option<Duration> {
+        let now = now.as_second();
+        let spans = self.windows.iter().filter_map(|window| window.current_or_next(now));
+        let until = match self.kind.as_str() {
+            "deny" => spans.filter(|(start, _)| *start <= now).map(|(_, end)| end + 1).max()?,
+            "allow" if !self.windows.is_empty() => match spans.map(|(start, _)| start).min() {
+                Some(start) => start,
+                None => return Some(RECHECK),
+            },
+            _ => return None,
+        };
+        (now < until).then(|| Duration::from_secs(until.abs_diff(now)))
+    }
+}
+
+impl Window {
+    /// The first and last second of the earliest occurrence that has not ended. As in ESO, an invalid schedule
+    /// never occurs.
+    fn current_or_next(&self, now: i64) -> Option<(i64, i64)> {
+        let length = seconds(&self.duration)?;
+        let start = next_start(&self.schedule, now - length - 1)?;
+        Some((start, start + length))
+    }
+}
+
+fn next_start(schedule: &str, after: i64) -> Option<i64> {
+    if let Some(period) = schedule.strip_prefix("@every ") {
+        return Some(after + seconds(period)?.max(1));
+    }
+    let schedule = if schedule == "@midnight" { "@daily" } else { schedule };
+    let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
+    let cron = parser.sloppy_ranges(true).build().parse(schedule).ok()?;
+    let after = chrono::DateTime::from_timestamp(after, 0)?;
+    Some(cron.find_next_occurrence(&after, false).ok()?.timestamp())
+}
+
+fn seconds(text: &str) -> Option<i64> {
+    duration::parse(text).ok().map(|nanoseconds| nanoseconds / 1_000_000_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_window_includes_both_of_its_ends() {
+        let cases = [
+            ("allow", "0 22 * * *", "21:00:00", Some(3600)),
+            ("allow", "0 22 * * *", "22:00:00", None),
+            ("allow", "0 22 * * *", "00:00:00", None),
+            ("allow", "0 22 * * *", "00:00:01", Some(22 * 3600 - 1)),
+            ("deny", "0 22 * * *", "21:59:59", None),
+            ("deny", "0 22 * * *", "23:00:00", Some(3601)),
+            ("allow", "@midnight", "01:00:00", None),
+            ("allow", "@every 1h", "12:00:00", None),
+            ("allow", "0 0 * * sat", "23:00:00", Some(3600)),
+            ("allow", "0 5/12 * * *", "16:00:00", Some(3600)),
+            ("allow", "a b c d e", "12:00:00", Some(3600)),
+            ("deny", "a b c d e", "12:00:00", None),
+            ("other", "0 22 * * *", "12:00:00", None),
+        ];
+        for (kind, schedule, time, expected) in cases {
+            let window = Window { schedule: schedule.to_owned(), duration: "2h".to_owned() };
+            let windows = SyncWindows { kind: kind.to_owned(), windows: vec![window] };
+            let friday = format!("2026-01-02T{time}Z").parse().unwrap();
+            assert_eq!(
+                windows.blocked_for(friday),
+                expected.map(Duration::from_secs),
+                "{kind} {schedule} {time}"
+            );
+        }
+    }
+}

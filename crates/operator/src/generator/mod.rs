@@ -1,0 +1,130 @@
+//! Generators: resolving a `generatorRef`, running it, and cleaning up what it issued.
+
+mod run;
+pub(crate) mod state;
+
+use std::collections::HashMap;
+use std::sync::{Arc, LazyLock};
+
+use coffer_providers::contract::Generator;
+use coffer_runtime::api::{ObjectKey, Resource};
+use parking_lot::Mutex;
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+
+pub(crate) use self::run::Run;
+use crate::shared::Shared;
+
+const GROUP: &str = "generators.external-secrets.io";
+const VERSION: &str = "v1alpha1";
+const CLUSTER_GENERATORS: Resource =
+    Resource::cluster(GROUP, VERSION, "clustergenerators", "ClusterGenerator");
+
+/// A `generatorRef`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct GeneratorRef {
+    pub(crate) api_version: String,
+    pub(crate) kind: String,
+    pub(crate) name: String,
+}
+
+/// A generator resource and its implementation.
+#[derive(Clone)]
+pub(crate) struct Resolved {
+    generator: Arc<dyn Generator>,
+    /// Has `apiVersion`, `kind` and `spec`, as a GeneratorState stores it.
+    resource: Json,
+}
+
+impl Resolved {
+    /// Whether its controller class lets this operator use it.
+    pub(crate) fn is_ours(&self, shared: &Shared) -> bool {
+        let class = self.resource["spec"]["controller"].as_str().unwrap_or_default();
+        class.is_empty() || class == shared.settings.controller_class
+    }
+}
+
+/// Why a `generatorRef` cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unresolved {
+    #[error("unable to get generator: {0}")]
+    Unsupported(String),
+    #[error("unable to get generator: {0}")]
+    Failed(String),
+}
+
+impl From<Unresolved> for String {
+    fn from(error: Unresolved) -> Self {
+        error.to_string()
+    }
+}
+
+/// Reads the generator that `reference` names for an object in `namespace`.
+pub(crate) async fn resolve(
+    shared: &Shared,
+    namespace: &str,
+    reference: &GeneratorRef,
+) -> Result<Resolved, Unresolved> {
+    reference.check_version().map_err(Unresolved::Failed)?;
+    let key = ObjectKey::new(namespace, &reference.name);
+    let find = |kind: &str, by: &str| {
+        implementation(shared, kind)
+            .ok_or_else(|| Unresolved::Unsupported(format!("{by} has unknown kind {kind}")))
+    };
+    let (generator, spec) = if reference.kind == CLUSTER_GENERATORS.kind {
+        let outer = read_spec(shared, &CLUSTER_GENERATORS, &key).await?;
+        let kind = outer["kind"].as_str().unwrap_or_default();
+        (find(kind, "ClusterGenerator")?, inner_spec(&outer, kind)?)
+    } else {
+        let generator = find(&reference.kind, "generatorRef")?;
+        let spec = read_spec(shared, &resource(generator.kind()), &key).await?;
+        (generator, spec)
+    };
+    let resource =
+        json!({"apiVersion": CLUSTER_GENERATORS.api_version(), "kind": generator.kind(), "spec": spec});
+    Ok(Resolved { generator, resource })
+}
+
+impl GeneratorRef {
+    fn check_version(&self) -> Result<(), String> {
+        match self.api_version.split_once('/').unwrap_or(("", &self.api_version)) {
+            ("", "") | (GROUP, VERSION) => Ok(()),
+            (GROUP, _) => {
+                Err(format!("generatorRef references unknown GVK {}, Kind={}", self.api_version, self.kind))
+            }
+            (group, _) => {
+                Err(format!("generatorRef may only reference the generators group, but got {group}"))
+            }
+        }
+    }
+}
+
+fn implementation(shared: &Shared, kind: &str) -> Option<Arc<dyn Generator>> {
+    shared.options.generators.iter().find(|generator| generator.kind() == kind).cloned()
+}
+
+/// The resource of a generator kind. Its static plural is allocated once per implemented kind.
+fn resource(kind: &'static str) -> Resource {
+    static PLURALS: LazyLock<Mutex<HashMap<&str, &str>>> = LazyLock::new(Mutex::default);
+    let plural = *PLURALS.lock().entry(kind).or_insert_with(|| format!("{}s", kind.to_lowercase()).leak());
+    Resource::namespaced(GROUP, VERSION, plural, kind)
+}
+
+async fn read_spec(shared: &Shared, resource: &Resource, key: &ObjectKey) -> Result<Json, Unresolved> {
+    match shared.api.get::<crate::wire::Object>(resource, key).await {
+        Ok(Some(object)) if object.metadata.name.is_some() => Ok(object.spec),
+        Ok(_) => Err(Unresolved::Failed(format!("{}.{GROUP} {:?} not found", resource.kind, key.name))),
+        Err(error) => Err(Unresolved::Failed(error.to_string())),
+    }
+}
+
+/// The spec that a ClusterGenerator holds under `passwordSpec`, `sshKeySpec` and so on.
+fn inner_spec(outer: &Json, kind: &str) -> Result<Json, Unresolved> {
+    let field = format!("{kind}Spec");
+    let mut specs = outer["generator"].as_object().into_iter().flatten();
+    let spec = specs.find(|(name, _)| name.eq_ignore_ascii_case(&field)).map(|(_, spec)| spec.clone());
+    spec.ok_or_else(|| {
+        Unresolved::Failed(format!("invalid ClusterGenerator: when kind is {kind}, {field} must be set"))
+    })
+}

@@ -1,0 +1,51 @@
+//! Settings beyond [`crate::OperatorConfig`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_providers::contract::{Ambient, Generator};
+use coffer_providers::registry;
+
+/// Further settings for [`crate::run_with`]. Start from [`Options::default`], which has ESO's defaults.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Options {
+    /// The network, variables and files that providers may use. `None` gives direct connections and no
+    /// ambient credentials.
+    pub ambient: Option<Ambient>,
+    /// The generators; by default, all that are built in.
+    pub generators: Vec<Arc<dyn Generator>>,
+    /// `--enable-push-secret-reconciler`.
+    pub push_secrets: bool,
+    /// `--enable-cluster-push-secret-reconciler`.
+    pub cluster_push_secrets: bool,
+    /// `--enable-cluster-external-secret-reconciler`.
+    pub cluster_external_secrets: bool,
+    /// `--unsafe-allow-generic-targets`: let `spec.target.manifest` write objects of any kind.
+    pub generic_targets: bool,
+    /// `--enable-generator-state`.
+    pub generator_state: bool,
+    /// `--generator-gc-grace-period`: how long a superseded generated credential stays valid.
+    pub generator_gc_grace_period: Duration,
+    /// `--template-left-delimiter`.
+    pub template_left_delimiter: String,
+    /// `--template-right-delimiter`.
+    pub template_right_delimiter: String,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            ambient: None,
+            generators: registry::generators().into_iter().map(|entry| entry.generator).collect(),
+            push_secrets: true,
+            cluster_push_secrets: true,
+            cluster_external_secrets: true,
+            generic_targets: false,
+            generator_state: true,
+            generator_gc_grace_period: Duration::from_secs(120),
+            template_left_delimiter: "{{".to_owned(),
+            template_right_delimiter: "}}".to_owned(),
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! The watches that fill the caches and wake the controllers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use coffer_runtime::api::{NAMESPACES, ObjectKey, Resource, SECRETS};
+use coffer_runtime::informer::{Change, Informer, Kept};
+use coffer_runtime::queue::{Urgency, WorkQueue};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use serde_json::json;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use crate::access::SecretMeta;
+use crate::external_secret::spec::ExternalSecret;
+use crate::external_secret::target::{MANAGED_LABEL, OWNER_LABEL};
+use crate::generator::state::{self, GENERATOR_STATES, State};
+use crate::shared::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES, Shared};
+use crate::store::spec::Store;
+use crate::{external_secret, store, wire};
+
+#[derive(Clone)]
+pub(crate) struct Watches {
+    pub(crate) shared: Arc<Shared>,
+    /// Empty for all namespaces.
+    pub(crate) namespace: String,
+    pub(crate) stop: CancellationToken,
+}
+
+impl Watches {
+    pub(crate) fn spawn(
+        &self,
+        tasks: &mut JoinSet<()>,
+        secrets: &Arc<external_secret::controller::Controller>,
+        stores: &Arc<store::controller::Controller>,
+    ) {
+        let caches = &self.shared.caches;
+        let (controller, cache) = (secrets.clone(), caches.external_secrets.clone());
+        let keep =
+            move |object| ExternalSecret::from_wire(object, Some(&cache)).map(ExternalSecret::into_kept);
+        tasks.spawn(self.feed(&EXTERNAL_SECRETS, &caches.external_secrets, keep, move |change| {
+            controller.changed(&change)
+        }));
+
+        for (resource, cache, validated) in [
+            (&SECRET_STORES, &caches.secret_stores, self.shared.settings.secret_stores),
+            (&CLUSTER_SECRET_STORES, &caches.cluster_stores, self.shared.settings.cluster_stores),
+        ] {
+            if !resource.namespaced && !self.namespace.is_empty() {
+                continue;
+            }
+            let (secrets, stores) = (secrets.clone(), stores.clone());
+            let changed = move |change: Change<'_, Store>| {
+                if validated {
+                    stores.changed(&change);
+                }
+                if let Some(store) = &change.new {
+                    secrets.store_changed(store);
+                }
+            };
+            tasks.spawn(self.feed(resource, cache, keep_store, changed));
+        }
+
+        let (secrets, stores) = (secrets.clone(), stores.clone());
+        let changed = move |change: Change<'_, SecretMeta>| {
+            stores.secret_changed(&change);
+            secrets.secret_changed(&change);
+        };
+        tasks.spawn(self.feed(&SECRETS, &caches.secrets, keep_secret, changed));
+        if self.namespace.is_empty() {
+            tasks.spawn(self.feed(&NAMESPACES, &caches.namespaces, keep_namespace, |_| {}));
+        }
+    }
+
+    /// Each namespace is a lane of `queue`. Nothing waits for this watch, because the CRD is optional.
+    pub(crate) fn spawn_generator_states(
+        &self,
+        tasks: &mut JoinSet<()>,
+        queue: Arc<WorkQueue<ObjectKey, u64>>,
+    ) {
+        let changed = move |change: Change<'_, State>| match change.new {
+            Some(_) => {
+                queue.add(change.key.clone(), crate::hash::digest(&change.key.namespace), Urgency::Fresh)
+            }
+            None => queue.forget(change.key),
+        };
+        if self.shared.options.generator_state {
+            tasks.spawn(self.feed(
+                &GENERATOR_STATES,
+                &self.shared.caches.generator_states,
+                state::keep,
+                changed,
+            ));
+        }
+    }
+
+    /// Keeps `cache` current until the operator stops. The argument type of `keep` selects a metadata-only watch.
+    pub(crate) fn feed<T: Send + Sync + 'static, const METADATA_ONLY: bool>(
+        &self,
+        resource: &Resource,
+        cache: &Arc<Informer<T>>,
+        keep: impl Fn(wire::Object<METADATA_ONLY>) -> Option<Kept<T>> + Send + 'static,
+        changed: impl Fn(Change<'_, T>) + Send + 'static,
+    ) -> BoxFuture<'static, ()> {
+        let events = wire::Object::watch(self.shared.api.client(), resource, &self.namespace);
+        let (cache, clock, stop) = (cache.clone(), self.shared.clock.clone(), self.stop.clone());
+        async move { cache.run(events, keep, changed, clock.as_ref(), stop).await }.boxed()
+    }
+
+    /// Waits for the first list of every required resource.
+    pub(crate) async fn synced(&self) {
+        let caches = &self.shared.caches;
+        caches.external_secrets.wait_synced().await;
+        caches.secret_stores.wait_synced().await;
+        caches.secrets.wait_synced().await;
+        if self.namespace.is_empty() {
+            caches.cluster_stores.wait_synced().await;
+            caches.namespaces.wait_synced().await;
+        }
+    }
+}
+
+pub(crate) fn keep_store(object: wire::Object) -> Option<Kept<Store>> {
+    let json = json!({"metadata": object.metadata, "spec": object.spec, "status": object.status});
+    let store = Store::parse(&json, object.metadata.namespace.as_deref().is_none_or(str::is_empty))?;
+    object.keep(store)
+}
+
+pub(crate) fn keep_secret(mut object: wire::Metadata) -> Option<Kept<SecretMeta>> {
+    let mut owners = object.metadata.owner_references.take().into_iter().flatten();
+    let meta = SecretMeta {
+        uid: object.metadata.uid.take().unwrap_or_default(),
+        managed: object.label(MANAGED_LABEL) == "true",
+        created_by: object.label(OWNER_LABEL).to_owned(),
+        controller: owners
+            .find(|owner| owner.controller == Some(true))
+            .map(|owner| owner.uid)
+            .unwrap_or_default(),
+    };
+    object.keep(meta)
+}
+
+pub(crate) fn keep_namespace(mut object: wire::Metadata) -> Option<Kept<BTreeMap<String, String>>> {
+    let labels = object.metadata.labels.take().unwrap_or_default();
+    object.keep(labels)
+}

@@ -52,6 +52,7 @@ CARRIED = {
 }
 # Debian packages, unpacked and not installed: name -> (packages, program in them).
 DEBS = {
+    "ssh-keygen": (["openssh-client"], "usr/bin/ssh-keygen"),
     "softhsm2-util": (["softhsm2", "libsofthsm2"], "usr/bin/softhsm2-util"),
     "etcd-3.4": (["etcd-server"], "usr/bin/etcd"),
     "containerd": (

@@ -23,6 +23,11 @@ pub fn stores() -> Vec<StoreEntry> {
 /// The built-in generators.
 pub fn generators() -> Vec<GeneratorEntry> {
     entries! { GeneratorEntry;
+        "fake" => crate::generators::fake::Fake,
+        "mfa" => crate::generators::mfa::Mfa,
+        "password" => crate::generators::password::Password,
+        "sshkey" => crate::generators::ssh_key::SshKey,
+        "uuid" => crate::generators::uuid::Uuid,
     }
 }
 

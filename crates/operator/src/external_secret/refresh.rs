@@ -21,7 +21,7 @@ use crate::generator::Run;
 use crate::reads::WINDOW;
 
 /// How one refresh ended, and what of it is told.
-pub(super) struct End {
+pub(crate) struct End {
     ending: Ending,
     /// For the event and the log; upstream's text.
     detail: String,

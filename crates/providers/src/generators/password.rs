@@ -1,0 +1,152 @@
+//! Random passwords with a fixed number of letters, digits and symbols.
+
+use async_trait::async_trait;
+use coffer_types::SecretBytes;
+use coffer_types::random::Random;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use zeroize::Zeroizing;
+
+use crate::contract::{
+    Generated, GeneratorBackend, ProviderContext, ProviderError, Result, SecretMap, config,
+};
+
+const DEFAULT_LENGTH: usize = 24;
+const DEFAULT_SYMBOLS: &str = r#"~!@#$%^&*()_+`-={}|[]\:"<>?,./"#;
+/// The most characters in all passwords of one run.
+const LENGTH_LIMIT: usize = 65_536;
+const SYMBOL_LIMIT: usize = 1024;
+
+/// The Password generator.
+pub struct Password;
+
+/// Generates one random password for each key.
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+#[schemars(extend("required" = ["allowRepeat", "length", "noUpper"]))]
+pub struct Spec {
+    /// The number of characters before encoding.
+    #[schemars(extend("default" = 24))]
+    length: i64,
+    /// The exact number of digits. Defaults to a quarter of the length.
+    digits: Option<i64>,
+    /// The exact number of symbols. Defaults to a quarter of the length.
+    symbols: Option<i64>,
+    /// The characters to use as symbols. Defaults to ASCII punctuation without `'` and `;`.
+    symbol_characters: String,
+    /// Use only lower-case letters.
+    #[schemars(extend("x-keep-default" = true))]
+    no_upper: bool,
+    /// Let a character appear more than once.
+    #[schemars(extend("x-keep-default" = true))]
+    allow_repeat: bool,
+    /// The keys to generate passwords for. Defaults to `password`.
+    #[schemars(length(min = 1))]
+    secret_keys: Vec<String>,
+    /// How each password is encoded.
+    #[schemars(extend("default" = "raw", "enum" = ["base64", "base64url", "base32", "hex", "raw"]))]
+    encoding: String,
+}
+
+#[async_trait]
+impl GeneratorBackend for Password {
+    const KIND: &'static str = "Password";
+    type Spec = Spec;
+
+    async fn create(mut spec: Spec, context: &ProviderContext) -> Result<Generated> {
+        if spec.secret_keys.is_empty() {
+            spec.secret_keys.push("password".to_owned());
+        }
+        let classes = spec.classes()?;
+        let mut data = SecretMap::new();
+        for key in &spec.secret_keys {
+            let password = draw(&classes, spec.allow_repeat, context.random().as_ref())?;
+            if key.is_empty() || data.insert(key.clone(), spec.encode(password)).is_some() {
+                return Err(config("secretKeys must be non-empty and unique"));
+            }
+        }
+        Ok(data.into())
+    }
+}
+
+/// Letters, digits or symbols.
+struct Class {
+    name: &'static str,
+    pool: Vec<char>,
+    count: usize,
+}
+
+impl Spec {
+    fn classes(&self) -> Result<[Class; 3]> {
+        let length = usize::try_from(self.length).ok().filter(|length| 0 < *length).unwrap_or(DEFAULT_LENGTH);
+        if LENGTH_LIMIT < length.saturating_mul(self.secret_keys.len()) {
+            return Err(config(format!("the passwords may have at most {LENGTH_LIMIT} characters in total")));
+        }
+        if SYMBOL_LIMIT < self.symbol_characters.len() {
+            return Err(config(format!("symbolCharacters may have at most {SYMBOL_LIMIT} bytes")));
+        }
+        let count = |given: Option<i64>| {
+            given
+                .map_or(Ok(length / 4), usize::try_from)
+                .map_err(|_| config("digits and symbols must not be negative"))
+        };
+        let (digits, symbols) = (count(self.digits)?, count(self.symbols)?);
+        let letters = (length.checked_sub(digits.saturating_add(symbols)))
+            .ok_or_else(|| config("number of digits and symbols must be less than total length"))?;
+        let upper = ('A'..='Z').filter(|_| !self.no_upper);
+        let characters =
+            if self.symbol_characters.is_empty() { DEFAULT_SYMBOLS } else { &self.symbol_characters };
+        Ok([
+            Class { name: "letters", pool: ('a'..='z').chain(upper).collect(), count: letters },
+            Class { name: "digits", pool: ('0'..='9').collect(), count: digits },
+            Class { name: "symbols", pool: characters.chars().collect(), count: symbols },
+        ])
+    }
+
+    fn encode(&self, password: SecretBytes) -> SecretBytes {
+        let encoding = match self.encoding.as_str() {
+            "base64" => data_encoding::BASE64,
+            "base64url" => data_encoding::BASE64URL,
+            "base32" => data_encoding::BASE32,
+            "hex" => data_encoding::HEXLOWER,
+            _ => return password,
+        };
+        encoding.encode(password.expose()).into()
+    }
+}
+
+fn draw(classes: &[Class], allow_repeat: bool, random: &dyn Random) -> Result<SecretBytes> {
+    let mut password = Zeroizing::new(Vec::with_capacity(classes.iter().map(|class| class.count).sum()));
+    for Class { name, pool, count } in classes {
+        let mut pool: Vec<char> =
+            pool.iter().copied().filter(|one| allow_repeat || !password.contains(one)).collect();
+        for _ in 0..*count {
+            if pool.is_empty() {
+                return Err(config(format!(
+                    "number of {name} exceeds available {name} and repeats are not allowed"
+                )));
+            }
+            let character = pool[below(pool.len(), random)?];
+            if !allow_repeat {
+                pool.retain(|other| *other != character);
+            }
+            // One step of a Fisher-Yates shuffle.
+            let last = password.len();
+            password.push(character);
+            password.swap(last, below(last + 1, random)?);
+        }
+    }
+    Ok(password.iter().collect::<String>().into())
+}
+
+/// A uniformly distributed number below `bound`, by rejection sampling.
+fn below(bound: usize, random: &dyn Random) -> Result<usize> {
+    loop {
+        let mut bytes = [0; size_of::<usize>()];
+        random.fill(&mut bytes).map_err(|error| ProviderError::Retryable(error.to_string()))?;
+        let number = usize::from_le_bytes(bytes);
+        if number < usize::MAX - usize::MAX % bound {
+            return Ok(number % bound);
+        }
+    }
+}

@@ -1,11 +1,11 @@
 //! A stock kube-apiserver on a stock etcd, and an OpenBao server: started for the tests, ended by their handles.
 
-use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use coffer_sim::peers::{free_port, program};
 use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 
@@ -18,6 +18,8 @@ pub(crate) struct Plane {
     pub(crate) authority_der: Vec<u8>,
     pub(crate) authority_pem: String,
     pub(crate) bao: String,
+    /// Set once the CRDs are installed.
+    pub(crate) prepared: tokio::sync::OnceCell<()>,
     processes: Mutex<Vec<Child>>,
     folder: tempfile::TempDir,
 }
@@ -43,22 +45,6 @@ pub(crate) fn plane() -> Arc<Plane> {
     plane
 }
 
-fn cache() -> PathBuf {
-    let folder = std::env::var_os("COFFER_PEERS")
-        .expect("COFFER_PEERS names the folder with the peers; `cargo xtask test` sets it");
-    PathBuf::from(folder)
-}
-
-fn program(path: &str) -> PathBuf {
-    let path = cache().join(path);
-    assert!(path.is_file(), "{} is missing: run `cargo xtask peers`", path.display());
-    path
-}
-
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
-}
-
 fn start() -> Plane {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path();
@@ -70,11 +56,12 @@ fn start() -> Plane {
         authority_der,
         authority_pem,
         bao: format!("http://127.0.0.1:{bao}"),
+        prepared: tokio::sync::OnceCell::new(),
         processes: Mutex::default(),
         folder,
     };
     plane.spawn(
-        "bin/etcd",
+        "etcd",
         &[
             "--name=e",
             &format!("--data-dir={}", plane.path("etcd")),
@@ -87,13 +74,13 @@ fn start() -> Plane {
             "--log-level=error",
         ],
     );
-    plane.wait(etcd, "bin/etcd");
+    plane.wait(etcd, "etcd");
     // OpenBao's own account of every request.
     let audit =
         format!("audit \"file\" \"count\" {{\n  options {{ file_path = {:?} }}\n}}\n", plane.path("audit"));
     std::fs::write(plane.path("bao.hcl"), audit).unwrap();
     plane.spawn(
-        "venv/bin/bao",
+        "bao",
         &[
             "server",
             "-dev",
@@ -102,13 +89,13 @@ fn start() -> Plane {
             &format!("-dev-listen-address=127.0.0.1:{bao}"),
         ],
     );
-    plane.wait(bao, "venv/bin/bao");
+    plane.wait(bao, "bao");
     // OpenBao listens on the next port too, so that the API server's is chosen after.
     let api = free_port();
     plane.server = format!("https://127.0.0.1:{api}");
     std::fs::write(plane.path("tokens.csv"), format!("{TOKEN},admin,admin,\"system:masters\"\n")).unwrap();
     plane.spawn(
-        "bin/kube-apiserver",
+        "kube-apiserver",
         &[
             &format!("--etcd-servers={etcd_url}"),
             "--bind-address=127.0.0.1",
@@ -125,7 +112,7 @@ fn start() -> Plane {
             &format!("--service-account-signing-key-file={}", plane.path("sa.key")),
         ],
     );
-    plane.wait(api, "bin/kube-apiserver");
+    plane.wait(api, "kube-apiserver");
     plane
 }
 
@@ -197,7 +184,7 @@ fn listens(port: u16) -> bool {
 }
 
 fn log_name(name: &str) -> String {
-    format!("{}.log", name.replace('/', "-"))
+    format!("{name}.log")
 }
 
 fn certificates(folder: &Path) -> (String, Vec<u8>) {

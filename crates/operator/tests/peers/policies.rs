@@ -1,8 +1,6 @@
 //! Creation, deletion and refresh policies, ownership, refusals.
 
-use std::time::{Duration, Instant};
-
-use coffer_runtime::api::SECRETS;
+use coffer_runtime::api::{CONFIG_MAPS, SECRETS};
 use serde_json::{Value as Json, json};
 
 use crate::world::{CLUSTER_STORES, EXTERNAL_SECRETS, STORES, SYNCED, World, condition, external_secret};
@@ -88,7 +86,7 @@ async fn creation_and_refresh_policies() {
     world.create(&EXTERNAL_SECRETS, "once", once).await;
     world.ready("once", SYNCED).await;
     let calls = world.reconciled("once");
-    tokio::time::sleep(Duration::from_millis(2500)).await;
+    world.pass(4).await;
     assert!(world.reconciled("once") <= calls + 1.0, "it does not wake by itself");
     world.stop().await;
 }
@@ -172,20 +170,15 @@ async fn o33_every_missing_entry_is_named() {
 async fn o29_o31_deletion_waits_for_no_store_and_writes_nothing() {
     let mut world = World::new("removal").await;
     world.start(|config| config.enable_flood_gate = false);
-    // It takes connections and never answers.
-    let hole = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let server = format!("http://{}", hole.local_addr().unwrap());
-    world.create(&SECRETS, "token", json!({"stringData": {"token": "x"}})).await;
-    let auth = json!({"tokenSecretRef": {"name": "token", "key": "token"}});
-    let vault = json!({"server": server, "path": "secret", "auth": auth});
-    world.create(&STORES, "hole", json!({"spec": {"provider": {"vault": vault}}})).await;
+    let hole = world.unresponsive_store().await;
     for index in 0..30 {
-        world
-            .create(&EXTERNAL_SECRETS, &format!("es-{index}"), external_secret("hole", "1h", &[("k", "k")]))
-            .await;
+        let mut object = external_secret("hole", "1h", &[("k", "k")]);
+        object["metadata"]["finalizers"] =
+            json!(["externalsecrets.external-secrets.io/externalsecret-cleanup"]);
+        world.create(&EXTERNAL_SECRETS, &format!("es-{index}"), object).await;
     }
-    tokio::time::sleep(Duration::from_millis(700)).await;
-    let start = Instant::now();
+    let _waiting = hole.accept().await.unwrap();
+    world.frozen = true;
     for index in 0..30 {
         world.delete(&EXTERNAL_SECRETS, &format!("es-{index}")).await;
     }
@@ -197,7 +190,7 @@ async fn o29_o31_deletion_waits_for_no_store_and_writes_nothing() {
             })
             .await;
     }
-    assert!(start.elapsed() < Duration::from_secs(4), "{:?}", start.elapsed());
+    world.frozen = false;
 
     world.fake("store", &[("k", "v")]).await;
     let mut object = external_secret("store", "1s", &[("k", "k")]);
@@ -212,7 +205,7 @@ async fn o29_o31_deletion_waits_for_no_store_and_writes_nothing() {
         })
         .await;
     world.delete(&SECRETS, "held").await;
-    tokio::time::sleep(Duration::from_millis(1500)).await;
+    world.pass(3).await;
     assert_eq!(world.get(&SECRETS, "held").await, None, "nothing is written once it is being deleted");
     world.patch(&EXTERNAL_SECRETS, "held", json!({"metadata": {"finalizers": null}})).await;
     world.stop().await;
@@ -221,46 +214,41 @@ async fn o29_o31_deletion_waits_for_no_store_and_writes_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn s19_s23_what_is_refused() {
     let mut world = World::new("refused").await;
-    world.start(|_| {});
+    world.start(|config| config.namespace.clear());
     world.fake("store", &[("k", "v")]).await;
-    // A template that only an engine could follow, and one that would mint a token.
+    // A template whose label is invalid, which the API server would quote, and one that would mint a token.
     for (name, template, text) in [
         (
-            "engine",
-            json!({"data": {"url": "{{ .k }}"}}),
-            "templates are not supported yet: spec.target.template.data[url] holds an action",
+            "label",
+            json!({"metadata": {"labels": {"a": "{{ .k }}!"}}}),
+            "Secret \"label\" is invalid: metadata.labels: Invalid value",
         ),
         (
             "token",
             json!({"type": "kubernetes.io/service-account-token", "metadata": {"annotations": {"kubernetes.io/service-account.name": "default"}}}),
-            "template.type=\"kubernetes.io/service-account-token\" with annotation \"kubernetes.io/service-account.name\" is not allowed",
+            "could not apply template: template.type=\"kubernetes.io/service-account-token\" with annotation \"kubernetes.io/service-account.name\" is not allowed",
         ),
     ] {
         let object =
             with_target(external_secret("store", "1h", &[("k", "k")]), json!({"template": template}));
         world.create(&EXTERNAL_SECRETS, name, object).await;
-        world.ready(name, &format!("False SecretSyncedError could not apply template: {text}")).await;
+        world.ready(name, "False SecretSyncedError could not update secret").await;
+        world.event(name, &format!("UpdateFailed {text}")).await;
         assert_eq!(world.get(&SECRETS, name).await, None);
     }
     // What this operator does not do is named.
-    let manifest = json!({"manifest": {"apiVersion": "v1", "kind": "ConfigMap"}});
-    let generator =
-        json!({"apiVersion": "generators.external-secrets.io/v1alpha1", "kind": "Fake", "name": "f"});
-    let mut generated = external_secret("store", "1h", &[]);
-    generated["spec"]["dataFrom"] = json!([{"sourceRef": {"generatorRef": generator}}]);
-    for (name, object, field) in [
-        (
-            "manifest",
-            with_target(external_secret("store", "1h", &[("k", "k")]), manifest),
-            "spec.target.manifest",
-        ),
-        ("generator", generated, "spec.dataFrom[0].sourceRef.generatorRef"),
-    ] {
-        world.create(&EXTERNAL_SECRETS, name, object).await;
-        let expected = format!("False SecretSyncedError {field} is not supported by this operator");
-        world.ready(name, &expected).await;
-        assert_eq!(world.get(&SECRETS, name).await, None);
-    }
+    let generator = json!({"generatorRef": {"kind": "Grafana", "name": "g"}});
+    world
+        .create(&EXTERNAL_SECRETS, "generator", json!({"spec": {"dataFrom": [{"sourceRef": generator}]}}))
+        .await;
+    let why = "unable to get generator: generatorRef has unknown kind Grafana";
+    world
+        .event(
+            "generator",
+            &format!("UpdateFailed error processing spec.dataFrom[0].sourceRef.generatorRef, err: {why}"),
+        )
+        .await;
+    assert_eq!(world.get(&SECRETS, "generator").await, None);
     // A namespaced store may not reach into another namespace.
     let auth = json!({"tokenSecretRef": {"name": "token", "namespace": "default", "key": "token"}});
     let vault = json!({"server": world.plane.bao, "path": "secret", "auth": auth});
@@ -290,5 +278,61 @@ async fn s19_s23_what_is_refused() {
         world.create(&EXTERNAL_SECRETS, name, object).await;
         world.ready(name, expected).await;
     }
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_generic_target_is_written_repaired_and_deleted() {
+    let mut world = World::new("generic").await;
+    world.start(|_| {});
+    world.fake("store", &[("k", "v")]).await;
+    let target = json!({"manifest": {"apiVersion": "v1", "kind": "ConfigMap"}, "deletionPolicy": "Delete"});
+    world
+        .create(&EXTERNAL_SECRETS, "a", with_target(external_secret("store", "1h", &[("k", "k")]), target))
+        .await;
+    world.ready("a", "True ResourceSynced secret synced").await;
+    world.event("a", "Created Created ConfigMap a").await;
+    let edited = world.patch(&CONFIG_MAPS, "a", json!({"data": {"k": "edited"}})).await;
+    let hash = &edited["metadata"]["annotations"]["reconcile.external-secrets.io/data-hash"];
+    assert_eq!(hash, "91bf3dec87055bc57b9c9edafd051023c7314b7c15724a0882143dc6");
+    world
+        .until("the repair", async || {
+            world.get(&CONFIG_MAPS, "a").await.filter(|map| map["data"]["k"] == "v")
+        })
+        .await;
+    assert_eq!(world.get(&SECRETS, "a").await, None);
+    world.delete(&EXTERNAL_SECRETS, "a").await;
+    world.until("the deletion", async || world.get(&CONFIG_MAPS, "a").await.is_none().then_some(())).await;
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn defaults_in_a_generic_target_are_no_drift_and_its_errors_hold_no_value() {
+    let mut world = World::new("defaults").await;
+    world.fake("store", &[("good", "80"), ("bad", "hunter2")]).await;
+    world.start(|config| config.enable_flood_gate = false);
+    for (name, kind) in [("good", "Service"), ("bad", "Service"), ("cluster", "Namespace")] {
+        let template = json!({"templateFrom": [{"target": "spec.ports[0]", "literal": "port: {{ .k }}"}]});
+        let target = json!({"manifest": {"apiVersion": "v1", "kind": kind}, "template": template});
+        let key = if name == "bad" { "bad" } else { "good" };
+        world
+            .create(
+                &EXTERNAL_SECRETS,
+                name,
+                with_target(external_secret("store", "1h", &[("k", key)]), target),
+            )
+            .await;
+    }
+    world.ready("good", "True ResourceSynced secret synced").await;
+    world.ready("cluster", "False ResourceSyncedError could not get target resource").await;
+    world
+        .event(
+            "bad",
+            "UpdateFailed failed to create target resource: the API server responded with 400 BadRequest",
+        )
+        .await;
+    world.until("the watch event", async || (2.0 <= world.reconciled("good")).then_some(())).await;
+    let requests = world.operator().requests.take();
+    assert!(requests.iter().all(|request| !request.starts_with("PUT")), "{requests:?}");
     world.stop().await;
 }

@@ -7,14 +7,16 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
-use coffer_operator::OperatorConfig;
 use coffer_operator::source::StoreReader;
-use coffer_providers::contract::ProviderError;
+use coffer_operator::{OperatorConfig, Options};
+use coffer_providers::contract::{Ambient, ProviderError};
 use coffer_providers::https::{Https, Tls};
 use coffer_runtime::api::{Api, ObjectKey, Preconditions, Resource, SECRETS};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::metrics::Registry;
 use coffer_runtime::random::SystemRandom;
+use coffer_sim::clock::SimClock;
+use coffer_types::time::Clock as _;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
@@ -32,8 +34,8 @@ const CRDS: Resource =
 /// The longest wait for anything.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// One test runs at a time: each has an operator for the whole cluster.
-static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+/// How far the operator's clock advances each time that a test polls.
+const TICK: Duration = Duration::from_millis(200);
 
 pub(crate) struct World {
     pub(crate) plane: Arc<Plane>,
@@ -41,7 +43,10 @@ pub(crate) struct World {
     pub(crate) namespace: String,
     bao: Https,
     operator: Option<Operator>,
-    _turn: tokio::sync::MutexGuard<'static, ()>,
+    /// The operator's clock. It advances only while the test waits for something.
+    pub(crate) clock: SimClock,
+    /// Stops the clock, to show that something waits for no timer.
+    pub(crate) frozen: bool,
 }
 
 pub(crate) struct Operator {
@@ -66,6 +71,7 @@ impl Requests {
 struct Count<S> {
     inner: S,
     requests: Requests,
+    namespace: String,
 }
 
 impl<S, B> tower::Service<http::Request<B>> for Count<S>
@@ -80,7 +86,13 @@ where
         self.inner.poll_ready(context)
     }
 
-    fn call(&mut self, request: http::Request<B>) -> Self::Future {
+    fn call(&mut self, mut request: http::Request<B>) -> Self::Future {
+        // A cluster-wide operator must not see the objects of the tests that run beside it.
+        for plural in [EXTERNAL_SECRETS.plural, STORES.plural] {
+            let scoped = format!("/v1/namespaces/{}/{plural}?", self.namespace);
+            *request.uri_mut() =
+                request.uri().to_string().replace(&format!("/v1/{plural}?"), &scoped).parse().unwrap();
+        }
         let (method, uri) = (request.method(), request.uri());
         let query = uri.query().unwrap_or_default();
         if !query.contains("watch=true") && !query.contains("limit=") && !uri.path().contains("/events") {
@@ -90,24 +102,35 @@ where
     }
 }
 
-fn client(plane: &Plane, requests: &Requests) -> kube::Client {
+pub(crate) fn client(plane: &Plane, namespace: &str, requests: &Requests) -> kube::Client {
     let mut config = kube::Config::new(plane.server.parse().unwrap());
     config.root_cert = Some(vec![plane.authority_der.clone()]);
     config.auth_info.token = Some(TOKEN.to_owned().into());
     let requests = requests.clone();
-    let count = tower::layer::layer_fn(move |inner| Count { inner, requests: requests.clone() });
+    let count = tower::layer::layer_fn(move |inner| Count {
+        inner,
+        requests: requests.clone(),
+        namespace: namespace.to_owned(),
+    });
     kube::client::ClientBuilder::try_from(config).unwrap().with_layer(&count).build()
 }
 
 impl World {
     pub(crate) async fn new(name: &str) -> Self {
-        let turn = TURN.lock().await;
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let plane = tokio::task::spawn_blocking(plane).await.unwrap();
-        let api = Api::new(client(&plane, &Requests::default()));
-        let bao = Https::new(Tls::default(), Arc::new(SystemClock::new())).unwrap();
         let namespace = format!("{name}-{}", std::process::id());
-        let world = Self { plane, api, namespace, bao, operator: None, _turn: turn };
+        let api = Api::new(client(&plane, &namespace, &Requests::default()));
+        let bao = Https::new(Tls::default(), Arc::new(SystemClock::new())).unwrap();
+        let world = Self {
+            plane,
+            api,
+            namespace,
+            bao,
+            operator: None,
+            clock: SimClock::new(SystemClock::new().now()),
+            frozen: false,
+        };
         let body = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": world.namespace}});
         let start = Instant::now();
         loop {
@@ -118,12 +141,12 @@ impl World {
                 Err(error) => assert!(
                     start.elapsed() < PATIENCE,
                     "no namespace: {error}\n{}",
-                    world.plane.log("bin/kube-apiserver")
+                    world.plane.log("kube-apiserver")
                 ),
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        world.install_crds().await;
+        world.plane.prepared.get_or_init(|| world.install_crds()).await;
         world
     }
 
@@ -147,13 +170,18 @@ impl World {
     /// Starts an operator.
     pub(crate) fn start(&mut self, change: impl FnOnce(&mut OperatorConfig)) -> &Operator {
         let requests = Requests::default();
-        let client = client(&self.plane, &requests);
+        let client = client(&self.plane, &self.namespace, &requests);
         let mut config =
-            OperatorConfig::new(client, Arc::new(SystemClock::new()), Arc::new(SystemRandom::default()));
+            OperatorConfig::new(client, Arc::new(self.clock.clone()), Arc::new(SystemRandom::default()));
         config.store_requeue_interval = Duration::from_secs(600);
+        config.namespace.clone_from(&self.namespace);
         change(&mut config);
+        let mut options = Options::default();
+        options.generic_targets = true;
+        // Requests to real servers take real time.
+        options.ambient = Some(Ambient::direct(Arc::new(SystemClock::new())));
         let (metrics, stop) = (config.metrics.clone(), CancellationToken::new());
-        let task = tokio::spawn(coffer_operator::run(config, stop.clone()));
+        let task = tokio::spawn(coffer_operator::run_with(config, options, stop.clone()));
         self.operator.insert(Operator { metrics, requests, stop, task })
     }
 
@@ -290,8 +318,56 @@ impl World {
                 return found;
             }
             assert!(start.elapsed() < PATIENCE, "waited too long for {what}");
+            if !self.frozen {
+                self.clock.advance(TICK);
+            }
             tokio::time::sleep(Duration::from_millis(30)).await;
         }
+    }
+
+    /// Lets this many seconds pass on the operator's clock.
+    pub(crate) async fn pass(&self, seconds: u64) {
+        let end = self.clock.monotonic() + Duration::from_secs(seconds);
+        self.until("the clock", || async { (end <= self.clock.monotonic()).then_some(()) }).await;
+    }
+
+    /// Waits for `count` more reconciles of an ExternalSecret with an interval of 1 s, and checks that the
+    /// interval alone caused them.
+    pub(crate) async fn refreshes(&self, name: &str, count: f64) {
+        let (before, start) = (self.reconciled(name), self.clock.monotonic());
+        self.until("the refreshes", || async { (before + count <= self.reconciled(name)).then_some(()) })
+            .await;
+        let (passes, intervals) = (self.reconciled(name) - before, self.seconds_since(start));
+        // One may have been under way and the next one due.
+        assert!(passes <= intervals + 2.0, "{passes} reconciles in {intervals} intervals");
+    }
+
+    pub(crate) fn seconds_since(&self, start: Duration) -> f64 {
+        (self.clock.monotonic() - start).as_secs_f64()
+    }
+
+    /// How many attempts a backoff of 1, 2, 4, … s has allowed since `start`.
+    pub(crate) fn backoff_steps(&self, start: Duration) -> f64 {
+        (self.seconds_since(start) + 1.0).log2().floor() + 1.0
+    }
+
+    /// Waits for an event, given as `REASON MESSAGE`.
+    pub(crate) async fn event(&self, name: &str, expected: &str) {
+        self.until(expected, || async {
+            self.events(name).await.into_iter().find(|event| event == expected)
+        })
+        .await;
+    }
+
+    /// Creates the store `hole`, whose server takes connections and never responds.
+    pub(crate) async fn unresponsive_store(&self) -> tokio::net::TcpListener {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let server = format!("http://{}", listener.local_addr().unwrap());
+        self.create(&SECRETS, "token", json!({"stringData": {"token": "x"}})).await;
+        let auth = json!({"tokenSecretRef": {"name": "token", "key": "token"}});
+        let vault = json!({"server": server, "path": "secret", "auth": auth});
+        self.create(&STORES, "hole", json!({"spec": {"provider": {"vault": vault}}})).await;
+        listener
     }
 
     /// Waits for a Secret with exactly this data.

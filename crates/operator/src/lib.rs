@@ -15,6 +15,7 @@ mod generator;
 mod hash;
 mod metrics;
 mod options;
+pub mod plan;
 mod reads;
 mod secret;
 mod shared;

@@ -145,16 +145,15 @@ impl Controller {
     }
 
     async fn maintain(&self, object: &ExternalSecret, work: &Work<ObjectKey>) -> Result<Outcome, ApiError> {
+        if !self.shared.manages(object) {
+            return Ok(Outcome::Done);
+        }
         // Only this policy has anything to clean up. For the others, the finalizer shares a request with the
         // source versions.
         if deleting_spec(object).is_some() {
             self.patch_metadata(object, None).await?;
         }
-        let outcome = if self.shared.manages(object) {
-            self.refresh(object, &work.cancelled).await?
-        } else {
-            Outcome::Done
-        };
+        let outcome = self.refresh(object, &work.cancelled).await?;
         if !work.cancelled.is_cancelled() {
             self.patch_metadata(object, None).await?;
         }
@@ -178,14 +177,19 @@ impl Controller {
     ) -> Result<(), ApiError> {
         let Some(object) = self.alive(object) else { return Ok(()) };
         let recorded = object.source_versions.as_deref();
-        let mut patch = source_versions.and_then(|wanted| versions::patch(&object.uid, recorded, wanted));
+        let annotation = source_versions.and_then(|wanted| versions::patch(&object.uid, recorded, wanted));
         if !object.finalizers.iter().any(|finalizer| finalizer == FINALIZER) {
-            let metadata = &mut patch.get_or_insert_default()["metadata"];
-            metadata["resourceVersion"] = object.resource_version.as_str().into();
-            metadata["finalizers"] =
+            let mut both = annotation.clone().unwrap_or_default();
+            both["metadata"]["resourceVersion"] = object.resource_version.as_str().into();
+            both["metadata"]["finalizers"] =
                 object.finalizers.iter().map(String::as_str).chain([FINALIZER]).collect();
+            match self.patch(&object.key, "", &both).await {
+                // The annotation alone cannot conflict. The finalizer follows at the end of the pass.
+                Err(error) if error.is_conflict() && annotation.is_some() => {}
+                result => return result,
+            }
         }
-        match patch {
+        match annotation {
             Some(patch) => self.patch(&object.key, "", &patch).await,
             None => Ok(()),
         }

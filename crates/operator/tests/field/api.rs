@@ -121,6 +121,11 @@ impl Server {
         self.state.lock().objects.get(&place(plural, namespace, name)).cloned()
     }
 
+    pub(crate) fn all(&self, plural: &str) -> Vec<Json> {
+        let state = self.state.lock();
+        state.objects.iter().filter(|(key, _)| key.0 == plural).map(|(_, object)| object.clone()).collect()
+    }
+
     pub(crate) fn count(&self, plural: &str, namespace: &str) -> usize {
         let state = self.state.lock();
         state.objects.keys().filter(|key| key.0 == plural && key.1 == namespace).count()
@@ -247,7 +252,9 @@ impl Server {
                 success(if partly { partial(object) } else { object.clone() })
             }),
             Method::POST => {
-                let name = body["metadata"]["name"].as_str().unwrap_or_default();
+                let prefix = body["metadata"]["generateName"].as_str().unwrap_or_default();
+                let generated = format!("{prefix}{:05}", state.version);
+                let name = body["metadata"]["name"].as_str().unwrap_or(&generated);
                 let place = (place.0, place.1, name.to_owned());
                 if state.objects.contains_key(&place) {
                     failure(409, "AlreadyExists", "it is there already")

@@ -122,7 +122,9 @@ impl SecretsClient for Client {
             self.clock.sleep(self.delay).await;
         }
         let value = self.remote.0.lock().values.get(&remote.key).cloned();
-        value.map(|value| Document::new(SecretBytes::from(value))).ok_or(ProviderError::NotFound)
+        let mut document = Document::new(value.ok_or(ProviderError::NotFound)?.into());
+        document.version.clone_from(&remote.version);
+        Ok(document)
     }
 
     /// A property is a member of a JSON object.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
-use coffer_operator::OperatorConfig;
+use coffer_operator::{OperatorConfig, Options};
 use coffer_providers::contract::Provider;
 use coffer_runtime::lease::Ended;
 use coffer_runtime::random::SystemRandom;
@@ -28,6 +28,7 @@ pub(crate) struct World {
     pub(crate) clock: SimClock,
     pub(crate) api: Arc<Server>,
     pub(crate) remote: Arc<Remote>,
+    pub(crate) options: Options,
 }
 
 pub(crate) struct Operator {
@@ -50,7 +51,12 @@ impl Operator {
 impl World {
     pub(crate) fn new() -> Self {
         let clock = SimClock::new("2026-01-02T03:04:05Z".parse().unwrap());
-        let world = Self { api: Server::new(clock.clone()), clock, remote: Arc::default() };
+        let world = Self {
+            api: Server::new(clock.clone()),
+            clock,
+            remote: Arc::default(),
+            options: Options::default(),
+        };
         world.namespace("ns", json!({}));
         world
     }
@@ -62,20 +68,32 @@ impl World {
         self.api.put("namespaces", "", name, json!({"metadata": {"labels": labels}}));
     }
 
+    pub(crate) fn config(&self, name: &'static str) -> OperatorConfig {
+        let random = Arc::new(SystemRandom::default());
+        let mut config = OperatorConfig::new(self.api.client(name), Arc::new(self.clock.clone()), random);
+        let remote: Arc<dyn Provider> = Arc::new(Store(self.remote.clone()));
+        config.providers = vec![remote];
+        config.store_requeue_interval = Duration::from_secs(100_000);
+        config
+    }
+
+    /// The messages of all events about an object, one per line.
+    pub(crate) fn events(&self, name: &str) -> String {
+        let events =
+            self.api.all("events").into_iter().filter(|event| event["involvedObject"]["name"] == name);
+        events.map(|event| event["message"].as_str().unwrap().to_owned() + "\n").collect()
+    }
+
     /// Starts an operator and lets it come to rest.
     pub(crate) async fn start(
         &self,
         name: &'static str,
         change: impl FnOnce(&mut OperatorConfig),
     ) -> Operator {
-        let random = Arc::new(SystemRandom::default());
-        let mut config = OperatorConfig::new(self.api.client(name), Arc::new(self.clock.clone()), random);
-        let remote: Arc<dyn Provider> = Arc::new(Store(self.remote.clone()));
-        config.providers = vec![remote];
-        config.store_requeue_interval = Duration::from_secs(100_000);
+        let mut config = self.config(name);
         change(&mut config);
         let (stop, synced) = (CancellationToken::new(), config.synced.clone());
-        let task = tokio::spawn(coffer_operator::run(config, stop.clone()));
+        let task = tokio::spawn(coffer_operator::run_with(config, self.options.clone(), stop.clone()));
         self.settle().await;
         Operator { stop, task, synced }
     }
@@ -157,6 +175,18 @@ pub(crate) fn external_secret(store: &str, interval: &str, entries: &[&str]) -> 
     json!({"spec": {
         "secretStoreRef": {"name": store, "kind": "SecretStore"}, "refreshInterval": interval, "data": data,
     }})
+}
+
+/// An ExternalSecret that runs one generator.
+pub(crate) fn generated(kind: &str, name: &str, interval: &str) -> Json {
+    let source = json!({"generatorRef": {"kind": kind, "name": name}});
+    json!({"spec": {"refreshInterval": interval, "dataFrom": [{"sourceRef": source}]}})
+}
+
+/// `object` with one field of its spec set.
+pub(crate) fn with(mut object: Json, field: &str, value: Json) -> Json {
+    object["spec"][field] = value;
+    object
 }
 
 /// `STATUS REASON` of the Ready condition, or `-`.

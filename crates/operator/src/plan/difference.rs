@@ -1,0 +1,35 @@
+//! The names of the fields in which two versions of a target differ. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value as Json;
+
+use crate::external_secret::target::{HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL};
+use crate::external_secret::versions;
+
+/// Metadata that only the operator reads.
+const BOOKKEEPING: [&str; 4] = [HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL, versions::ANNOTATION];
+
+/// Every field that was added, changed or removed.
+pub(super) fn between(old: &Json, new: &Json) -> BTreeSet<String> {
+    let (old, new) = (fields(old), fields(new));
+    old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name)).cloned().collect()
+}
+
+/// A key cannot contain a slash, so the names of other fields cannot collide with one.
+fn fields(object: &Json) -> BTreeMap<String, &Json> {
+    let mut fields = BTreeMap::new();
+    let metadata = &object["metadata"];
+    for (prefix, map) in
+        [("", &object["data"]), ("labels/", &metadata["labels"]), ("annotations/", &metadata["annotations"])]
+    {
+        let entries =
+            map.as_object().into_iter().flatten().filter(|(key, _)| !BOOKKEEPING.contains(&key.as_str()));
+        fields.extend(entries.map(|(key, value)| (format!("{prefix}{key}"), value)));
+    }
+    let others = object.as_object().into_iter().flatten();
+    let others = others
+        .filter(|(name, _)| !matches!(name.as_str(), "apiVersion" | "kind" | "metadata" | "data" | "status"));
+    fields.extend(others.map(|(name, value)| (format!("/{name}"), value)));
+    fields
+}

@@ -1,0 +1,149 @@
+//! A read-only rehearsal: what this operator would do to the target of each ExternalSecret.
+//!
+//! It reads the cluster and the stores. It changes no object, runs no generator and reports no value.
+
+mod difference;
+mod rehearse;
+
+use coffer_runtime::api::{Api, ApiError, NAMESPACES, Resource, SECRETS};
+use coffer_runtime::events;
+use coffer_runtime::informer::{Informer, Kept, Source};
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _};
+use kube::runtime::watcher::{self, Event};
+use serde::Serialize;
+use tokio_util::sync::CancellationToken;
+
+use crate::external_secret::spec::ExternalSecret;
+use crate::shared::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES, Shared};
+use crate::watches::{keep_namespace, keep_secret, keep_store};
+use crate::{OperatorConfig, Options, wire};
+
+/// What the operator would do to one target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum Verdict {
+    /// The target stays as it is.
+    Unchanged,
+    /// The target would be created or updated.
+    WouldChange,
+    /// The target would be deleted.
+    WouldBeDeleted,
+    /// It needs a provider, generator or setting that this operator does not have.
+    Unsupported,
+    /// A read or a template failed. The operator would leave the target alone and report the same error.
+    Unknown,
+}
+
+impl std::fmt::Display for Verdict {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(match self {
+            Self::Unchanged => "unchanged",
+            Self::WouldChange => "would change",
+            Self::WouldBeDeleted => "would be deleted",
+            Self::Unsupported => "unsupported",
+            Self::Unknown => "unknown",
+        })
+    }
+}
+
+/// The result for one ExternalSecret.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct Entry {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// The name of its target.
+    pub target: String,
+    /// What would happen.
+    pub verdict: Verdict,
+    /// The keys that would be added, changed or removed. Other fields appear as `labels/NAME`, `annotations/NAME`
+    /// or `/type`.
+    pub keys: Vec<String>,
+    /// The cause, or what could not be compared. May be empty.
+    pub detail: String,
+}
+
+/// The result for all ExternalSecrets.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct Report {
+    /// Sorted by namespace and name.
+    pub items: Vec<Entry>,
+}
+
+impl Report {
+    /// Whether every target stays as it is.
+    pub fn is_unchanged(&self) -> bool {
+        self.items.iter().all(|entry| entry.verdict == Verdict::Unchanged)
+    }
+}
+
+/// Rehearses the ExternalSecrets in `config.namespace`, or in all namespaces. Unlike in the operator, a namespace
+/// does not exclude ClusterSecretStores.
+///
+/// # Errors
+/// If ExternalSecrets, stores or Secrets cannot be listed.
+pub fn run(mut config: OperatorConfig, options: Options) -> BoxFuture<'static, Result<Report, ApiError>> {
+    let namespace = std::mem::take(&mut config.namespace);
+    // The stores' conditions are another operator's opinion. The rehearsal validates them itself.
+    let validate_stores = std::mem::take(&mut config.enable_flood_gate);
+    let api = Api::new(config.client.clone());
+    let (recorder, _) = events::channel("plan", api.clone(), config.clock.clone());
+    let shared = crate::share(&config, options, api, recorder);
+    async move {
+        list_all(&shared, &namespace).await?;
+        let objects = shared.caches.external_secrets.select("", |_, object| Some(object.clone()));
+        let rehearsal = rehearse::Rehearsal::new(&shared, validate_stores);
+        let entries = futures::stream::iter(0..objects.len()).map(|index| rehearsal.entry(&objects[index]));
+        let items = entries.buffered(config.concurrent.max(1)).collect().await;
+        shared.manager.close().await;
+        Ok(Report { items })
+    }
+    .boxed()
+}
+
+async fn list_all(shared: &Shared, namespace: &str) -> Result<(), ApiError> {
+    let caches = &shared.caches;
+    let keep = |object| ExternalSecret::from_wire(object, None).map(ExternalSecret::into_kept);
+    list(shared, &EXTERNAL_SECRETS, namespace, &caches.external_secrets, keep).await?;
+    list(shared, &SECRET_STORES, namespace, &caches.secret_stores, keep_store).await?;
+    // Cluster-wide permissions are needed only if a ClusterSecretStore is in use.
+    let users =
+        caches.external_secrets.select("", |_, object| object.stores().into_iter().find(|key| key.cluster));
+    if users.is_empty() {
+        return list(shared, &SECRETS, namespace, &caches.secrets, keep_secret).await;
+    }
+    list(shared, &CLUSTER_SECRET_STORES, "", &caches.cluster_stores, keep_store).await?;
+    list(shared, &NAMESPACES, "", &caches.namespaces, keep_namespace).await?;
+    list(shared, &SECRETS, "", &caches.secrets, keep_secret).await
+}
+
+/// Fills `cache` once, without retrying or watching.
+async fn list<T, const METADATA_ONLY: bool>(
+    shared: &Shared,
+    resource: &Resource,
+    namespace: &str,
+    cache: &Informer<T>,
+    keep: fn(wire::Object<METADATA_ONLY>) -> Option<Kept<T>>,
+) -> Result<(), ApiError> {
+    let Source { plural, mut events } = wire::Object::watch(shared.api.client(), resource, namespace);
+    let mut listed = Vec::new();
+    let error: ApiError = loop {
+        match events.next().await {
+            Some(Ok(Event::InitApply(object))) => listed.push(Ok(Event::Apply(keep(object)))),
+            Some(Ok(Event::InitDone)) => {
+                let source = Source { plural, events: futures::stream::iter(listed) };
+                cache.run(source, |kept| kept, |_| {}, &*shared.clock, CancellationToken::new()).await;
+                return Ok(());
+            }
+            Some(Ok(_)) => {}
+            Some(Err(watcher::Error::InitialListFailed(error))) => break error.into(),
+            Some(Err(_)) | None => break ApiError::unreachable("the list is incomplete"),
+        }
+    };
+    Err(ApiError { message: format!("cannot list {plural}: {error}"), ..error })
+}

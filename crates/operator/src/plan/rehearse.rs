@@ -1,0 +1,258 @@
+//! The rehearsal of one ExternalSecret, with the controller's own decisions.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use coffer_providers::contract::{Scope, SecretMap};
+use coffer_runtime::api::SECRETS;
+use parking_lot::Mutex;
+use serde_json::{Value as Json, json};
+use tokio::sync::OnceCell;
+
+use super::{Entry, Verdict, difference};
+use crate::external_secret::assemble::{assemble, resolve_generators};
+use crate::external_secret::generic::{self, Kinds, render::Inputs};
+use crate::external_secret::machine::{self, Ending, Snapshot, Step, Why};
+use crate::external_secret::sources::TemplateSources;
+use crate::external_secret::spec::{ExternalSecret, Spec};
+use crate::external_secret::target;
+use crate::generator::Unresolved;
+use crate::reads::WINDOW;
+use crate::secret::Secret;
+use crate::shared::Shared;
+use crate::store::StoreKey;
+
+const NOT_MANAGED: &str =
+    "this operator would ignore it; see --controller-class and --enable-cluster-store-reconciler";
+
+#[derive(Clone)]
+struct Finding {
+    verdict: Verdict,
+    keys: BTreeSet<String>,
+    detail: String,
+}
+
+fn finding(verdict: Verdict, detail: impl ToString) -> Finding {
+    Finding { verdict, keys: BTreeSet::new(), detail: detail.to_string() }
+}
+
+fn unknown(why: impl ToString) -> Finding {
+    finding(Verdict::Unknown, why)
+}
+
+fn unsupported(why: impl ToString) -> Finding {
+    finding(Verdict::Unsupported, why)
+}
+
+fn compared(keys: BTreeSet<String>, detail: &str) -> Finding {
+    let verdict = if keys.is_empty() { Verdict::Unchanged } else { Verdict::WouldChange };
+    Finding { verdict, keys, detail: detail.to_owned() }
+}
+
+type StoreCheck = Arc<OnceCell<Result<(), Finding>>>;
+
+pub(super) struct Rehearsal<'a> {
+    shared: &'a Shared,
+    validate_stores: bool,
+    stores: Mutex<HashMap<StoreKey, StoreCheck>>,
+    kinds: Kinds,
+}
+
+impl<'a> Rehearsal<'a> {
+    pub(super) fn new(shared: &'a Shared, validate_stores: bool) -> Self {
+        Self { shared, validate_stores, stores: Mutex::default(), kinds: Kinds::default() }
+    }
+
+    pub(super) async fn entry(&self, object: &ExternalSecret) -> Entry {
+        let found = self.gather(object).await.and_then(|case| case.judge());
+        let Finding { verdict, keys, detail } = found.unwrap_or_else(|finding| finding);
+        let (namespace, name) = (object.key.namespace.clone(), object.key.name.clone());
+        Entry {
+            namespace,
+            name,
+            target: object.target().name,
+            verdict,
+            keys: keys.into_iter().collect(),
+            detail,
+        }
+    }
+
+    async fn gather<'b>(&'b self, object: &'b ExternalSecret) -> Result<Case<'b>, Finding> {
+        let shared = self.shared;
+        let spec = object.spec.as_deref().map_err(unsupported)?;
+        if object.deleting {
+            let secret = shared.caches.secrets.get(&object.target());
+            let verdict = match secret.is_some_and(|secret| secret.controller == object.uid) {
+                _ if spec.target.manifest.is_some() => Verdict::Unknown,
+                true => Verdict::WouldBeDeleted,
+                false => Verdict::Unchanged,
+            };
+            return Err(finding(verdict, "the ExternalSecret is being deleted"));
+        }
+        self.check_support(object, spec).await?;
+        let data =
+            assemble(shared, object, spec, WINDOW, None).await.map_err(|failure| unknown(failure.text))?.data;
+        let sources = match &spec.target.template {
+            Some(template) => {
+                TemplateSources::load(&shared.api, &object.key.namespace, template).await.map_err(unknown)?
+            }
+            None => TemplateSources::default(),
+        };
+        let (existing, secret) = match &spec.target.manifest {
+            Some(kind) => {
+                (self.kinds.get(&shared.api, kind, &object.target()).await.map_err(unknown)?.1, None)
+            }
+            None => {
+                let secret: Option<Secret> =
+                    shared.api.get(&SECRETS, &object.target()).await.map_err(unknown)?;
+                (secret.as_ref().map(|secret| json!(secret)), secret)
+            }
+        };
+        Ok(Case { shared, object, spec, data, sources, existing, secret })
+    }
+
+    async fn check_support(&self, object: &ExternalSecret, spec: &Spec) -> Result<(), Finding> {
+        if spec.target.manifest.is_some() && !self.shared.options.generic_targets {
+            return Err(unsupported(generic::DISABLED));
+        }
+        let generators = resolve_generators(self.shared, object, spec).await;
+        let generators =
+            generators.filter(|_| self.shared.manages(object)).ok_or_else(|| unsupported(NOT_MANAGED))?;
+        match generators.into_values().find_map(Result::err) {
+            Some(error @ Unresolved::Unsupported(_)) => return Err(unsupported(error)),
+            Some(error) => return Err(unknown(error)),
+            None => {}
+        }
+        for key in object.stores() {
+            let check = self.stores.lock().entry(key.clone()).or_default().clone();
+            check.get_or_init(|| self.check_store(&key)).await.clone()?;
+        }
+        Ok(())
+    }
+
+    /// Whether the store would become ready under this operator. A missing store fails when it is read.
+    async fn check_store(&self, key: &StoreKey) -> Result<(), Finding> {
+        let Some(store) = self.shared.store(key) else { return Ok(()) };
+        let (provider, spec) = self.shared.manager.provider(&store).map_err(unsupported)?;
+        let scope = Scope { cluster: key.cluster, store: key.name.clone(), namespace: key.namespace.clone() };
+        provider.check(&spec, &scope).map_err(|error| unsupported(format!("{key}: {error}")))?;
+        if self.validate_stores && !provider.is_referent(&spec, &scope) {
+            let validated =
+                async { self.shared.manager.connect(&store, "", false).await?.client.validate().await };
+            validated.await.map_err(|error| unknown(format!("{key}: {error}")))?;
+        }
+        Ok(())
+    }
+}
+
+/// Everything that was read for one ExternalSecret.
+struct Case<'a> {
+    shared: &'a Shared,
+    object: &'a ExternalSecret,
+    spec: &'a Spec,
+    /// Without generated values.
+    data: SecretMap,
+    sources: TemplateSources,
+    existing: Option<Json>,
+    /// `existing`, unless the target is generic.
+    secret: Option<Secret>,
+}
+
+impl Case<'_> {
+    fn judge(&self) -> Result<Finding, Finding> {
+        let (target, exists) = (&self.spec.target, self.existing.is_some());
+        if let Some(template) = &target.template {
+            template
+                .check(target.manifest.as_ref().is_none_or(|kind| kind.is_secret()))
+                .map_err(unsupported)?;
+            template.check_syntax(&self.shared.engine, &self.sources).map_err(unknown)?;
+        }
+        let out_of_date = self.is_out_of_date();
+        if !out_of_date && !self.spec.is_periodic() {
+            return Ok(finding(
+                Verdict::Unchanged,
+                "not compared: it is synced and does not refresh periodically",
+            ));
+        }
+        let is_empty = self.data.is_empty() && !self.spec.has_generators();
+        match machine::fetched(is_empty, target.deletion, target.creation, exists) {
+            Step::Leave(Ending::DeletionRefused) => {
+                Err(unknown("deletionPolicy=Delete needs creationPolicy=Owner"))
+            }
+            Step::Leave(Ending::Retained) if exists => {
+                Ok(finding(Verdict::Unchanged, "retained: the store returned no values"))
+            }
+            Step::Delete if exists => Ok(finding(Verdict::WouldBeDeleted, "the store returned no values")),
+            Step::Leave(_) | Step::Delete => Ok(finding(Verdict::Unchanged, "")),
+            Step::Write { .. } if target.immutable && self.secret.is_some() => {
+                Ok(finding(Verdict::Unchanged, "immutable"))
+            }
+            Step::Write { .. } if self.spec.has_generators() => self.judge_generated(out_of_date || !exists),
+            Step::Write { .. } => self.compare(),
+        }
+    }
+
+    /// Whether the operator would refresh at once, for a reason other than the interval.
+    fn is_out_of_date(&self) -> bool {
+        let current = self.object.current();
+        let snapshot = Snapshot::new(self.spec, &self.object.status, &current, self.shared.clock.now());
+        let intact = match &self.secret {
+            Some(secret) => target::is_intact(secret, None),
+            None => self.existing.as_ref().is_some_and(|existing| generic::is_intact(existing, None)),
+        };
+        machine::observe(&snapshot).is_some_and(|why| why != Why::Due)
+            || (self.spec.target.creation.repairs_drift() && !intact)
+    }
+
+    fn judge_generated(&self, out_of_date: bool) -> Result<Finding, Finding> {
+        let Some(existing) = self.existing.as_ref().filter(|_| !out_of_date) else {
+            return Ok(finding(
+                Verdict::WouldChange,
+                "its generator would run, because the target is missing or out of date",
+            ));
+        };
+        if self.spec.target.template.is_some() || self.secret.is_none() {
+            return Ok(finding(
+                Verdict::Unchanged,
+                "not compared: it is rendered from a generator at each refresh",
+            ));
+        }
+        let mut keys = difference::between(existing, &self.wanted()?);
+        keys.retain(|key| self.data.contains_key(key));
+        Ok(compared(keys, "generated keys are not compared: they change at each refresh"))
+    }
+
+    fn compare(&self) -> Result<Finding, Finding> {
+        let wanted = self.wanted()?;
+        let Some(existing) = &self.existing else {
+            let keys = difference::between(&Json::Null, &wanted);
+            return Ok(Finding { keys, ..finding(Verdict::WouldChange, "it would be created") });
+        };
+        let keys = difference::between(existing, &wanted);
+        if keys.is_empty() {
+            return Ok(compared(keys, ""));
+        }
+        // Functions such as htpasswd give another result every time, under any operator.
+        let random = difference::between(&wanted, &self.wanted()?);
+        let names: Vec<&str> = random.iter().map(String::as_str).collect();
+        let note = format!("the template renders a new value at each refresh: {}", names.join(", "));
+        Ok(compared(keys, if random.is_empty() { "" } else { &note }))
+    }
+
+    fn wanted(&self) -> Result<Json, Finding> {
+        let Self { object, spec, data, sources, .. } = self;
+        let engine = &self.shared.engine;
+        if let Some(kind) = &spec.target.manifest {
+            return Inputs { owner: object, spec, kind, data, sources, engine }
+                .build(self.existing.as_ref())
+                .map_err(unknown);
+        }
+        let content = target::content(object, spec, data.clone(), sources, engine).map_err(unknown)?;
+        let wanted = target::build(object, spec, content, self.secret.as_ref());
+        let wanted = wanted.map_err(|refusal| unknown(refusal.into_text()))?;
+        if self.shared.settings.refuse_foreign_keys && !wanted.dropped.is_empty() {
+            return Err(unsupported("--refuse-foreign-keys rejects the existing Secret"));
+        }
+        Ok(json!(wanted.secret))
+    }
+}

@@ -1,0 +1,133 @@
+//! `generatorRef`, ClusterGenerator and GeneratorState.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use coffer_providers::contract::{Generated, Generator, ProviderContext, ProviderError};
+use parking_lot::Mutex;
+use serde_json::{Value as Json, json};
+
+use crate::world::{ES, World, generated, ready, seconds, shown, with};
+
+const STATES: &str = "generatorstates";
+
+/// Issues numbered tokens that have to be revoked.
+#[derive(Default)]
+pub(crate) struct Tokens(pub(crate) Mutex<Ledger>);
+
+#[derive(Default)]
+pub(crate) struct Ledger {
+    pub(crate) issued: u64,
+    live: Vec<u64>,
+    cannot_revoke: bool,
+}
+
+impl Tokens {
+    /// Registers the kind Token, with one generator named `t`.
+    pub(crate) fn install(world: &mut World) -> Arc<Self> {
+        let tokens = Arc::new(Self::default());
+        world.options.generators.push(tokens.clone());
+        world.api.put("tokens", "ns", "t", json!({"spec": {}}));
+        tokens
+    }
+}
+
+#[async_trait]
+impl Generator for Tokens {
+    fn kind(&self) -> &'static str {
+        "Token"
+    }
+
+    async fn generate(&self, _: &Json, _: &ProviderContext) -> Result<Generated, ProviderError> {
+        let mut ledger = self.0.lock();
+        ledger.issued += 1;
+        let id = ledger.issued;
+        ledger.live.push(id);
+        Ok(Generated { data: [("token".to_owned(), id.to_string().into())].into(), state: Some(json!(id)) })
+    }
+
+    async fn cleanup(&self, _: &Json, state: &Json, _: &ProviderContext) -> Result<(), ProviderError> {
+        let mut ledger = self.0.lock();
+        if ledger.cannot_revoke {
+            return Err(ProviderError::Retryable("unavailable".to_owned()));
+        }
+        ledger.live.retain(|id| state != id);
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn references_resolve_by_kind_namespace_and_class_without_the_state_crd() {
+    let world = World::new();
+    world.api.install(STATES, false);
+    let spec = json!({"data": {"k": "v"}});
+    world.api.put("fakes", "ns", "own", json!({"spec": spec}));
+    world.api.put("fakes", "other", "elsewhere", json!({"spec": spec}));
+    world.api.put("fakes", "ns", "class", json!({"spec": {"controller": "other"}}));
+    for (name, kind) in [("cluster", "Fake"), ("mismatch", "UUID")] {
+        world.api.put(
+            "clustergenerators",
+            "",
+            name,
+            json!({"spec": {"kind": kind, "generator": {"fakeSpec": spec}}}),
+        );
+    }
+    let operator = world.start("operator", |_| {}).await;
+    for (kind, name, data, event) in [
+        ("Fake", "own", "K=v", "secret created"),
+        ("ClusterGenerator", "cluster", "K=v", "secret created"),
+        ("Fake", "elsewhere", "-", "Fake.generators.external-secrets.io \"elsewhere\" not found"),
+        (
+            "ClusterGenerator",
+            "mismatch",
+            "-",
+            "invalid ClusterGenerator: when kind is UUID, UUIDSpec must be set",
+        ),
+        ("Fake", "class", "-", ""),
+    ] {
+        let mut object = generated(kind, name, "1h");
+        object["spec"]["dataFrom"][0]["rewrite"] = json!([{"transform": {"template": "{{ upper .value }}"}}]);
+        world.api.put(ES, "ns", name, object);
+        world.settle().await;
+        assert_eq!(shown(world.secret(name)), data, "{name}");
+        assert!(world.events(name).contains(event), "{}", world.events(name));
+    }
+    assert_eq!(ready(&world.api.get(ES, "ns", "class").unwrap()), "- -");
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn each_interval_generates_once_and_old_credentials_are_revoked_after_the_grace_period() {
+    let mut world = World::new();
+    let tokens = Tokens::install(&mut world);
+    world.api.put("tokens", "default", "t", json!({"spec": {}}));
+    world.api.put(ES, "default", "my-es", generated("Token", "t", "10m"));
+    let operator = world.start("operator", |_| {}).await;
+    let metadata = &world.api.all(STATES)[0]["metadata"];
+    let owner_key = &metadata["labels"]["generators.external-secrets.io/owner-key"];
+    assert_eq!(owner_key, "9915f96d753b27b8e9efddd3a0d8653f0950199e3e1da6e83e967b73");
+    assert_eq!(metadata["generateName"], "gen-externalsecret-my-es-");
+    world.pass(seconds(1200 + 119)).await;
+    assert_eq!(tokens.0.lock().live, [1, 2, 3]);
+    world.pass(seconds(2)).await;
+    assert_eq!(tokens.0.lock().live, [2, 3]);
+    world.api.delete_namespace("default");
+    world.settle().await;
+    assert_eq!((tokens.0.lock().live.len(), world.api.all(STATES).len()), (0, 0));
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn an_unused_credential_is_revoked_even_if_the_first_attempt_fails() {
+    let mut world = World::new();
+    let tokens = Tokens::install(&mut world);
+    tokens.0.lock().cannot_revoke = true;
+    let target = json!({"template": {"data": {"k": "{{ .absent }}"}}});
+    world.api.put(ES, "ns", "es", with(generated("Token", "t", "1h"), "target", target));
+    let operator = world.start("operator", |_| {}).await;
+    assert_eq!((tokens.0.lock().live.len(), world.api.all(STATES).len()), (1, 1));
+    tokens.0.lock().cannot_revoke = false;
+    world.pass(seconds(10)).await;
+    assert_eq!((tokens.0.lock().live.len(), world.api.all(STATES).len()), (0, 0));
+    operator.end().await;
+}

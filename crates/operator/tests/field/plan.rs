@@ -1,0 +1,81 @@
+//! The read-only rehearsal.
+
+use coffer_operator::plan;
+use http::Method;
+use serde_json::json;
+
+use crate::generators::Tokens;
+use crate::world::{ES, STORES, World, encode, external_secret, generated, with};
+
+#[tokio::test]
+async fn a_plan_names_every_difference_but_writes_nothing_and_shows_no_value() {
+    let mut world = World::new();
+    let tokens = Tokens::install(&mut world);
+    world.store("s", json!({}));
+    for key in ["same", "rotated", "gone"] {
+        world.remote.set(key, r#"{"p":"hunter2"}"#);
+    }
+    let reading = |key: &str| external_secret("s", "1h", &["a=same#p", &format!("k={key}#p")]);
+    let template =
+        json!({"template": {"data": {"url": "db://{{ .k }}"}, "metadata": {"labels": {"l": "{{ .k }}"}}}});
+    for (name, object) in [
+        ("same", reading("same")),
+        ("rotated", reading("rotated")),
+        ("templated", with(reading("rotated"), "target", template)),
+        ("once", with(reading("rotated"), "refreshPolicy", json!("CreatedOnce"))),
+        ("failing", reading("gone")),
+        (
+            "deleted",
+            with(external_secret("s", "1h", &["k=gone#p"]), "target", json!({"deletionPolicy": "Delete"})),
+        ),
+        ("generated", generated("Token", "t", "1h")),
+        ("regenerated", generated("Token", "t", "1h")),
+    ] {
+        world.api.put(ES, "ns", name, object);
+    }
+    world.start("operator", |_| {}).await.end().await;
+    let run = async || plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+    assert!(run().await.is_unchanged());
+
+    world.remote.set("rotated", r#"{"p":"hunter3"}"#);
+    world.remote.set("gone", "{}");
+    world.api.edit(ES, "ns", "regenerated", |object| object["metadata"]["labels"] = json!({"edited": "yes"}));
+    world.api.put(STORES, "ns", "other", json!({"spec": {"provider": {"akeyless": {}}}}));
+    world.api.put(ES, "ns", "provider", external_secret("other", "1h", &["k=k"]));
+    world.api.put(ES, "ns", "kind", generated("Grafana", "g", "1h"));
+    world.api.put(ES, "ns", "new", reading("same"));
+    let report = run().await;
+    let lines: Vec<String> = report
+        .items
+        .iter()
+        .map(|entry| format!("{}: {} [{}]", entry.name, entry.verdict, entry.keys.join(" ")))
+        .collect();
+    let expected = [
+        "deleted: would be deleted []",
+        "failing: unknown []",
+        "generated: unchanged []",
+        "kind: unsupported []",
+        "new: would change [a k]",
+        "once: unchanged []",
+        "provider: unsupported []",
+        "regenerated: would change []",
+        "rotated: would change [k]",
+        "same: unchanged []",
+        "templated: would change [labels/l url]",
+    ];
+    assert_eq!(lines, expected);
+    assert!(!report.is_unchanged());
+    let text = json!(report).to_string();
+    assert!(!text.contains("hunter") && !text.contains(&encode("hunter")), "{text}");
+    world.settle().await;
+    assert!(world.api.take().iter().all(|seen| seen.client != "plan" || seen.method == Method::GET));
+    assert_eq!(tokens.0.lock().issued, 2, "only the operator ran a generator");
+}
+
+#[tokio::test]
+async fn a_plan_fails_if_it_cannot_list() {
+    let world = World::new();
+    world.api.install(ES, false);
+    let error = plan::run(world.config("plan"), world.options.clone()).await.unwrap_err();
+    assert!(error.message.starts_with("cannot list externalsecrets: "), "{error}");
+}

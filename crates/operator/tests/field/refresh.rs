@@ -1,0 +1,60 @@
+//! When a refresh runs and what it costs.
+
+use serde_json::json;
+
+use crate::world::{ES, World, external_secret, seconds, shown, with};
+
+fn requests(world: &World) -> Vec<String> {
+    let seen = world.api.take().into_iter().filter(|seen| seen.place.0 != "events");
+    seen.map(|seen| format!("{} {}", seen.method, seen.place.0)).collect()
+}
+
+#[tokio::test]
+async fn a_first_sync_takes_three_requests_and_each_interval_one() {
+    let world = World::new();
+    world.remote.set("k", "v");
+    world.store("s", json!({}));
+    let operator = world.start("operator", |_| {}).await;
+    world.api.take();
+    let target = json!({"template": {"data": {"k": "{{ .k | upper }}"}}});
+    world.api.put(ES, "ns", "es", with(external_secret("s", "10s", &["k=k@7"]), "target", target));
+    world.settle().await;
+    assert_eq!(requests(&world), ["POST secrets", "PATCH externalsecrets", "PATCH externalsecrets"]);
+    world.pass(seconds(65)).await;
+    assert_eq!(requests(&world), ["PATCH externalsecrets"; 6]);
+    assert_eq!(world.remote.calls(), 7);
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_due_refresh_waits_for_its_sync_window() {
+    let world = World::new();
+    world.remote.set("k", "old");
+    world.store("s", json!({}));
+    // The clock starts at 03:04:05.
+    let windows = json!({"kind": "allow", "windows": [{"schedule": "10 3 * * *", "duration": "1s"}]});
+    world.api.put(ES, "ns", "es", with(external_secret("s", "1m", &["k=k"]), "syncWindows", windows));
+    let operator = world.start("operator", |_| {}).await;
+    world.remote.set("k", "new");
+    world.pass(seconds(354)).await;
+    assert_eq!(shown(world.secret("es")), "k=old");
+    world.pass(seconds(2)).await;
+    assert_eq!(shown(world.secret("es")), "k=new");
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_renamed_target_is_deleted_only_after_its_successor_exists() {
+    let world = World::new();
+    world.remote.set("k", "v");
+    world.store("s", json!({}));
+    world.api.put(ES, "ns", "es", external_secret("s", "1h", &["k=k"]));
+    let operator = world.start("operator", |_| {}).await;
+    for (text, expected) in [("{{ .absent }}", ["k=v", "-"]), ("{{ .k }}", ["-", "k=v"])] {
+        let target = json!({"name": "new", "template": {"data": {"k": text}}});
+        world.api.edit(ES, "ns", "es", |object| object["spec"]["target"] = target);
+        world.settle().await;
+        assert_eq!(["es", "new"].map(|name| shown(world.secret(name))), expected);
+    }
+    operator.end().await;
+}

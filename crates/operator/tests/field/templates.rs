@@ -1,0 +1,186 @@
+//! Templates applied to Secrets and generic targets.
+
+use std::sync::Arc;
+
+use coffer_operator::{TemplateSources, render_external_secret};
+use coffer_runtime::random::SystemRandom;
+use coffer_template::Engine;
+use serde_json::{Value as Json, json};
+
+use crate::world::{ES, World, data, encode, external_secret, ready, seconds, shown, with};
+
+fn render(target: &Json) -> Result<Json, String> {
+    let mut sources = TemplateSources::default();
+    let texts =
+        json!({"a": "map {{ .user }}", "b": "map", "pairs": "{{ .user }}: 0x1F", "inject": "{{ .inject }}"});
+    sources.add(&json!({"kind": "ConfigMap", "metadata": {"name": "t"}, "data": texts}))?;
+    let texts = json!({"b": encode("secret"), "broken": encode(r#"{{ index "hunter2" 99 }}"#)});
+    sources.add(&json!({"kind": "Secret", "metadata": {"name": "t"}, "data": texts}))?;
+    let fetched = [("user", "app"), ("password", "hunter2"), ("inject", "{{ .password }}")];
+    let fetched = fetched.map(|(key, value)| (key.to_owned(), value.to_owned().into())).into();
+    let engine = Engine::new(Arc::new(World::new().clock), Arc::new(SystemRandom::default()));
+    let manifest = json!({"metadata": {"name": "es", "labels": {"own": "x"}}, "spec": {"target": target}});
+    render_external_secret(&manifest, &fetched, &sources, &engine)
+}
+
+fn items(keys: &[&str]) -> Json {
+    json!({"name": "t", "items": keys.iter().map(|key| json!({"key": key})).collect::<Json>()})
+}
+
+#[test]
+fn later_parts_of_a_template_overwrite_earlier_ones() {
+    let pairs = json!({"name": "t", "items": [{"key": "pairs", "templateAs": "KeysAndValues"}]});
+    let cases = [
+        (json!({"data": null}), "inject={{ .password }} password=hunter2 user=app"),
+        (json!({"data": {"url": "{{ .user }}:{{ .password }}"}}), "url=app:hunter2"),
+        (json!({"data": {"inject": "x"}, "mergePolicy": "Merge"}), "inject=x password=hunter2 user=app"),
+        (
+            json!({"templateFrom": [{"configMap": items(&["a", "b"]), "secret": items(&["b"])}]}),
+            "a=map app b=secret",
+        ),
+        (
+            json!({"templateFrom": [{"secret": items(&["b"]), "literal": "b: 1\nc: 2"}], "data": {"c": "3"}}),
+            "b=1 c=3",
+        ),
+        (json!({"templateFrom": [{"configMap": pairs}]}), "app=31"),
+        (json!({"templateFrom": [{"literal": "a: YmFy", "valuesDecodingStrategy": "Base64"}]}), "a=bar"),
+    ];
+    for (template, expected) in cases {
+        assert_eq!(
+            shown(Some(data(&render(&json!({"template": template})).unwrap()))),
+            expected,
+            "{template}"
+        );
+    }
+}
+
+#[test]
+fn a_template_replaces_the_copied_metadata() {
+    assert_eq!(render(&json!({})).unwrap()["metadata"]["labels"], json!({"own": "x"}));
+    let secret = render(&json!({"template": {
+        "type": "kubernetes.io/service-account-token",
+        "metadata": {"labels": {"a": "{{ .user }}"}, "finalizers": ["example.com/keep"]},
+        "templateFrom": [{"target": "LABELS", "literal": "a: lost\nb: kept"}],
+    }}));
+    let metadata =
+        json!({"name": "es", "labels": {"a": "app", "b": "kept"}, "finalizers": ["example.com/keep"]});
+    assert_eq!(secret.unwrap()["metadata"], metadata);
+}
+
+#[test]
+fn template_errors_are_esos_and_contain_no_value() {
+    let large = r#"{{ repeat 900000 "x" }}"#;
+    let cases = [
+        (
+            json!({"data": {"foo": "{{ .unknown }}"}}),
+            "could not execute template: could not execute template: unable to execute template at key foo: \
+             unable to execute template at key foo: template: foo:1:3: executing \"foo\" at <.unknown>: \
+             map has no entry for key \"unknown\"",
+        ),
+        (
+            json!({"templateFrom": [{"configMap": items(&["x"])}]}),
+            "templateFrom data: error in configmap t: missing key x",
+        ),
+        (
+            json!({"templateFrom": [{"secret": items(&["broken"])}]}),
+            "unable to execute template at key broken",
+        ),
+        (
+            json!({"templateFrom": [{"literal": "{{ .password }}"}]}),
+            "could not unmarshal template to 'map[string][]byte'",
+        ),
+        (
+            json!({"templateFrom": [{"literal": "x", "target": "type"}]}),
+            "is not allowed when targeting a Secret",
+        ),
+        (json!({"engineVersion": "v1"}), "unsupported template engine version: v1"),
+        (
+            json!({"data": {"a": large, "b": large, "c": large, "d": large}}),
+            "renders more than 3145728 bytes",
+        ),
+    ];
+    for (template, expected) in cases {
+        let error = render(&json!({"template": template})).unwrap_err();
+        assert!(error.contains(expected) && !error.contains("hunter2"), "{error}");
+    }
+}
+
+#[test]
+fn templates_write_to_paths_of_a_generic_target() {
+    let generic = |from: Json| {
+        render(
+            &json!({"manifest": {"apiVersion": "example.com/v1", "kind": "App"}, "template": {"templateFrom": from}}),
+        )
+    };
+    let object = generic(json!([
+        {"target": "spec", "literal": "db: {port: 5432}"},
+        {"target": "spec.db", "literal": "user: {{ .user }}"},
+        {"target": "spec.hosts[1].name", "configMap": items(&["a"])},
+        {"target": "spec", "configMap": items(&["inject"])},
+        {"target": "metadata", "literal": "name: other"},
+    ]));
+    let spec = json!({"db": {"port": 5432, "user": "app"}, "hosts": [null, {"name": "map app"}], "inject": "{{ .password }}"});
+    assert_eq!(
+        object,
+        Ok(json!({"apiVersion": "example.com/v1", "kind": "App", "metadata": {"name": "es"}, "spec": spec}))
+    );
+    for (path, expected) in [
+        ("spec..a", "empty segment"),
+        ("a[1]b", "expected '[' near \"b\""),
+        ("a[1", "unterminated '['"),
+        ("a[x]", "bad index \"x\""),
+        ("a[-1]", "negative index -1"),
+        ("a[10001]", "index 10001 exceeds maximum (10000)"),
+        ("[0]", "path must start with a key"),
+        ("spec[0]", "expected array at index 0 but found map[string]interface {}"),
+        ("metadata", "expected map at key \"name\" but found string"),
+        (&["a"; 33].join("."), "more than 32 levels"),
+    ] {
+        let error = generic(json!([{"target": path, "literal": "x"}])).unwrap_err();
+        assert!(error.ends_with(expected), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn an_edited_template_source_is_rendered_at_once_and_a_broken_one_changes_nothing() {
+    let mut world = World::new();
+    (world.options.template_left_delimiter, world.options.template_right_delimiter) =
+        ("<<".into(), ">>".into());
+    world.remote.set("k", "v");
+    world.store("s", json!({}));
+    let target = json!({"template": {"templateFrom": [{"configMap": items(&["a"])}]}});
+    let object = with(external_secret("s", "1h", &["k=k"]), "target", target);
+    world.api.put(ES, "ns", "once", with(object.clone(), "refreshPolicy", json!("CreatedOnce")));
+    world.api.put(ES, "ns", "es", object);
+    let operator = world.start("operator", |_| {}).await;
+    world.pass(seconds(10)).await;
+    assert!(world.events("es").contains("configmaps \"t\" not found"));
+    for (text, expected, condition) in [
+        ("1<< .k >>", "a=1v", "True SecretSynced"),
+        ("2<< .k >>", "a=2v", "True SecretSynced"),
+        ("<< .absent >>", "a=2v", "False SecretSyncedError"),
+        ("2<< .k >>", "a=2v", "True SecretSynced"),
+    ] {
+        world.pass(seconds(10)).await;
+        world.api.put("configmaps", "ns", "t", json!({"data": {"a": text}}));
+        world.settle().await;
+        assert_eq!(shown(world.secret("es")), expected);
+        assert_eq!(ready(&world.api.get(ES, "ns", "es").unwrap()), condition);
+        assert_eq!(shown(world.secret("once")), "a=1v");
+    }
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn generic_targets_are_disabled_by_default() {
+    let world = World::new();
+    let target = json!({"manifest": {"apiVersion": "v1", "kind": "ConfigMap"}});
+    world.api.put(ES, "ns", "es", with(external_secret("s", "1h", &["k=k"]), "target", target));
+    let operator = world.start("operator", |_| {}).await;
+    assert_eq!(
+        world.events("es"),
+        "generic targets are disabled. Enable with --unsafe-allow-generic-targets flag\n"
+    );
+    assert_eq!(ready(&world.api.get(ES, "ns", "es").unwrap()), "False SecretSyncedError");
+    operator.end().await;
+}

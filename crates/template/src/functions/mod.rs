@@ -5,6 +5,7 @@
 
 mod builtin;
 mod case;
+mod crypto;
 mod dates;
 mod decimal;
 mod dicts;
@@ -14,6 +15,7 @@ mod lists;
 mod numbers;
 mod paths;
 mod patterns;
+mod pki;
 mod random;
 mod strings;
 mod versions;
@@ -31,6 +33,7 @@ use crate::value::{IntType, Value};
 const TABLES: &[&[Function]] = &[
     builtin::FUNCTIONS,
     case::FUNCTIONS,
+    crypto::FUNCTIONS,
     dates::FUNCTIONS,
     decimal::FUNCTIONS,
     dicts::FUNCTIONS,
@@ -40,6 +43,7 @@ const TABLES: &[&[Function]] = &[
     numbers::FUNCTIONS,
     paths::FUNCTIONS,
     patterns::FUNCTIONS,
+    pki::FUNCTIONS,
     random::FUNCTIONS,
     strings::FUNCTIONS,
     versions::FUNCTIONS,

@@ -1,0 +1,143 @@
+//! Hashes, password hashes and AES.
+
+use aws_lc_rs::cipher::{
+    AES_256, DecryptionContext, EncryptionContext, PaddedBlockDecryptingKey, PaddedBlockEncryptingKey,
+    UnboundCipherKey,
+};
+use aws_lc_rs::digest::{self, SHA1_FOR_LEGACY_USE_ONLY as SHA1, SHA256, SHA512};
+use aws_lc_rs::error::Unspecified;
+use aws_lc_rs::hmac;
+
+use super::Type::{Str, Uint32};
+use super::encoding::{from_base64, to_base64};
+use super::{Function, Outcome, function, random, variadic};
+use crate::context::Context;
+use crate::value::Value;
+
+/// Prices in steps: one render may compute about 50 bcrypt hashes or 10 derived passwords.
+const BCRYPT_STEPS: usize = 95_000;
+const SCRYPT_STEPS: usize = 475_000;
+
+pub(super) const FUNCTIONS: &[Function] = &[
+    function("sha1sum", &[Str], |c, a| sum(c, &SHA1, a[0])),
+    function("sha256sum", &[Str], |c, a| sum(c, &SHA256, a[0])),
+    function("sha512sum", &[Str], |c, a| sum(c, &SHA512, a[0])),
+    function("adler32sum", &[Str], |c, a| c.string(adler2::adler32_slice(a[0].bytes()).to_string())),
+    function("bcrypt", &[Str], |c, a| bcrypt(c, a[0].bytes())),
+    // External Secrets 0.16 takes two arguments; later versions add the algorithm.
+    variadic("htpasswd", &[Str, Str], Str, htpasswd),
+    function("encryptAES", &[Str, Str], encrypt),
+    function("decryptAES", &[Str, Str], decrypt),
+    function("derivePassword", &[Uint32, Str, Str, Str, Str], derive_password),
+];
+
+fn sum<'a>(context: &'a Context<'a>, algorithm: &'static digest::Algorithm, text: Value<'a>) -> Outcome<'a> {
+    context.string(data_encoding::HEXLOWER.encode(digest::digest(algorithm, text.bytes()).as_ref()))
+}
+
+fn bcrypt<'a>(context: &'a Context<'a>, password: &[u8]) -> Outcome<'a> {
+    if 72 < password.len() {
+        return Ok(Value::Str(
+            b"failed to encrypt string with bcrypt: bcrypt: password length exceeds 72 bytes",
+        ));
+    }
+    context.spend(BCRYPT_STEPS)?;
+    let hash = bcrypt::hash_with_salt(password, 10, random::bytes(context)?).map_err(|_| "bcrypt failed")?;
+    context.string(hash.format_for_version(bcrypt::Version::TwoA))
+}
+
+fn htpasswd<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
+    let (user, password) = (arguments[0].bytes(), arguments[1].bytes());
+    context.string(match arguments[2..] {
+        [_, _, ..] => return Err("too many arguments".into()),
+        _ if user.contains(&b':') => [b"invalid username: ", user].concat(),
+        [Value::Str(b"sha")] => {
+            [user, b":{SHA}", to_base64(digest::digest(&SHA1, password).as_ref()).as_bytes()].concat()
+        }
+        _ => [user, b":", bcrypt(context, password)?.bytes()].concat(),
+    })
+}
+
+/// sprig uses the password itself as the key, cut or padded with zeros.
+fn aes_key(password: Value<'_>) -> Result<UnboundCipherKey, Unspecified> {
+    let key: [u8; 32] = std::array::from_fn(|at| password.bytes().get(at).copied().unwrap_or(0));
+    UnboundCipherKey::new(&AES_256, &key)
+}
+
+fn encrypt<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
+    let mut buffer = arguments[1].bytes().to_vec();
+    if buffer.is_empty() {
+        return Ok(Value::EMPTY);
+    }
+    let iv: [u8; 16] = random::bytes(context)?;
+    aes_key(arguments[0])
+        .and_then(PaddedBlockEncryptingKey::cbc_pkcs7)
+        .and_then(|key| key.less_safe_encrypt(&mut buffer, EncryptionContext::Iv128(iv.into())))
+        .map_err(|_| "encryption failed")?;
+    context.string(to_base64(&[&iv[..], &buffer].concat()))
+}
+
+fn decrypt<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
+    const FAILED: &str = "the password is wrong or the ciphertext is damaged";
+    if arguments[1].bytes().is_empty() {
+        return Ok(Value::EMPTY);
+    }
+    let mut buffer = from_base64(arguments[1].bytes()).ok_or("illegal base64 data")?;
+    let (iv, blocks) =
+        buffer.split_first_chunk_mut::<16>().filter(|(_, blocks)| !blocks.is_empty()).ok_or(FAILED)?;
+    let length = aes_key(arguments[0])
+        .and_then(PaddedBlockDecryptingKey::cbc_pkcs7)
+        .and_then(|key| key.decrypt(blocks, DecryptionContext::Iv128((*iv).into())))
+        .map_err(|_| FAILED)?
+        .len();
+    Ok(Value::Str(&context.keep(buffer)?[16..16 + length]))
+}
+
+/// The Master Password algorithm. Its specification fixes the shapes and alphabets.
+fn derive_password<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
+    let [kind, password, user, site] = [1, 2, 3, 4].map(|at| arguments[at].bytes());
+    let Some(shapes) = shapes(kind) else {
+        return context.string([b"cannot find password template ", kind].concat());
+    };
+    context.spend(SCRYPT_STEPS)?;
+    let scoped =
+        |name: &[u8]| [&b"com.lyndir.masterpassword"[..], &(name.len() as u32).to_be_bytes(), name].concat();
+    let mut key = vec![0; 64];
+    let cost = scrypt::Params::new(15, 8, 2).map_err(|_| "scrypt failed")?;
+    scrypt::scrypt(password, &scoped(user), &cost, &mut key).map_err(|_| "scrypt failed")?;
+    let message = [&scoped(site)[..], &(arguments[0].int() as u32).to_be_bytes()].concat();
+    let seed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, context.keep(key)?), &message);
+    let shape = shapes.split(' ').cycle().nth(seed.as_ref()[0].into()).unwrap_or_default();
+    let characters = shape.bytes().map(alphabet).zip(&seed.as_ref()[1..]);
+    context.string(characters.map(|(set, pick)| set[usize::from(*pick) % set.len()]).collect::<Vec<_>>())
+}
+
+fn shapes(kind: &[u8]) -> Option<&'static str> {
+    Some(match kind {
+        b"maximum" => "anoxxxxxxxxxxxxxxxxx axxxxxxxxxxxxxxxxxno",
+        b"long" => {
+            "CvcvnoCvcvCvcv CvcvCvcvnoCvcv CvcvCvcvCvcvno CvccnoCvcvCvcv CvccCvcvnoCvcv CvccCvcvCvcvno \
+             CvcvnoCvccCvcv CvcvCvccnoCvcv CvcvCvccCvcvno CvcvnoCvcvCvcc CvcvCvcvnoCvcc CvcvCvcvCvccno \
+             CvccnoCvccCvcv CvccCvccnoCvcv CvccCvccCvcvno CvcvnoCvccCvcc CvcvCvccnoCvcc CvcvCvccCvccno \
+             CvccnoCvcvCvcc CvccCvcvnoCvcc CvccCvcvCvccno"
+        }
+        b"medium" => "CvcnoCvc CvcCvcno",
+        b"short" => "Cvcn",
+        b"basic" => "aaanaaan aannaaan aaannaaa",
+        b"pin" => "nnnn",
+        _ => return None,
+    })
+}
+
+fn alphabet(class: u8) -> &'static [u8] {
+    const ALL: &[u8] = b"AEIOUaeiouBCDFGHJKLMNPQRSTVWXYZbcdfghjklmnpqrstvwxyz0123456789!@#$%^&*()";
+    match class {
+        b'v' => &ALL[5..10],
+        b'C' => &ALL[10..31],
+        b'c' => &ALL[31..52],
+        b'a' => &ALL[..52],
+        b'n' => &ALL[52..62],
+        b'o' => b"@&%?,=[]_:-+*$#!'^~;()/.",
+        _ => ALL,
+    }
+}

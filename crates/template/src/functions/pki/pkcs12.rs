@@ -1,0 +1,98 @@
+//! PKCS#12 archives. They are read as raw bytes and written as base64.
+
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use p12_keystore::{Certificate, KeyStore, KeyStoreEntry, Pkcs12Archive, PrivateKey, PrivateKeyChain};
+
+use super::chain::{self, Link, MALFORMED};
+use super::key::{Key, UNREADABLE};
+use super::pem::Blocks;
+use crate::context::Context;
+use crate::error::{Fallible, Fault};
+use crate::functions::Outcome;
+use crate::functions::encoding::to_base64;
+use crate::text::utf8;
+use crate::value::Value;
+
+/// Key derivation rounds of a written archive, as upstream.
+const ITERATIONS: u32 = 2048;
+/// The price of one archive, in steps.
+const ARCHIVE_STEPS: usize = 100_000;
+/// Upstream leaves the key unnamed, and Java calls an unnamed entry `1`.
+const KEY_ALIAS: &str = "1";
+
+pub(super) fn key<'a>(context: &'a Context<'a>, password: Value<'_>, archive: Value<'_>) -> Outcome<'a> {
+    let archive = read(context, "pkcs12", password, archive)?;
+    context.string(Key::from_der(archive.keys[0].key.as_der()).ok_or(UNREADABLE)?.pkcs8_pem())
+}
+
+/// Leaf first, or in the archive's order if the certificates do not form one chain.
+pub(super) fn certificates<'a>(
+    context: &'a Context<'a>,
+    password: Value<'_>,
+    archive: Value<'_>,
+) -> Outcome<'a> {
+    let archive = read(context, "pkcs12 certificate", password, archive)?;
+    let links = archive.certs.iter().map(|bag| Link::new(bag.cert.as_der())).collect::<Fallible<Vec<_>>>()?;
+    context.string(chain::to_pem(match chain::order(context, &links) {
+        Err(Fault::Invalid(_)) => links,
+        ordered => ordered?,
+    }))
+}
+
+fn read(
+    context: &Context<'_>,
+    what: &str,
+    password: Value<'_>,
+    archive: Value<'_>,
+) -> Fallible<Pkcs12Archive> {
+    context.spend(ARCHIVE_STEPS)?;
+    let reason = match Pkcs12Archive::from_pkcs12(archive.bytes(), &utf8(password.bytes())) {
+        Ok(archive) if archive.certs.is_empty() => "pkcs12: certificate missing",
+        Ok(archive) if archive.keys.len() != 1 => "pkcs12: expected exactly one key bag",
+        Ok(archive) => return Ok(archive),
+        Err(_) => "the password is wrong or the value is not a PKCS#12 archive",
+    };
+    Err(format!("unable to decode {what} with password: {reason}").into())
+}
+
+/// Takes certificates, a key and an optional password, and stores the first `most` certificates.
+pub(super) fn key_store<'a>(context: &'a Context<'a>, arguments: &[Value<'a>], most: usize) -> Outcome<'a> {
+    let certificates = from_pem(arguments[0].bytes(), most)?;
+    let key = PrivateKey::from_der(Key::from_pem(context, arguments[1].bytes())?.0.expose())
+        .map_err(|_| UNREADABLE)?;
+    let id = digest(&SHA1_FOR_LEGACY_USE_ONLY, certificates.first().ok_or(MALFORMED)?.as_der());
+    let mut store = KeyStore::new();
+    store.add_entry(
+        KEY_ALIAS,
+        KeyStoreEntry::PrivateKeyChain(PrivateKeyChain::new(id.as_ref(), key, certificates)),
+    );
+    write(context, &store, arguments.get(2))
+}
+
+pub(super) fn trust_store<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
+    let mut store = KeyStore::new();
+    for (index, certificate) in from_pem(arguments[0].bytes(), usize::MAX)?.into_iter().enumerate() {
+        // The subject in the order of RFC 2253. A renewed CA repeats its subject and must not replace the old one.
+        let mut alias = certificate.subject().rsplit(", ").collect::<Vec<_>>().join(",");
+        while store.entry(&alias).is_some() {
+            alias = format!("{alias}#{index}");
+        }
+        store.add_entry(&alias, KeyStoreEntry::Certificate(certificate));
+    }
+    write(context, &store, arguments.get(1))
+}
+
+fn from_pem(text: &[u8], most: usize) -> Fallible<Vec<Certificate>> {
+    let mut blocks = Blocks(text);
+    let all: Option<Vec<_>> =
+        blocks.by_ref().take(most).map(|block| Certificate::from_der(block.der.expose()).ok()).collect();
+    Ok(all.filter(|all| all.len() == most || blocks.0.trim_ascii().is_empty()).ok_or(MALFORMED)?)
+}
+
+fn write<'a>(context: &'a Context<'a>, store: &KeyStore, password: Option<&Value<'a>>) -> Outcome<'a> {
+    context.spend(ARCHIVE_STEPS)?;
+    let password = utf8(password.map_or(b"", |password| password.bytes()));
+    let archive =
+        store.writer(&password).encryption_iterations(ITERATIONS).mac_iterations(ITERATIONS).write();
+    context.string(to_base64(&archive.map_err(|_| "unable to encode pkcs12")?))
+}

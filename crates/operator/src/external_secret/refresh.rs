@@ -151,7 +151,9 @@ impl Controller {
             None => None,
         };
         // A write that failed without a response may have been applied.
-        if !end.as_ref().is_some_and(|end| matches!(end.ending, Ending::Synced | Ending::WriteFailed)) {
+        if !end.as_ref().is_some_and(|end| {
+            matches!(end.ending, Ending::Synced | Ending::SweepFailed | Ending::WriteFailed)
+        }) {
             run.rollback().await;
         } else if let Err(why) = run.commit().await {
             self.failed(object, &why);

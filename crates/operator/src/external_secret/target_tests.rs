@@ -1,3 +1,5 @@
+use std::collections::BTreeMap;
+
 use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 

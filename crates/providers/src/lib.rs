@@ -23,6 +23,7 @@ pub mod open_bao;
 mod property;
 pub mod references;
 pub mod registry;
+mod sjson;
 pub mod stores;
 pub mod strategies;
 #[cfg(any(feature = "vault", feature = "openbao", feature = "kubernetes"))]

@@ -17,6 +17,9 @@ macro_rules! entries {
 /// The built-in stores.
 pub fn stores() -> Vec<StoreEntry> {
     entries! { StoreEntry;
+        "azurekv" => crate::stores::azurekv::AzureKeyVault,
+        "aws" => crate::stores::aws::Aws,
+        "gcpsm" => crate::stores::gcpsm::GcpSecretManager,
     }
 }
 
@@ -28,6 +31,8 @@ pub fn generators() -> Vec<GeneratorEntry> {
         "password" => crate::generators::password::Password,
         "sshkey" => crate::generators::ssh_key::SshKey,
         "uuid" => crate::generators::uuid::Uuid,
+        "ecr" => crate::generators::ecr::EcrAuthorizationToken,
+        "sts" => crate::generators::sts::StsSessionToken,
     }
 }
 

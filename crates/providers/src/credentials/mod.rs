@@ -1,5 +1,12 @@
 //! Credentials that several providers use.
 
+pub(crate) mod aws;
+#[cfg(feature = "azurekv")]
+pub(crate) mod azure;
+pub(crate) mod gcp;
+pub(crate) mod jwt;
+pub(crate) mod oauth;
+mod reqsign;
 mod token_cache;
 mod trust;
 

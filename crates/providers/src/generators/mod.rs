@@ -1,5 +1,7 @@
 //! One module and one Cargo feature per generator.
 
+#[cfg(feature = "ecr")]
+pub mod ecr;
 #[cfg(feature = "fake")]
 pub mod fake;
 #[cfg(feature = "mfa")]
@@ -8,5 +10,7 @@ pub mod mfa;
 pub mod password;
 #[cfg(feature = "sshkey")]
 pub mod ssh_key;
+#[cfg(feature = "sts")]
+pub mod sts;
 #[cfg(feature = "uuid")]
 pub mod uuid;

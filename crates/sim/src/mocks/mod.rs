@@ -2,6 +2,8 @@
 //!
 //! A mock verifies credentials and signatures, and rejects every request that it does not model.
 
+pub mod azure;
+pub mod google;
 mod jwt;
 mod message;
 mod server;

@@ -1,0 +1,176 @@
+//! Signed calls in AWS's JSON 1.1 protocol.
+
+use std::sync::Arc;
+
+use coffer_types::SecretBytes;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value as Json, json};
+
+use super::{Service, Session};
+use crate::client::{HttpClient, Options, PAGE_LIMIT, Request, Response};
+use crate::contract::{ProviderContext, ProviderError, Result, Validation};
+
+/// Codes that AWS sends with status 400 although a retry may succeed.
+const TRANSIENT: [&str; 6] = [
+    "Throttling",
+    "ThrottlingException",
+    "ThrottledException",
+    "TooManyRequestsException",
+    "TooManyUpdates",
+    "IDPCommunicationError",
+];
+/// Codes after which the cached key is dropped.
+const STALE_KEY: [&str; 4] =
+    ["ExpiredToken", "ExpiredTokenException", "UnrecognizedClientException", "InvalidClientTokenId"];
+/// Other authentication failures that have status 400.
+const DENIED: [&str; 3] = ["AccessDeniedException", "InvalidSignatureException", "InvalidIdentityToken"];
+
+/// One service, called as one identity.
+pub(crate) struct Api {
+    session: Arc<Session>,
+    service: Service,
+    url: String,
+    http: HttpClient,
+}
+
+/// A failed call.
+pub(crate) struct Failure {
+    /// AWS's error code, or "" if the request was not clearly rejected.
+    pub code: String,
+    pub error: ProviderError,
+}
+
+impl Api {
+    pub(crate) fn new(session: Arc<Session>, service: Service) -> Result<Self> {
+        let url = service.endpoint(&session.context, session.region());
+        Ok(Self { http: http_client(&session.context, service)?, session, service, url })
+    }
+
+    /// Checks that there are credentials. Like ESO, it needs no permission in the service.
+    pub(crate) async fn validate(&self) -> Result<Validation> {
+        self.session.key().await.map(|_| Validation::Ready)
+    }
+
+    /// Calls `action` and returns its output.
+    pub(crate) async fn call(&self, action: &'static str, input: &Json) -> Result<Json, Failure> {
+        let request = Request::post(&self.url)
+            .header("content-type", "application/x-amz-json-1.1")
+            .header("x-amz-target", format!("{}.{action}", self.service.target))
+            .body(input.to_string());
+        let key = self.session.key().await?;
+        let reads = ["Get", "BatchGet", "List", "Describe"].iter().any(|verb| action.starts_with(verb));
+        let request = Request::from(key.sign(request, self.service, self.session.region()).await?)
+            .label(format!("{}:{action}", self.service.name))
+            .idempotent(reads || input["ClientRequestToken"].is_string());
+        let response = self.http.send(action, request).await?;
+        if response.is_success() {
+            return Ok(if response.body.is_empty() && !reads {
+                Json::Null
+            } else {
+                Json::Object(response.json()?)
+            });
+        }
+        let failure = Failure::of(&response);
+        if STALE_KEY.contains(&failure.code.as_str()) {
+            self.session.keys.invalidate(&key).await;
+        }
+        Err(failure)
+    }
+
+    /// Like [`Self::call`], but returns `None` if the service says that the resource does not exist.
+    pub(crate) async fn look_up(&self, action: &'static str, input: &Json) -> Result<Option<Json>, Failure> {
+        match self.call(action, input).await {
+            Err(failure)
+                if matches!(failure.code.as_str(), "ResourceNotFoundException" | "ParameterNotFound") =>
+            {
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
+    }
+
+    /// Calls a paged action and passes each page to `visit`.
+    pub(crate) async fn pages(
+        &self,
+        action: &'static str,
+        mut input: Json,
+        visit: &mut (dyn FnMut(&Json) -> Result<()> + Send),
+    ) -> Result<(), Failure> {
+        let field = if self.service == Service::TAGGING { "PaginationToken" } else { "NextToken" };
+        for _ in 0..PAGE_LIMIT {
+            let page = self.call(action, &input).await?;
+            visit(&page)?;
+            match page[field].as_str() {
+                None | Some("") => return Ok(()),
+                Some(token) if input[field] == token => break,
+                Some(token) => input[field] = json!(token),
+            }
+        }
+        Err(ProviderError::Retryable(format!("{action}: the listing does not end")).into())
+    }
+}
+
+impl Failure {
+    pub(super) fn of(response: &Response) -> Self {
+        let Detail { code, message } = Detail::parse(&response.body).unwrap_or_default();
+        // A signature error goes on to quote the whole signed request.
+        let message = message.lines().next().unwrap_or_default();
+        let error = response.error(format!("{code}: {message}").trim_matches([':', ' ']));
+        let error = match code.as_str() {
+            code if TRANSIENT.contains(&code) => ProviderError::Retryable(error.to_string()),
+            code if STALE_KEY.contains(&code) || DENIED.contains(&code) => {
+                ProviderError::Auth(error.to_string())
+            }
+            _ => error,
+        };
+        Self { code: if (400..500).contains(&response.status) { code } else { String::new() }, error }
+    }
+}
+
+impl From<ProviderError> for Failure {
+    fn from(error: ProviderError) -> Self {
+        Self { code: String::new(), error }
+    }
+}
+
+impl From<Failure> for ProviderError {
+    fn from(failure: Failure) -> Self {
+        failure.error
+    }
+}
+
+#[derive(Default, Deserialize)]
+struct Detail {
+    #[serde(rename = "__type", alias = "Code")]
+    code: String,
+    #[serde(default, alias = "Message")]
+    message: String,
+}
+
+#[derive(Deserialize)]
+struct XmlFailure {
+    #[serde(rename = "Error")]
+    error: Detail,
+}
+
+impl Detail {
+    fn parse(body: &SecretBytes) -> Option<Self> {
+        let detail: Self =
+            serde_json::from_slice(body.expose()).ok().or_else(|| Some(xml::<XmlFailure>(body)?.error))?;
+        // The full form is `namespace#Code:URL`.
+        let code = detail.code.split(':').next()?.rsplit('#').next()?.to_owned();
+        Some(Self { code, ..detail })
+    }
+}
+
+pub(super) fn xml<T: DeserializeOwned>(body: &SecretBytes) -> Option<T> {
+    quick_xml::de::from_str(std::str::from_utf8(body.expose()).ok()?).ok()
+}
+
+pub(super) fn http_client(context: &ProviderContext, service: Service) -> Result<HttpClient> {
+    Ok(context.http(service.label, Options::default())?.retry_when(|answer| {
+        answer.status == 400
+            && Detail::parse(&answer.body).is_some_and(|detail| TRANSIENT.contains(&&*detail.code))
+    }))
+}

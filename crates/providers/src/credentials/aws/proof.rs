@@ -1,0 +1,94 @@
+//! Signed `GetCallerIdentity` requests, which a third party sends to AWS to verify an identity.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use coffer_types::SecretBytes;
+use serde_json::{Value as Json, json};
+
+use super::service::default_region;
+use super::{AccessKey, Identity, Service, Session, check_region, sts};
+use crate::client::{Method, Request};
+use crate::contract::{ProviderContext, Result, config};
+use crate::credentials::oauth::{metadata_client, text};
+use crate::https::escape;
+
+const ACTION: (&str, &str) = ("Action", "GetCallerIdentity");
+/// The region of the global endpoint, which Vault calls by default.
+const GLOBAL_REGION: &str = "us-east-1";
+
+/// The `iam_*` fields of a login with Vault's `aws` method.
+pub(crate) async fn vault_login(
+    context: &ProviderContext,
+    mut identity: Identity,
+    server_id: &str,
+) -> Result<Json> {
+    if identity.region.is_empty() {
+        identity.region = GLOBAL_REGION.to_owned();
+    }
+    let session = Session::open(context, identity).await?;
+    let region = session.region();
+    let url = if region == GLOBAL_REGION {
+        "https://sts.amazonaws.com/".to_owned()
+    } else {
+        Service::STS.url(region)
+    };
+    let mut request = Request::post(&url).form(&[ACTION, sts::VERSION]);
+    if !server_id.is_empty() {
+        request = request.header("x-vault-aws-iam-server-id", server_id);
+    }
+    let signed = session.key().await?.sign(request, Service::STS, region).await?;
+    let headers: Json = headers(&signed).map(|(name, value)| (name, json!([value]))).collect();
+    Ok(json!({
+        "iam_http_request_method": "POST",
+        "iam_request_url": STANDARD.encode(url),
+        "iam_request_headers": STANDARD.encode(headers.to_string()),
+        "iam_request_body": STANDARD.encode(signed.body()),
+    }))
+}
+
+/// The subject token for Google's federation, from a key and its region or else from the instance.
+pub(crate) async fn google_subject_token(
+    context: &ProviderContext,
+    source: Option<(AccessKey, String)>,
+    audience: &str,
+) -> Result<SecretBytes> {
+    let (key, region) = match (source, AccessKey::from_variables(context)) {
+        (Some(source), _) => source,
+        (None, Some(key)) => (key, instance_region(context).await?),
+        (None, None) => (AccessKey::from_instance(context).await?, instance_region(context).await?),
+    };
+    check_region(&region)?;
+    let endpoint = Service::STS.url(&region);
+    let url = format!("{}?Action={}&Version={}", endpoint.trim_end_matches('/'), ACTION.1, sts::VERSION.1);
+    let request = Request::post(&url).header("x-goog-cloud-target-resource", audience);
+    let signed = key.sign(request, Service::STS, &region).await?;
+    let headers: Json = headers(&signed).map(|(name, value)| json!({"key": name, "value": value})).collect();
+    Ok(escape(&json!({"url": url, "method": "POST", "headers": headers}).to_string()).into())
+}
+
+async fn instance_region(context: &ProviderContext) -> Result<String> {
+    if let Some(region) = default_region(context) {
+        return Ok(region.to_owned());
+    }
+    if context.variable("AWS_EC2_METADATA_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+        return Err(config("AWS_REGION is not set and instance metadata is disabled"));
+    }
+    let http = metadata_client(context, Service::STS.label)?;
+    let base = context.variable("AWS_EC2_METADATA_SERVICE_ENDPOINT").unwrap_or("http://169.254.169.254");
+    let base = base.trim_end_matches('/');
+    let request = Request::new(Method::PUT, format!("{base}/latest/api/token"))
+        .header("content-length", "0")
+        .header("x-aws-ec2-metadata-token-ttl-seconds", "60");
+    let token = http.send("GetMetadata", request).await?.success()?.body;
+    let request = Request::get(format!("{base}/latest/meta-data/placement/region"))
+        .secret_header("x-aws-ec2-metadata-token", token);
+    Ok(text(&http.send("GetMetadata", request).await?.success()?.body)?.to_owned())
+}
+
+/// The headers, with names capitalised as Go's clients send them.
+fn headers(request: &http::Request<Vec<u8>>) -> impl Iterator<Item = (String, String)> {
+    request.headers().iter().map(|(name, value)| {
+        let words = name.as_str().split_inclusive('-').map(|word| word[..1].to_uppercase() + &word[1..]);
+        (words.collect(), String::from_utf8_lossy(value.as_bytes()).into_owned())
+    })
+}

@@ -1,0 +1,205 @@
+//! Service account keys, Workload Identity on GKE and Application Default Credentials.
+
+use coffer_types::SecretBytes;
+use jiff::Timestamp;
+use reqsign_core::ProvideCredential;
+use reqsign_google::{Credential, ServiceAccountTokenCredentialProvider, StaticCredentialProvider};
+use serde_json::{Value as Json, json};
+
+use super::{Auth, SecretRef, WorkloadIdentity};
+use crate::client::{HttpClient, Options, Request};
+use crate::contract::{ProviderContext, ProviderError, Result, config, parse};
+use crate::credentials::oauth::{self, Grant, SUBJECT_TOKEN_SECONDS, lifetime_until, metadata_client, text};
+use crate::credentials::reqsign;
+use crate::https::escape;
+use crate::references::ServiceAccountSelector;
+
+/// The provider label of call metrics.
+const LABEL: &str = "GCP/SecretManager";
+pub(super) const JWT: &str = "urn:ietf:params:oauth:token-type:jwt";
+const SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
+const INVALID_FILE: &str = "failed to process the provided JSON credentials";
+
+/// Obtains access tokens.
+pub(crate) struct Login {
+    pub(super) context: ProviderContext,
+    pub http: HttpClient,
+}
+
+impl Login {
+    pub(crate) fn new(context: &ProviderContext) -> Result<Self> {
+        Ok(Self { context: context.clone(), http: context.http(LABEL, Options::default())? })
+    }
+
+    /// A new token from the first method that `auth` sets.
+    pub(crate) async fn token(&self, auth: &Auth) -> Result<Grant> {
+        if let Some(source) = &auth.secret_ref {
+            self.with_key(&self.key_file(source).await?).await
+        } else if let Some(identity) = &auth.workload_identity {
+            self.with_workload_identity(identity).await
+        } else if let Some(federation) = &auth.workload_identity_federation {
+            self.with_federation(federation).await
+        } else {
+            self.with_default_credentials().await
+        }
+    }
+
+    /// `configured`, or the metadata server's value at `path` if that is empty.
+    pub(crate) async fn or_metadata(&self, configured: &str, path: &str) -> Result<String> {
+        if !configured.is_empty() {
+            return Ok(configured.to_owned());
+        }
+        Ok(text(&self.metadata(self.metadata_request(path)).await?)?.to_owned())
+    }
+
+    pub(super) async fn metadata(&self, request: Request) -> Result<SecretBytes> {
+        Ok(metadata_client(&self.context, LABEL)?.send("GetMetadata", request).await?.success()?.body)
+    }
+
+    pub(super) fn metadata_request(&self, path: &str) -> Request {
+        let host = self.context.variable("GCE_METADATA_HOST").unwrap_or("169.254.169.254");
+        Request::get(format!("http://{host}/computeMetadata/v1/{path}")).header("metadata-flavor", "Google")
+    }
+
+    /// Only a key is accepted from a Secret: other credential types can name the operator's files.
+    pub(super) async fn key_file(&self, source: &SecretRef) -> Result<Json> {
+        let file = credential_file(self.context.secret(&source.key).await?.expose())?;
+        if file["type"] != "service_account" {
+            return Err(config(format!("{INVALID_FILE}: 'type' must be \"service_account\"")));
+        }
+        Ok(file)
+    }
+
+    async fn with_key(&self, file: &Json) -> Result<Grant> {
+        let mut source =
+            ServiceAccountTokenCredentialProvider::new(parse(file, INVALID_FILE)?).with_scope(SCOPE);
+        if let Some(url) = file["token_uri"].as_str().filter(|url| !url.is_empty()) {
+            source =
+                source.with_token_uri(url).map_err(|error| config(format!("{INVALID_FILE}: {error}")))?;
+        }
+        self.load(source).await
+    }
+
+    pub(super) async fn with_workload_identity(&self, identity: &WorkloadIdentity) -> Result<Grant> {
+        let selector = &identity.service_account_ref;
+        let email = self.linked_account(selector).await?;
+        let (project, location, name) = futures::try_join!(
+            self.or_metadata(&identity.cluster_project_id, "project/project-id"),
+            self.or_metadata(&identity.cluster_location, "instance/attributes/cluster-location"),
+            self.or_metadata(&identity.cluster_name, "instance/attributes/cluster-name"),
+        )
+        .map_err(|error| error.context("unable to lookup workload identity"))?;
+        let pool = format!("{project}.svc.id.goog");
+        let cluster = format!(
+            "https://container.googleapis.com/v1/projects/{project}/locations/{location}/clusters/{name}"
+        );
+        let audience = format!("identitynamespace:{pool}:{cluster}");
+        let audiences = [&[pool], &selector.audiences[..]].concat();
+        let subject = self.context.service_account_token(selector, &audiences, SUBJECT_TOKEN_SECONDS).await?;
+        let body = exchange_fields(&audience, JWT, text(&subject)?).into_iter().collect();
+        let request = Request::post("https://securetoken.googleapis.com/v1/identitybindingtoken").json(&body);
+        let grant = oauth::grant(&self.http, "GenerateIDBindToken", request).await;
+        let grant = grant.map_err(|error| error.context("unable to fetch identitybindingtoken"))?;
+        match email {
+            Some(email) => self.impersonate(&grant.0, &account_url(&email, "generateAccessToken")).await,
+            None => Ok(grant),
+        }
+    }
+
+    async fn with_default_credentials(&self) -> Result<Grant> {
+        let context = &self.context;
+        let content = match (context.variable("GOOGLE_APPLICATION_CREDENTIALS"), context.variable("HOME")) {
+            (Some(path), _) => Some(context.read_file(path).await?),
+            (None, Some(home)) => context
+                .read_file(&format!("{home}/.config/gcloud/application_default_credentials.json"))
+                .await
+                .ok(),
+            (None, None) => None,
+        };
+        let Some(content) = content else {
+            let request =
+                self.metadata_request("instance/service-accounts/default/token").query("scopes", SCOPE);
+            let grant = oauth::grant(&metadata_client(context, LABEL)?, "GetMetadata", request).await;
+            return grant.map_err(|error| error.context("could not find default credentials"));
+        };
+        let file = credential_file(content.expose())?;
+        match file["type"].as_str() {
+            Some("service_account") => self.with_key(&file).await,
+            Some("external_account") => self.with_external_account(&parse(&file, INVALID_FILE)?).await,
+            _ => self.load(StaticCredentialProvider::new(file.to_string()).with_scope(SCOPE)).await,
+        }
+    }
+
+    /// The Google service account that a Kubernetes ServiceAccount is annotated with.
+    pub(super) async fn linked_account(&self, selector: &ServiceAccountSelector) -> Result<Option<String>> {
+        let mut account = self.context.service_account(selector).await?;
+        Ok(account.annotations.remove("iam.gke.io/gcp-service-account").filter(|email| !email.is_empty()))
+    }
+
+    pub(super) async fn impersonate(&self, token: &SecretBytes, url: &str) -> Result<Grant> {
+        let request = Request::post(url).bearer(token).json(&json!({"scope": [SCOPE]}));
+        let (token, body) = self.iam("GenerateAccessToken", request, "accessToken").await?;
+        let expiry = body["expireTime"].as_str().and_then(|time| time.parse().ok()).map(Timestamp::as_second);
+        Ok((token, lifetime_until(&self.context, expiry)))
+    }
+
+    /// Calls the IAM Credentials API. Returns the credential in `field` and the rest of the response.
+    pub(super) async fn iam(
+        &self,
+        call: &'static str,
+        request: Request,
+        field: &str,
+    ) -> Result<(SecretBytes, Json)> {
+        let response = self.http.send(call, request.idempotent(true)).await?;
+        if !response.is_success() {
+            return Err(oauth::rejection(&response));
+        }
+        let mut body: Json = response.json()?;
+        match body.get_mut(field).map(Json::take) {
+            Some(Json::String(credential)) => Ok((credential.into(), body)),
+            _ => Err(response.malformed()),
+        }
+    }
+
+    async fn load(&self, source: impl ProvideCredential<Credential = Credential>) -> Result<Grant> {
+        let token = reqsign::load(source, &self.context, &self.http).await?.and_then(|found| found.token);
+        let token =
+            token.ok_or_else(|| ProviderError::Auth("the credentials yield no access token".to_owned()))?;
+        Ok((
+            token.access_token.into(),
+            lifetime_until(&self.context, token.expires_at.map(|time| time.as_second())),
+        ))
+    }
+}
+
+/// The parameters of an RFC 8693 token exchange.
+pub(super) fn exchange_fields<'a>(
+    audience: &'a str,
+    kind: &'a str,
+    token: &'a str,
+) -> [(&'a str, &'a str); 6] {
+    [
+        ("grant_type", "urn:ietf:params:oauth:grant-type:token-exchange"),
+        ("requested_token_type", "urn:ietf:params:oauth:token-type:access_token"),
+        ("scope", SCOPE),
+        ("audience", audience),
+        ("subject_token_type", kind),
+        ("subject_token", token),
+    ]
+}
+
+pub(super) fn account_url(email: &str, method: &str) -> String {
+    let email = escape(email).replace("%40", "@");
+    format!("https://iamcredentials.googleapis.com/v1/projects/-/serviceAccounts/{email}:{method}")
+}
+
+pub(super) fn credential_file(content: &[u8]) -> Result<Json> {
+    let content = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content);
+    serde_json::from_slice(content).map_err(|error| {
+        config(format!(
+            "{INVALID_FILE}: invalid UTF-8 JSON at line {}, column {}",
+            error.line(),
+            error.column()
+        ))
+    })
+}

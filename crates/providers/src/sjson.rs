@@ -1,0 +1,92 @@
+//! Sets a string in a JSON document as Go's sjson does. The rest of the text stays as it is,
+//! so Coffer and ESO push the same bytes.
+
+use crate::contract::{Result, config};
+use crate::{go_json, json};
+
+const MAX_DEPTH: usize = 128;
+/// An index beyond the end pads the array with nulls.
+const MAX_INDEX: usize = 10_000;
+
+#[derive(Default)]
+struct Step {
+    name: String,
+    /// A leading colon makes a number the name of a member.
+    is_member: bool,
+}
+
+impl Step {
+    fn index(&self) -> Option<usize> {
+        let numeric =
+            !self.is_member && !self.name.is_empty() && self.name.bytes().all(|byte| byte.is_ascii_digit());
+        numeric.then(|| self.name.parse().unwrap_or(usize::MAX))
+    }
+
+    fn appends(&self) -> bool {
+        !self.is_member && self.name == "-1"
+    }
+}
+
+/// Returns `document`, which is valid JSON or empty, with `value` at the dotted `path`.
+pub(crate) fn set(document: &str, path: &str, value: &str) -> Result<String> {
+    replace(document, &steps(path)?, &quote(value))
+}
+
+fn steps(path: &str) -> Result<Vec<Step>> {
+    let (mut steps, mut step) = (Vec::new(), Step::default());
+    let mut characters = path.chars();
+    while let Some(character) = characters.next() {
+        match character {
+            '.' => steps.push(std::mem::take(&mut step)),
+            '\\' => step.name.extend(characters.next()),
+            ':' if step.name.is_empty() && !step.is_member => step.is_member = true,
+            '|' | '#' | '@' | '*' | '?' => {
+                return Err(config(format!(
+                    "cannot push to the property {path:?}: escape {character} with a backslash"
+                )));
+            }
+            _ => step.name.push(character),
+        }
+    }
+    steps.push(step);
+    if steps.len() > MAX_DEPTH {
+        return Err(config(format!("the property is nested more than {MAX_DEPTH} levels deep")));
+    }
+    Ok(steps)
+}
+
+fn replace(text: &str, steps: &[Step], value: &str) -> Result<String> {
+    let Some((step, rest)) = steps.split_first() else { return Ok(value.to_owned()) };
+    let (members, items) = (json::members(text), json::items(text));
+    let member = members.iter().flatten().find(|(name, _)| *name == step.name).map(|(_, child)| child);
+    if let Some(child) = member.or_else(|| items.as_ref()?.get(step.index()?)) {
+        let child = child.get();
+        let start = child.as_ptr().addr() - text.as_ptr().addr();
+        return Ok([&text[..start], &replace(child, rest, value)?, &text[start + child.len()..]].concat());
+    }
+    let new = replace(if rest.first().is_some_and(Step::appends) { "[]" } else { "" }, rest, value)?;
+    let member = format!("{}:{new}", quote(&step.name));
+    match (members, items, step.index()) {
+        (Some(members), ..) => Ok(append(text, members.is_empty(), &member)),
+        (_, Some(items), _) if step.appends() => Ok(append(text, items.is_empty(), &new)),
+        (_, items, Some(index @ ..=MAX_INDEX)) => {
+            let mut items: Vec<_> = items.into_iter().flatten().map(|item| item.get()).collect();
+            items.resize(index, "null");
+            items.push(&new);
+            Ok(format!("[{}]", items.join(",")))
+        }
+        (_, None, None) if !text.trim_start().starts_with(['{', '[']) => Ok(format!("{{{member}}}")),
+        _ => Err(config(format!("cannot set {:?}: an array needs an index up to {MAX_INDEX}", step.name))),
+    }
+}
+
+fn append(container: &str, is_empty: bool, entry: &str) -> String {
+    let container = container.trim();
+    let (open, close) = container.split_at(container.len() - 1);
+    [open, if is_empty { "" } else { "," }, entry, close].concat()
+}
+
+/// sjson calls Go's encoder, which escapes HTML, only for strings that need some escape.
+fn quote(text: &str) -> String {
+    go_json::string(text.as_bytes(), text.bytes().any(|byte| matches!(byte, ..b' ' | b'"' | b'\\' | 0x80..)))
+}

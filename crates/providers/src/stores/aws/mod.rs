@@ -1,0 +1,161 @@
+//! AWS Secrets Manager, Parameter Store and Certificate Manager.
+
+mod certificate_manager;
+mod parameter_store;
+mod secrets_manager;
+mod spec;
+mod tags;
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use certificate_manager::CertificateManager;
+use parameter_store::ParameterStore;
+use secrets_manager::SecretsManager;
+use serde_json::Value as Json;
+pub use spec::Spec;
+use spec::{Deletion, SessionTagsPolicy, StoreService};
+
+use super::cloud::{self, Tags};
+use crate::contract::{
+    Capabilities, Clients, Document, ProviderContext, RemoteRef, Result, Scope, SecretMap, StoreBackend,
+    config,
+};
+use crate::credentials::aws::{Api, Auth, Identity, Service, Session, check_region};
+
+const DEFAULT_DESCRIPTION: &str = "secret 'managed-by:external-secrets'";
+const NOT_MANAGED: &str = "secret not managed by external-secrets";
+
+/// The `aws` provider.
+pub struct Aws;
+
+#[async_trait]
+impl StoreBackend for Aws {
+    const KEY: &'static str = "aws";
+    const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    type Spec = Spec;
+
+    fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
+        if !spec.region.is_empty() {
+            check_region(&spec.region)?;
+        }
+        check_deletion(spec.secrets_manager)?;
+        check_references(&spec.auth, scope)?;
+        Ok(Vec::new())
+    }
+
+    fn endpoint(spec: &Spec) -> Option<String> {
+        check_region(&spec.region).ok().map(|()| service(spec).url(&spec.region))
+    }
+
+    async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
+        let service = service(&spec);
+        let identity = Identity {
+            tags: session_tags(&spec, context)?,
+            region: spec.region,
+            jwt: spec.auth.jwt,
+            secret_ref: spec.auth.secret_ref,
+            additional_roles: spec.additional_roles,
+            role: spec.role,
+            external_id: spec.external_id,
+            transitive_tag_keys: spec.transitive_tag_keys,
+        };
+        let session = Session::open(context, identity).await;
+        let session = Arc::new(session.map_err(|error| error.context("unable to create session"))?);
+        let (api, prefix) = (Api::new(session.clone(), service)?, spec.prefix);
+        Ok(match spec.service {
+            StoreService::SecretsManager => {
+                Clients::read_write(SecretsManager::new(api, prefix, spec.secrets_manager, context))
+            }
+            StoreService::ParameterStore => Clients::read_write(ParameterStore { api, prefix }),
+            StoreService::CertificateManager => {
+                let tagging = Api::new(session, Service::TAGGING)?;
+                Clients::read_write(CertificateManager::new(api, tagging, prefix, context))
+            }
+        })
+    }
+}
+
+fn service(spec: &Spec) -> Service {
+    match spec.service {
+        StoreService::SecretsManager => Service::SECRETS_MANAGER,
+        StoreService::ParameterStore => Service::SSM,
+        StoreService::CertificateManager => Service::ACM,
+    }
+}
+
+fn check_deletion(deletion: Deletion) -> Result<()> {
+    let cause = match (deletion.recovery_window_in_days, deletion.force_delete_without_recovery) {
+        (0, _) | (7..=30, false) => return Ok(()),
+        (7..=30, true) => "ForceDeleteWithoutRecovery conflicts with RecoveryWindowInDays",
+        _ => "RecoveryWindowInDays must be between 7 and 30 days",
+    };
+    Err(config(format!("invalid DeleteSecretInput: {cause}")))
+}
+
+fn check_references(auth: &Auth, scope: &Scope) -> Result<()> {
+    let key = auth.secret_ref.as_ref();
+    let account = auth.jwt.as_ref().and_then(|jwt| jwt.service_account_ref.as_ref());
+    cloud::check_namespaces(
+        scope,
+        &[
+            ("Auth.SecretRef.AccessKeyID", key.and_then(|key| key.access_key_id.namespace.as_deref())),
+            (
+                "Auth.SecretRef.SecretAccessKey",
+                key.and_then(|key| key.secret_access_key.namespace.as_deref()),
+            ),
+            (
+                "Auth.SecretRef.SessionToken",
+                key.and_then(|key| key.session_token.as_ref()?.namespace.as_deref()),
+            ),
+            ("Auth.JWT.ServiceAccountRef", account.and_then(|account| account.namespace.as_deref())),
+        ],
+    )
+}
+
+fn session_tags(spec: &Spec, context: &ProviderContext) -> Result<Vec<(String, String)>> {
+    let mut tags = match spec.session_tags_policy {
+        _ if spec.role.is_empty() => return Ok(Vec::new()),
+        SessionTagsPolicy::None => {
+            return Ok(spec.session_tags.iter().map(|tag| (tag.key.clone(), tag.value.clone())).collect());
+        }
+        SessionTagsPolicy::Simple => Tags::new(),
+        SessionTagsPolicy::Custom => spec.custom_session_tags.clone(),
+    };
+    tags.retain(|key, value| !key.is_empty() && !value.is_empty());
+    let kind = if context.is_cluster_store() { "ClusterSecretStore" } else { "SecretStore" };
+    let own = [
+        ("esoNamespace", context.namespace(None)?),
+        ("esoStoreName", context.store_name()),
+        ("esoStoreKind", kind),
+    ];
+    tags.extend(own.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    Ok(tags.into_iter().collect())
+}
+
+/// `dataFrom.extract` of a secret or a parameter.
+fn extract(document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
+    cloud::members(
+        &cloud::value(document, remote)?,
+        &format!("unable to unmarshal secret {}", remote.remote.key),
+    )
+}
+
+/// Collects the string `field` of every entry in the `list` of a paged action.
+async fn listed(
+    api: &Api,
+    action: &'static str,
+    input: Json,
+    list: &str,
+    field: &str,
+) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    let mut collect = |page: &Json| {
+        for entry in cloud::list(page, list)? {
+            names.push(cloud::string(entry, field)?.to_owned());
+        }
+        Ok(())
+    };
+    api.pages(action, input, &mut collect).await?;
+    Ok(names)
+}

@@ -1,0 +1,103 @@
+//! Reads from Systems Manager Parameter Store.
+
+mod writer;
+
+use async_trait::async_trait;
+use coffer_types::SecretBytes;
+use serde_json::{Value as Json, json};
+
+use super::{extract, listed, tags};
+use crate::contract::{
+    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation,
+};
+use crate::credentials::aws::{Api, Failure};
+use crate::stores::cloud::{self, Tags, list, string};
+
+pub(super) struct ParameterStore {
+    pub api: Api,
+    pub prefix: String,
+}
+
+impl ParameterStore {
+    async fn read(&self, name: String, decrypt: bool) -> Result<Option<Document>> {
+        let input = json!({"Name": name, "WithDecryption": decrypt});
+        let Some(output) = self.api.look_up("GetParameter", &input).await? else { return Ok(None) };
+        let parameter = &output["Parameter"];
+        let version = parameter["Version"].as_u64().map(|number| number.to_string()).unwrap_or_default();
+        Ok(Some(Document::new(string(parameter, "Value")?.to_owned().into()).with_version(version)))
+    }
+
+    async fn tags(&self, name: &str) -> Result<Tags> {
+        let output = self.api.call("ListTagsForResource", &resource(name)).await?;
+        list(&output, "TagList")?;
+        Ok(tags::decode(&output["TagList"]))
+    }
+
+    async fn read_path(&self, path: &str, pattern: &regex::Regex) -> Result<SecretMap, Failure> {
+        let mut found = SecretMap::new();
+        let mut collect = |page: &Json| {
+            for parameter in list(page, "Parameters")? {
+                let (name, value) = (string(parameter, "Name")?, string(parameter, "Value")?);
+                found.extend(pattern.is_match(name).then(|| (name.to_owned(), value.to_owned().into())));
+            }
+            Ok(())
+        };
+        let input = json!({"Path": path, "Recursive": true, "WithDecryption": true});
+        self.api.pages("GetParametersByPath", input, &mut collect).await?;
+        Ok(found)
+    }
+}
+
+#[async_trait]
+impl SecretsClient for ParameterStore {
+    async fn validate(&self) -> Result<Validation> {
+        self.api.validate().await
+    }
+
+    async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
+        let name = format!("{}{}", self.prefix, remote.key);
+        if remote.metadata {
+            return Ok(Document::new(cloud::tags_json(self.tags(&name).await?)));
+        }
+        let name = if remote.version.is_empty() { name } else { format!("{name}:{}", remote.version) };
+        self.read(name, true).await?.ok_or(ProviderError::NotFound)
+    }
+
+    fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
+        cloud::value(document, remote)
+    }
+
+    fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
+        extract(document, remote)
+    }
+
+    /// As in ESO, tags are ignored when there is a name.
+    async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
+        cloud::require_criteria(find)?;
+        let pattern = cloud::name_pattern(find)?;
+        let filter = |key: &str, option, value| json!({"Key": key, "Option": option, "Values": [value]});
+        let mut filters: Vec<_> = find.path.iter().map(|path| filter("Path", "Recursive", path)).collect();
+        if find.name.is_none() {
+            filters
+                .extend(find.tags.iter().map(|(key, value)| filter(&format!("tag:{key}"), "Equals", value)));
+        } else {
+            let path = find.path.as_deref().unwrap_or("/");
+            match self.read_path(path, &pattern).await {
+                // A policy may allow listing and single reads, but not reads by path.
+                Err(failure) if failure.code.starts_with("AccessDenied") => {}
+                Err(failure) => {
+                    return Err(failure.error.context(&format!("fetching parameters by path {path}")));
+                }
+                Ok(found) => return Ok(found),
+            }
+        }
+        let input = json!({"ParameterFilters": filters});
+        let mut names = listed(&self.api, "DescribeParameters", input, "Parameters", "Name").await?;
+        names.retain(|name| pattern.is_match(name));
+        cloud::read_all(names, |name| self.read(name, true)).await
+    }
+}
+
+fn resource(name: &str) -> Json {
+    json!({"ResourceType": "Parameter", "ResourceId": name})
+}

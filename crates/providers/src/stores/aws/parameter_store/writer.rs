@@ -1,0 +1,101 @@
+//! Pushes to Parameter Store.
+
+use async_trait::async_trait;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use coffer_types::SecretBytes;
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+
+use super::{ParameterStore, resource};
+use crate::contract::{Push, PushRef, Result, SecretWriter, config};
+use crate::go_json;
+use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, tags};
+use crate::stores::cloud::{self, Tags};
+
+const TAG_ACTIONS: tags::Actions =
+    tags::Actions { add: "AddTagsToResource", remove: "RemoveTagsFromResource", removes_pairs: false };
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+struct Metadata {
+    secret_type: String,
+    #[serde(alias = "kmsKeyID")]
+    kms_key_id: String,
+    tier: Tier,
+    encode_as_decoded: bool,
+    tags: Tags,
+    description: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Tier {
+    r#type: String,
+    policies: Json,
+}
+
+#[async_trait]
+impl SecretWriter for ParameterStore {
+    async fn push(&self, push: &Push<'_>) -> Result<()> {
+        let metadata: Metadata = push.metadata_spec()?;
+        let (wanted_tags, value) = (cloud::managed_tags(&metadata.tags)?, value(push, &metadata)?);
+        let name = format!("{}{}", self.prefix, push.remote.key);
+        let mut input = put_input(&name, cloud::utf8(&value)?, &metadata);
+        let Some(current) = self.read(name.clone(), true).await? else {
+            input["Tags"] = tags::encode(&wanted_tags);
+            self.api.call("PutParameter", &input).await?;
+            return Ok(());
+        };
+        let current_tags = self.tags(&name).await?;
+        if !cloud::is_managed(&current_tags) {
+            return Err(config(NOT_MANAGED));
+        }
+        if *current.content == value {
+            return Ok(());
+        }
+        input["Overwrite"] = json!(true);
+        self.api.call("PutParameter", &input).await?;
+        tags::sync(&self.api, &TAG_ACTIONS, resource(&name), &current_tags, &wanted_tags).await
+    }
+
+    async fn delete(&self, remote: &PushRef) -> Result<()> {
+        let name = format!("{}{}", self.prefix, remote.key);
+        if self.exists(remote).await? && cloud::is_managed(&self.tags(&name).await?) {
+            self.api.look_up("DeleteParameter", &json!({"Name": name})).await?;
+        }
+        Ok(())
+    }
+
+    async fn exists(&self, remote: &PushRef) -> Result<bool> {
+        Ok(self.read(format!("{}{}", self.prefix, remote.key), false).await?.is_some())
+    }
+}
+
+fn value(push: &Push<'_>, metadata: &Metadata) -> Result<SecretBytes> {
+    if !push.secret_key.is_empty() || metadata.encode_as_decoded {
+        return push.value();
+    }
+    let encoded = push.secret.data.iter().map(|(key, value)| (key.clone(), STANDARD.encode(value).into()));
+    Ok(go_json::object(&encoded.collect(), false))
+}
+
+fn put_input(name: &str, value: &str, metadata: &Metadata) -> Json {
+    let mut input = json!({
+        "Name": name,
+        "Value": value,
+        "Type": cloud::or(&metadata.secret_type, "String"),
+        "Description": cloud::or(&metadata.description, DEFAULT_DESCRIPTION),
+        "Overwrite": false,
+    });
+    if metadata.secret_type == "SecureString" {
+        input["KeyId"] = json!(cloud::or(&metadata.kms_key_id, "alias/aws/ssm"));
+    }
+    if metadata.tier.r#type == "Advanced" {
+        input["Tier"] = json!("Advanced");
+        if !metadata.tier.policies.is_null() {
+            input["Policies"] = json!(metadata.tier.policies.to_string());
+        }
+    }
+    input
+}

@@ -1,0 +1,211 @@
+//! Pushes to Secrets Manager.
+
+use async_trait::async_trait;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use coffer_types::SecretBytes;
+use coffer_types::random::uuid;
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+
+use super::SecretsManager;
+use crate::contract::{ProviderError, Push, PushRef, Result, SecretWriter, config};
+use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, check_deletion, tags};
+use crate::stores::cloud::{self, Tags, list, string};
+
+const FIRST_VERSION: &str = "00000000-0000-0000-0000-000000000001";
+const TAG_ACTIONS: tags::Actions =
+    tags::Actions { add: "TagResource", remove: "UntagResource", removes_pairs: false };
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+struct Metadata {
+    tags: Tags,
+    description: String,
+    secret_push_format: String,
+    // Go ignores case, and both spellings are in use.
+    #[serde(alias = "kmsKeyID")]
+    kms_key_id: String,
+    resource_policy: Option<ResourcePolicy>,
+    replication_locations: Option<Vec<String>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct ResourcePolicy {
+    block_public_policy: Option<bool>,
+    policy_source_ref: PolicySource,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PolicySource {
+    kind: String,
+    name: String,
+    key: String,
+}
+
+/// A push whose inputs have all been resolved, before anything is changed.
+struct Desired {
+    name: String,
+    metadata: Metadata,
+    tags: Tags,
+    /// The input of `PutResourcePolicy`.
+    policy: Option<Json>,
+}
+
+#[async_trait]
+impl SecretWriter for SecretsManager {
+    async fn push(&self, push: &Push<'_>) -> Result<()> {
+        let (desired, value) = (self.desired(push).await?, push.value()?);
+        let _writing = self.writing.lock().await;
+        let Some(secret) = self.describe(&desired.name).await? else {
+            return self.create(&desired, &cloud::with_property(None, &push.remote.property, value)?).await;
+        };
+        if !cloud::is_managed(&tags::decode(&secret["Tags"])) {
+            return Err(config(NOT_MANAGED));
+        }
+        let current = self.read(desired.name.clone(), "").await?.map(|document| document.content);
+        let value = cloud::with_property(current.as_deref(), &push.remote.property, value)?;
+        let mut input = value_input(&desired.metadata, &value)?;
+        self.update_settings(&desired, &secret).await?;
+        if current.as_deref() != Some(&value) {
+            let token = uuid(&**self.context.random())
+                .map_err(|error| ProviderError::Retryable(error.to_string()))?;
+            input["SecretId"] = json!(desired.name);
+            input["ClientRequestToken"] = json!(if current.is_some() { &token } else { FIRST_VERSION });
+            self.api.call("PutSecretValue", &input).await?;
+        }
+        Ok(())
+    }
+
+    async fn delete(&self, remote: &PushRef) -> Result<()> {
+        check_deletion(self.deletion)?;
+        let name = format!("{}{}", self.prefix, remote.key);
+        let Some(secret) = self.describe(&name).await? else { return Ok(()) };
+        if !cloud::is_managed(&tags::decode(&secret["Tags"])) || !secret["DeletedDate"].is_null() {
+            return Ok(());
+        }
+        self.replicate(&name, &secret, &[]).await?;
+        let mut input = json!({"SecretId": secret["ARN"]});
+        if self.deletion.force_delete_without_recovery {
+            input["ForceDeleteWithoutRecovery"] = json!(true);
+        } else if self.deletion.recovery_window_in_days > 0 {
+            input["RecoveryWindowInDays"] = json!(self.deletion.recovery_window_in_days);
+        }
+        self.api.look_up("DeleteSecret", &input).await?;
+        Ok(())
+    }
+
+    async fn exists(&self, remote: &PushRef) -> Result<bool> {
+        Ok(self.read(format!("{}{}", self.prefix, remote.key), "").await?.is_some())
+    }
+}
+
+impl SecretsManager {
+    async fn desired(&self, push: &Push<'_>) -> Result<Desired> {
+        let metadata: Metadata = push.metadata_spec()?;
+        let name = format!("{}{}", self.prefix, push.remote.key);
+        let mut policy = None;
+        if let Some(wanted) = &metadata.resource_policy {
+            let document = self.policy_document(&wanted.policy_source_ref, &push.secret.namespace).await;
+            let document = document.map_err(|error| error.context("failed to resolve resource policy"))?;
+            let mut input = json!({"SecretId": name, "ResourcePolicy": document});
+            if let Some(block) = wanted.block_public_policy {
+                input["BlockPublicPolicy"] = json!(block);
+            }
+            policy = (!document.is_empty()).then_some(input);
+        }
+        Ok(Desired { name, tags: cloud::managed_tags(&metadata.tags)?, metadata, policy })
+    }
+
+    /// Reads from the PushSecret's `namespace`, because namespaces may share this client.
+    async fn policy_document(&self, source: &PolicySource, namespace: &str) -> Result<String> {
+        let PolicySource { kind, name, key } = source;
+        match kind.as_str() {
+            "ConfigMap" => self.context.config_map_key(Some(namespace), name, key).await,
+            "Secret" => match self.context.secret_data(Some(namespace), name).await?.get(key) {
+                Some(policy) => Ok(cloud::utf8(policy)?.to_owned()),
+                None => Err(config(format!("key {key} not found in Secret {namespace}/{name}"))),
+            },
+            _ => {
+                Err(config(format!("unsupported PolicySourceRef kind: {kind} (must be ConfigMap or Secret)")))
+            }
+        }
+    }
+
+    async fn create(&self, desired: &Desired, value: &SecretBytes) -> Result<()> {
+        let metadata = &desired.metadata;
+        let kms_key = cloud::or(&metadata.kms_key_id, "alias/aws/secretsmanager");
+        let mut input = value_input(metadata, value)?;
+        input["Name"] = json!(desired.name);
+        input["ClientRequestToken"] = json!(FIRST_VERSION);
+        input["Description"] = json!(cloud::or(&metadata.description, DEFAULT_DESCRIPTION));
+        input["KmsKeyId"] = json!(kms_key);
+        input["Tags"] = tags::encode(&desired.tags);
+        if let Some(regions @ [_, ..]) = metadata.replication_locations.as_deref() {
+            input["AddReplicaRegions"] = replicas(regions, Some(kms_key));
+        }
+        string(&self.api.call("CreateSecret", &input).await?, "ARN")?;
+        if let Some(policy) = &desired.policy {
+            self.api.call("PutResourcePolicy", policy).await?;
+        }
+        Ok(())
+    }
+
+    async fn update_settings(&self, desired: &Desired, secret: &Json) -> Result<()> {
+        let id = json!({"SecretId": desired.name});
+        if !desired.metadata.tags.is_empty() {
+            tags::sync(&self.api, &TAG_ACTIONS, id.clone(), &tags::decode(&secret["Tags"]), &desired.tags)
+                .await?;
+        }
+        if let Some(policy) = &desired.policy {
+            let parsed =
+                |holder: &Json| serde_json::from_str::<Json>(holder["ResourcePolicy"].as_str()?).ok();
+            let current = self.api.look_up("GetResourcePolicy", &id).await?.as_ref().and_then(parsed);
+            if current.is_none() || current != parsed(policy) {
+                self.api.call("PutResourcePolicy", policy).await?;
+            }
+        } else {
+            self.api.look_up("DeleteResourcePolicy", &id).await?;
+        }
+        match &desired.metadata.replication_locations {
+            Some(regions) => self.replicate(&desired.name, secret, regions).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn replicate(&self, name: &str, secret: &Json, wanted: &[String]) -> Result<()> {
+        let status = list(secret, "ReplicationStatus").unwrap_or_default();
+        let current: Vec<String> =
+            status.iter().filter_map(|replica| replica["Region"].as_str().map(Into::into)).collect();
+        let obsolete: Vec<_> = current.iter().filter(|region| !wanted.contains(region)).collect();
+        if !obsolete.is_empty() {
+            let input = json!({"SecretId": name, "RemoveReplicaRegions": obsolete});
+            self.api.call("RemoveRegionsFromReplication", &input).await?;
+        }
+        let new: Vec<_> = wanted.iter().filter(|region| !current.contains(region)).cloned().collect();
+        if !new.is_empty() {
+            let input =
+                json!({"SecretId": name, "AddReplicaRegions": replicas(&new, secret["KmsKeyId"].as_str())});
+            self.api.call("ReplicateSecretToRegions", &input).await?;
+        }
+        Ok(())
+    }
+}
+
+fn value_input(metadata: &Metadata, value: &SecretBytes) -> Result<Json> {
+    match metadata.secret_push_format.as_str() {
+        "" | "binary" => Ok(json!({"SecretBinary": STANDARD.encode(value)})),
+        "string" => Ok(json!({"SecretString": cloud::utf8(value)?})),
+        other => Err(config(format!("invalid secret push format: {other}"))),
+    }
+}
+
+fn replicas(regions: &[String], kms_key: Option<&str>) -> Json {
+    let replica = |region| match kms_key {
+        Some(key) => json!({"Region": region, "KmsKeyId": key}),
+        None => json!({"Region": region}),
+    };
+    regions.iter().map(replica).collect()
+}

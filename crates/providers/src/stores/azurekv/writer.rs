@@ -1,0 +1,106 @@
+//! Sets secrets and imports certificates and keys.
+
+use async_trait::async_trait;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use coffer_types::SecretBytes;
+use jiff::Timestamp;
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+
+use super::client::{Client, Kind, Object};
+use super::jwk;
+use crate::client::Method;
+use crate::contract::{Push, PushRef, Result, SecretWriter, config};
+use crate::credentials::azure::certificates;
+use crate::stores::cloud::{self, Tags};
+
+const NOT_MANAGED: &str = "not managed by external-secrets";
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+struct Metadata {
+    expiration_date: String,
+    content_type: String,
+    tags: Tags,
+}
+
+#[async_trait]
+impl SecretWriter for Client {
+    async fn push(&self, push: &Push<'_>) -> Result<()> {
+        let (object, value, metadata) =
+            (Object::parse(&push.remote.key)?, push.value()?, push.metadata_spec::<Metadata>()?);
+        let tags = cloud::managed_tags(&metadata.tags)?;
+        let current = self.get(object, "").await?;
+        if !current.as_ref().is_none_or(is_managed) {
+            return Err(config(format!("cannot get {} {}: {NOT_MANAGED}", object.names().noun, object.name)));
+        }
+        let (current, path) = (current.unwrap_or_default(), object.path()?);
+        let (call, method, path, change) = match object.kind {
+            Kind::Secret => ("SetSecret", Method::PUT, path, secret_change(&current, &value, &metadata)?),
+            Kind::Key => ("ImportKey", Method::PUT, path, key_change(&current, &value)?),
+            Kind::Certificate => {
+                ("ImportCertificate", Method::POST, path + "/import", certificate_change(&current, &value)?)
+            }
+        };
+        let Some(mut body) = change else { return Ok(()) };
+        body["tags"] = json!(tags);
+        self.call(call, self.request(method, &path).json(&body)).await.map(drop)
+    }
+
+    async fn delete(&self, remote: &PushRef) -> Result<()> {
+        let object = Object::parse(&remote.key)?;
+        match self.get(object, "").await? {
+            Some(current) if is_managed(&current) => self
+                .call(object.names().delete, self.request(Method::DELETE, &object.path()?))
+                .await
+                .map(drop),
+            Some(_) if !self.spec.use_azure_sdk => {
+                Err(config(format!("error getting {} {}: {NOT_MANAGED}", object.names().noun, object.name)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn exists(&self, remote: &PushRef) -> Result<bool> {
+        Ok(self.get(Object::parse(&remote.key)?, "").await?.is_some())
+    }
+}
+
+fn is_managed(bundle: &Json) -> bool {
+    cloud::is_managed(&cloud::tags_of(&bundle["tags"]))
+}
+
+/// The request body, or `None` if `current` needs no new version.
+fn secret_change(current: &Json, value: &SecretBytes, metadata: &Metadata) -> Result<Option<Json>> {
+    let mut body = json!({"value": cloud::utf8(value)?, "attributes": {"enabled": true}});
+    if !metadata.expiration_date.is_empty() {
+        let expiry: Timestamp = metadata.expiration_date.parse().map_err(|_| {
+            config(
+                "error parsing expiration date in metadata. Expected format: YYYY-MM-DDTHH:MM:SSZ (RFC3339)",
+            )
+        })?;
+        body["attributes"]["exp"] = json!(expiry.as_second());
+    }
+    let wanted_type = Some(metadata.content_type.as_str()).filter(|name| !name.is_empty());
+    if let Some(content_type) = wanted_type.or(current["contentType"].as_str()) {
+        body["contentType"] = json!(content_type);
+    }
+    let unchanged = current["value"] == body["value"]
+        && current["contentType"] == body["contentType"]
+        && current["attributes"]["exp"] == body["attributes"]["exp"];
+    Ok((!unchanged).then_some(body))
+}
+
+fn certificate_change(current: &Json, value: &SecretBytes) -> Result<Option<Json>> {
+    let leaf = certificates(value).into_iter().next().ok_or_else(|| {
+        config("value from secret is not a valid certificate: could not parse certificate value as PKCS#12, DER or PEM")
+    })?;
+    Ok((current["cer"] != STANDARD.encode(leaf)).then(|| json!({"value": STANDARD.encode(value)})))
+}
+
+fn key_change(current: &Json, value: &SecretBytes) -> Result<Option<Json>> {
+    let key =
+        jwk::from_private_key(value.expose()).map_err(|error| error.context("could not load private key"))?;
+    Ok((!jwk::same_public_key(&key, &current["key"])).then(|| json!({"key": key, "attributes": {}})))
+}

@@ -1,0 +1,160 @@
+//! Rules that the AWS, Google Cloud and Azure stores share.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use coffer_types::SecretBytes;
+use futures::{StreamExt as _, stream};
+use serde::de::IgnoredAny;
+use serde_json::Value as Json;
+
+use crate::contract::{Document, Find, ProviderError, RemoteRef, Result, Scope, SecretMap, config};
+use crate::strategies::compile_name;
+use crate::{go_json, json, property, sjson};
+
+/// The tag or label that marks a remote secret as created by a push.
+pub(super) const MANAGED_BY: &str = "managed-by";
+pub(super) const MANAGER: &str = "external-secrets";
+/// Reads in flight during one `find`. Low enough for Parameter Store's default rate limit.
+const FIND_CONCURRENCY: usize = 4;
+
+/// Tags, labels or annotations.
+pub(super) type Tags = BTreeMap<String, String>;
+
+pub(super) fn is_managed(tags: &Tags) -> bool {
+    tags.get(MANAGED_BY).is_some_and(|manager| manager == MANAGER)
+}
+
+/// The tags of a PushSecret's metadata, with the ownership tag.
+pub(super) fn managed_tags(tags: &Tags) -> Result<Tags> {
+    let mut tags = tags.clone();
+    match tags.insert(MANAGED_BY.to_owned(), MANAGER.to_owned()) {
+        Some(_) => Err(config("error parsing tags in metadata: Cannot specify a 'managed-by' tag")),
+        None => Ok(tags),
+    }
+}
+
+/// The string members of a JSON object that may be absent.
+pub(super) fn tags_of(object: &Json) -> Tags {
+    let members = object.as_object().into_iter().flatten();
+    members.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned()))).collect()
+}
+
+/// Encodes tags as Go's `json.Marshal` does.
+pub(super) fn tags_json(tags: Tags) -> SecretBytes {
+    go_json::object(&tags.into_iter().map(|(name, value)| (name, value.into())).collect(), true)
+}
+
+/// A string that a response must have.
+pub(crate) fn string<'a>(response: &'a Json, field: &str) -> Result<&'a str> {
+    response[field].as_str().ok_or_else(|| malformed(field))
+}
+
+/// A list that a response must have.
+pub(crate) fn list<'a>(response: &'a Json, field: &str) -> Result<&'a [Json]> {
+    response[field].as_array().map(Vec::as_slice).ok_or_else(|| malformed(field))
+}
+
+/// Bytes in base64 that a response must have.
+pub(crate) fn binary(response: &Json, field: &str) -> Result<SecretBytes> {
+    STANDARD.decode(string(response, field)?).map(Into::into).map_err(|_| malformed(field))
+}
+
+pub(crate) fn malformed(field: &str) -> ProviderError {
+    ProviderError::Retryable(format!("the response has no valid {field:?} field"))
+}
+
+/// A pushed value for a field that holds only strings. Replacing invalid bytes would corrupt it.
+pub(super) fn utf8(value: &SecretBytes) -> Result<&str> {
+    std::str::from_utf8(value.expose())
+        .map_err(|_| config("the value is not valid UTF-8 and cannot be stored as a string"))
+}
+
+pub(super) fn is_json(value: &SecretBytes) -> bool {
+    serde_json::from_slice::<IgnoredAny>(value.expose()).is_ok()
+}
+
+/// The document, or a property of it. A member whose name has dots takes precedence over a path.
+pub(super) fn value(document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
+    let (path, key) = (&remote.property, &remote.remote.key);
+    if path.is_empty() {
+        return Ok(SecretBytes::clone(&document.content));
+    }
+    let text = document.text()?;
+    let found = match dotted_member(text, path) {
+        None => property::get(text, path)?,
+        found => found,
+    };
+    found.map(Into::into).ok_or_else(|| config(format!("key {path} does not exist in secret {key}")))
+}
+
+/// Looks `path` up with its dots as part of the name.
+pub(super) fn dotted_member(text: &str, path: &str) -> Option<String> {
+    path.contains('.').then(|| property::get(text, &path.replace('.', "\\.")).ok()?)?
+}
+
+/// The members of a JSON object. Strings are unquoted and other values keep their source text.
+pub(super) fn members(value: &SecretBytes, error_prefix: &str) -> Result<SecretMap> {
+    let text = std::str::from_utf8(value.expose()).unwrap_or_default();
+    if text.trim() == "null" {
+        return Ok(SecretMap::new());
+    }
+    let members = json::members(text)
+        .ok_or_else(|| config(format!("{error_prefix}: the value is not a JSON object")))?;
+    Ok(members.into_iter().map(|(name, value)| (name, json::raw_bytes(value))).collect())
+}
+
+/// The content to store: `value`, or the `current` JSON document with `value` at `path`.
+pub(super) fn with_property(
+    current: Option<&SecretBytes>,
+    path: &str,
+    value: SecretBytes,
+) -> Result<SecretBytes> {
+    if path.is_empty() {
+        return Ok(value);
+    }
+    let current = current.filter(|current| !current.is_empty());
+    let text = current.map_or(Ok("{}"), utf8).unwrap_or_default();
+    if !text.trim_start().starts_with(['{', '[']) || !current.is_none_or(is_json) {
+        return Err(config("pushing a property requires a json secret"));
+    }
+    Ok(sjson::set(if current.is_some() { text } else { "" }, path, utf8(&value)?)?.into())
+}
+
+/// Rejects a `find` that has neither a name nor tags.
+pub(super) fn require_criteria(find: &Find) -> Result<()> {
+    if find.name.is_none() && find.tags.is_empty() { Err(config("unexpected find operator")) } else { Ok(()) }
+}
+
+/// The name pattern of `find`. Without one, every name matches.
+pub(super) fn name_pattern(find: &Find) -> Result<regex::Regex> {
+    compile_name(find.name.as_deref().unwrap_or_default())
+}
+
+/// Reads listed secrets. One that has no value, or was just deleted, is left out; any other failure fails all.
+pub(super) async fn read_all<F: Future<Output = Result<Option<Document>>>>(
+    names: Vec<String>,
+    read: impl Fn(String) -> F,
+) -> Result<SecretMap> {
+    let mut documents = stream::iter(names.clone()).map(read).buffered(FIND_CONCURRENCY);
+    let mut found = SecretMap::new();
+    for name in names {
+        if let Some(document) = documents.next().await.transpose()?.flatten() {
+            found.insert(name, std::sync::Arc::unwrap_or_clone(document.content));
+        }
+    }
+    Ok(found)
+}
+
+/// Checks the namespaces of references, each given with its name in ESO's message.
+pub(super) fn check_namespaces(scope: &Scope, references: &[(&str, Option<&str>)]) -> Result<()> {
+    references.iter().try_for_each(|(name, namespace)| {
+        scope.check_namespace(*namespace).map_err(|error| error.context(&format!("invalid {name}")))
+    })
+}
+
+/// `value`, or `default` if it is empty.
+pub(super) fn or<'a>(value: &'a str, default: &'a str) -> &'a str {
+    if value.is_empty() { default } else { value }
+}

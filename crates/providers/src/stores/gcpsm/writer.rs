@@ -1,0 +1,121 @@
+//! Creates secrets and adds versions.
+
+use async_trait::async_trait;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+
+use super::client::{Client, is_missing, resource, succeeded};
+use crate::client::{Method, Request};
+use crate::contract::{Push, PushRef, RemoteRef, Result, SecretWriter, config};
+use crate::stores::cloud::{self, MANAGED_BY, MANAGER, Tags, tags_of};
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+struct Metadata {
+    annotations: Tags,
+    labels: Tags,
+    topics: Vec<String>,
+    merge_policy: String,
+    cmek_key_name: String,
+    replication_location: String,
+    replication_locations: Vec<String>,
+}
+
+#[async_trait]
+impl SecretWriter for Client {
+    async fn push(&self, push: &Push<'_>) -> Result<()> {
+        let PushRef { key, property } = push.remote;
+        if !property.is_empty() && push.metadata.is_some_and(|metadata| !metadata.is_null()) {
+            return Err(config("cannot specify metadata and property at the same time"));
+        }
+        let (value, mut metadata) = (push.value()?, push.metadata_spec::<Metadata>()?);
+        metadata.labels.insert(MANAGED_BY.to_owned(), MANAGER.to_owned());
+        let _writing = self.writing.lock().await;
+        match self.secret(key).await? {
+            None => self.create(key, &metadata).await?,
+            Some(secret) if property.is_empty() => self.update(key, &secret, metadata).await?,
+            // As in ESO, a property may be added to any secret, and that does not adopt it.
+            Some(_) => {}
+        }
+        let current = self.access(key, "latest", false).await?;
+        let target = RemoteRef { property: property.clone(), ..RemoteRef::default() };
+        if current.as_ref().is_some_and(|current| cloud::value(current, &target).as_ref() == Ok(&value)) {
+            return Ok(());
+        }
+        let data = cloud::with_property(current.as_ref().map(|current| &*current.content), property, value)?;
+        let request = Request::post(format!("{}:addVersion", self.url(key)?))
+            .json(&json!({"payload": {"data": STANDARD.encode(data)}}));
+        resource(&self.send("AddSecretVersion", request).await?).map(drop)
+    }
+
+    async fn delete(&self, remote: &PushRef) -> Result<()> {
+        let secret = self.secret(&remote.key).await?;
+        let Some(secret) = secret.filter(|secret| cloud::is_managed(&tags_of(&secret["labels"]))) else {
+            return Ok(());
+        };
+        let etag = secret["etag"].as_str().unwrap_or_default();
+        let request = Request::new(Method::DELETE, self.url(&remote.key)?).query("etag", etag);
+        let response = self.send("DeleteSecret", request).await?;
+        if is_missing(&response) { Ok(()) } else { succeeded(&response)?.json::<Json>().map(drop) }
+    }
+
+    async fn exists(&self, remote: &PushRef) -> Result<bool> {
+        Ok(self.access(&remote.key, "latest", true).await?.is_some())
+    }
+}
+
+impl Client {
+    async fn create(&self, key: &str, metadata: &Metadata) -> Result<()> {
+        let topics: Json = metadata.topics.iter().map(|name| json!({"name": name})).collect();
+        let mut secret =
+            json!({"labels": metadata.labels, "annotations": metadata.annotations, "topics": topics});
+        if self.spec.location.is_empty() {
+            secret["replication"] = metadata.replication();
+        } else {
+            secret = metadata.encrypted(secret);
+        }
+        let request = Request::post(&self.secrets).query("secretId", key).json(&secret);
+        resource(&self.send("CreateSecret", request).await?).map(drop)
+    }
+
+    async fn update(&self, key: &str, secret: &Json, mut metadata: Metadata) -> Result<()> {
+        let labels = tags_of(&secret["labels"]);
+        if !cloud::is_managed(&labels) {
+            return Err(config(format!("secret {key} is not managed by external secrets")));
+        }
+        if metadata.merge_policy == "Merge" {
+            metadata.labels.extend(labels.clone());
+        }
+        if metadata.labels == labels && metadata.annotations == tags_of(&secret["annotations"]) {
+            return Ok(());
+        }
+        let body =
+            json!({"etag": secret["etag"], "labels": metadata.labels, "annotations": metadata.annotations});
+        let request =
+            Request::new(Method::PATCH, self.url(key)?).query("updateMask", "labels,annotations").json(&body);
+        resource(&self.send("UpdateSecret", request).await?).map(drop)
+    }
+}
+
+impl Metadata {
+    fn replication(&self) -> Json {
+        let locations = match (&self.replication_locations[..], &self.replication_location) {
+            ([], location) if location.is_empty() => return json!({"automatic": self.encrypted(json!({}))}),
+            ([], location) => std::slice::from_ref(location),
+            (locations, _) => locations,
+        };
+        let replicas: Json =
+            locations.iter().map(|location| self.encrypted(json!({"location": location}))).collect();
+        json!({"userManaged": {"replicas": replicas}})
+    }
+
+    /// Adds the customer-managed key, if there is one.
+    fn encrypted(&self, mut object: Json) -> Json {
+        if !self.cmek_key_name.is_empty() {
+            object["customerManagedEncryption"] = json!({"kmsKeyName": self.cmek_key_name});
+        }
+        object
+    }
+}

@@ -9,6 +9,7 @@
 //! behalf of an object that is being deleted.
 
 mod access;
+pub mod certs;
 pub mod crd;
 mod external_secret;
 mod generator;

@@ -1,24 +1,15 @@
 //! `/healthz`, `/readyz`, `/livez` and `/metrics` of a controller, over plain HTTP.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::{Method, Request, Response, StatusCode};
-use http_body_util::Full;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use http::{Method, Request, StatusCode};
 use parking_lot::RwLock;
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use crate::metrics::{CONTENT_TYPE, Registry};
-
-/// Connections at once; more wait, so that a scanner cannot fill the memory.
-const CONNECTIONS: usize = 64;
-/// How long a client may take to send a request's head.
-const HEAD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+use crate::serve::{Handler, Reply, reply};
 
 type Check = Box<dyn Fn() -> bool + Send + Sync>;
 
@@ -48,32 +39,18 @@ pub async fn serve(
     metrics: Option<Arc<Registry>>,
     stop: CancellationToken,
 ) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS));
-    loop {
-        let Ok(place) = places.clone().acquire_owned().await else { return };
-        let accepted = tokio::select! {
-            () = stop.cancelled() => return,
-            accepted = listener.accept() => accepted,
-        };
-        let Ok((stream, _)) = accepted else { continue };
-        let (health, metrics, stop) = (health.clone(), metrics.clone(), stop.clone());
-        tokio::spawn(async move {
-            let service = service_fn(move |request: Request<hyper::body::Incoming>| {
-                let response =
-                    answer(request.method(), request.uri().path(), health.as_deref(), metrics.as_deref());
-                async move { Ok::<_, Infallible>(response) }
-            });
-            let connection = hyper::server::conn::http1::Builder::new()
-                .timer(TokioTimer::new())
-                .header_read_timeout(HEAD_TIMEOUT)
-                .serve_connection(TokioIo::new(stream), service);
-            tokio::select! {
-                () = stop.cancelled() => {}
-                // A client that breaks its connection concerns nobody else.
-                _ = connection => {}
-            }
-            drop(place);
-        });
+    crate::serve::serve(listener, None, Arc::new(Endpoints { health, metrics }), stop).await;
+}
+
+struct Endpoints {
+    health: Option<Arc<Health>>,
+    metrics: Option<Arc<Registry>>,
+}
+
+#[async_trait::async_trait]
+impl Handler for Endpoints {
+    async fn handle(&self, request: Request<Bytes>) -> Reply {
+        answer(request.method(), request.uri().path(), self.health.as_deref(), self.metrics.as_deref())
     }
 }
 
@@ -82,7 +59,7 @@ fn answer(
     path: &str,
     health: Option<&Health>,
     metrics: Option<&Registry>,
-) -> Response<Full<Bytes>> {
+) -> Reply {
     let (code, kind, body) = match (method, path, health, metrics) {
         (&Method::GET, "/healthz" | "/livez", Some(_), _) => (StatusCode::OK, "text/plain", "ok".to_owned()),
         (&Method::GET, "/readyz", Some(health), _) => {
@@ -97,10 +74,7 @@ fn answer(
         (&Method::GET, "/metrics", _, Some(metrics)) => (StatusCode::OK, CONTENT_TYPE, metrics.render()),
         _ => (StatusCode::NOT_FOUND, "text/plain", "404 page not found\n".to_owned()),
     };
-    let mut response = Response::new(Full::new(Bytes::from(body)));
-    *response.status_mut() = code;
-    response.headers_mut().insert(http::header::CONTENT_TYPE, http::HeaderValue::from_static(kind));
-    response
+    reply(code, kind, body)
 }
 
 #[cfg(test)]

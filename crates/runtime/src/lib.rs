@@ -11,3 +11,4 @@ pub mod lease;
 pub mod metrics;
 pub mod queue;
 pub mod random;
+pub mod serve;

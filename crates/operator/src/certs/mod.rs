@@ -1,0 +1,137 @@
+//! The certificate controller: keeps the webhook's Secret valid and its CA in every caller's configuration.
+
+mod inject;
+mod material;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource, SECRETS, percent_encode};
+use coffer_runtime::informer::{self, Informer, Kept};
+use coffer_runtime::queue::core::backoff;
+use coffer_types::time::Clock;
+use parking_lot::Mutex;
+use serde_json::Value as Json;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+pub use material::{Error, check_directory, self_signed};
+
+const CRDS: Resource = Resource::cluster("apiextensions.k8s.io", "v1", "customresourcedefinitions", "CustomResourceDefinition");
+const WEBHOOKS: Resource = Resource::cluster("admissionregistration.k8s.io", "v1", "validatingwebhookconfigurations", "ValidatingWebhookConfiguration");
+const SLICES: Resource = Resource::namespaced("discovery.k8s.io", "v1", "endpointslices", "EndpointSlice");
+const ENDPOINTS: Resource = Resource::namespaced("", "v1", "endpoints", "Endpoints");
+/// The shortest time between two passes, and the first retry delay.
+const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_MAX: Duration = Duration::from_secs(15);
+
+/// The objects that the controller maintains.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    /// The webhook's Service.
+    pub service: ObjectKey,
+    /// The Secret for the certificates. It must exist.
+    pub secret: ObjectKey,
+    /// CRDs whose conversion webhook, if they have one, receives the CA.
+    pub crd_names: Vec<String>,
+    /// The time between passes while nothing changes; zero for none.
+    pub interval: Duration,
+}
+
+/// The controller.
+pub struct Controller {
+    settings: Settings,
+    api: Api,
+    clock: Arc<dyn Clock>,
+    changed: Notify,
+    problem: Mutex<Option<String>>,
+}
+
+impl Controller {
+    /// Creates a controller that is not running yet.
+    pub fn new(settings: Settings, api: Api, clock: Arc<dyn Clock>) -> Self {
+        Self { settings, api, clock, changed: Notify::new(), problem: Mutex::default() }
+    }
+
+    /// Whether the CA is injected and the webhook has a ready endpoint. A standby is always ready.
+    pub fn is_ready(&self) -> bool {
+        self.problem.lock().is_none()
+    }
+
+    /// Runs until `stop`.
+    pub async fn run(&self, stop: CancellationToken) {
+        *self.problem.lock() = Some("starting".to_owned());
+        let Settings { secret, crd_names, .. } = &self.settings;
+        tokio::select! {
+            () = self.watch(&SECRETS, Some(std::slice::from_ref(&secret.name)), &stop) => {}
+            () = self.watch(&CRDS, Some(crd_names), &stop) => {}
+            () = self.watch(&WEBHOOKS, None, &stop) => {}
+            () = self.work() => {}
+        }
+    }
+
+    /// Starts a pass whenever one of `names`, or any object, changes.
+    async fn watch(&self, resource: &Resource, names: Option<&[String]>, stop: &CancellationToken) {
+        let source = informer::metadata(self.api.client().clone(), resource, &self.settings.secret.namespace);
+        let keep = |object: kube::api::PartialObjectMeta<_>| {
+            let name = object.metadata.name.filter(|name| names.is_none_or(|names| names.contains(name)))?;
+            Some(Kept { key: ObjectKey::new("", name), resource_version: object.metadata.resource_version?, object: () })
+        };
+        Informer::default().run(source, keep, |_| self.changed.notify_one(), &*self.clock, stop.clone()).await;
+    }
+
+    async fn work(&self) {
+        let mut failures = 0_u32;
+        loop {
+            let problem = self.pass().await.err().map(|error| error.to_string());
+            let wait = if problem.is_some() { backoff(PAUSE, RETRY_MAX, failures) } else { self.settings.interval };
+            failures = if problem.is_some() { failures.saturating_add(1) } else { 0 };
+            if std::mem::replace(&mut *self.problem.lock(), problem.clone()) != problem {
+                match problem {
+                    Some(reason) => tracing::warn!(reason, "the webhook is not ready; retrying"),
+                    None => tracing::info!("the webhook is ready"),
+                }
+            }
+            self.clock.sleep(PAUSE).await;
+            tokio::select! {
+                () = self.changed.notified() => {}
+                () = self.clock.sleep(wait), if !wait.is_zero() => {}
+            }
+        }
+    }
+
+    async fn pass(&self) -> Result<(), Error> {
+        let ca = self.renew_secret().await?;
+        // One failing object does not hold up the others.
+        let mut result = self.inject_webhooks(&ca).await;
+        for name in &self.settings.crd_names {
+            result = result.and(self.inject_crd(name, &ca).await);
+        }
+        result?;
+        if self.has_endpoint().await? { Ok(()) } else { Err(format!("addresses not ready: Service {}", self.settings.service).into()) }
+    }
+
+    async fn has_endpoint(&self) -> Result<bool, ApiError> {
+        let service = &self.settings.service;
+        match self.list(&SLICES, &format!("kubernetes.io/service-name={}", service.name)).await {
+            Ok(slices) => Ok(slices.iter().flat_map(|slice| items(&slice["endpoints"])).any(|one| one["conditions"]["ready"] == true)),
+            // Older charts grant access to Endpoints only.
+            Err(error) if matches!(error.code, 403 | 404) => {
+                let endpoints: Json = self.api.get(&ENDPOINTS, service).await?.unwrap_or_default();
+                Ok(items(&endpoints["subsets"]).iter().any(|subset| !items(&subset["addresses"]).is_empty()))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn list(&self, resource: &Resource, selector: &str) -> Result<Vec<Json>, ApiError> {
+        let mut path = resource.path(&self.settings.service.namespace, "", "") + "?labelSelector=";
+        percent_encode(selector, &mut path);
+        let request = http::Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?;
+        Ok(items(&self.api.request::<Json>(request).await?["items"]).to_vec())
+    }
+}
+
+fn items(list: &Json) -> &[Json] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}

@@ -1,0 +1,89 @@
+//! A serving certificate that follows its files, and the allowed TLS versions and ciphers.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use rustls::version::{TLS12, TLS13};
+
+/// A serving certificate.
+#[derive(Debug)]
+pub struct Certificate {
+    files: Option<(PathBuf, PathBuf)>,
+    /// The PEM of the chain in use, and the parsed pair.
+    current: Mutex<Option<(Vec<u8>, Arc<CertifiedKey>)>>,
+}
+
+impl Certificate {
+    /// Checks the files at each handshake. While they are invalid, the last valid pair is served.
+    pub fn from_files(chain: PathBuf, key: PathBuf) -> Self {
+        Self { files: Some((chain, key)), current: Mutex::default() }
+    }
+
+    /// Serves one pair.
+    pub fn fixed(pair: CertifiedKey) -> Self {
+        Self { files: None, current: Mutex::new(Some((Vec::new(), Arc::new(pair)))) }
+    }
+
+    /// Loads the files if the certificate has changed.
+    pub fn reload(&self) -> Result<(), String> {
+        let Some((chain_file, key_file)) = &self.files else { return Ok(()) };
+        let read = |path: &Path| std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()));
+        let chain = read(chain_file)?;
+        let mut current = self.current.lock();
+        if current.as_ref().is_none_or(|(served, _)| *served != chain) {
+            let pair = coffer_http::tls::key_pair(&chain, &read(key_file)?)
+                .map_err(|error| format!("{}: {error}", chain_file.display()))?;
+            *current = Some((chain, Arc::new(pair)));
+        }
+        Ok(())
+    }
+}
+
+impl ResolvesServerCert for Certificate {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        if let Err(error) = self.reload() {
+            tracing::warn!(error, "cannot reload the serving certificate");
+        }
+        self.current.lock().as_ref().map(|(_, pair)| pair.clone())
+    }
+}
+
+/// Restrictions on TLS. The default allows versions 1.2 and 1.3.
+#[derive(Debug, Default)]
+pub struct TlsPolicy {
+    /// Reject TLS 1.2.
+    pub only_tls13: bool,
+    /// IANA names of the allowed TLS 1.2 cipher suites; empty for all. As in Go, TLS 1.3 is not affected.
+    pub ciphers: Vec<String>,
+}
+
+impl TlsPolicy {
+    /// Builds the settings of a server.
+    pub fn server_config(&self, certificate: Certificate) -> Result<rustls::ServerConfig, String> {
+        let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+        for name in &self.ciphers {
+            if !provider.cipher_suites.iter().any(|suite| iana_name(suite) == *name) {
+                // The only suites that Go offers and rustls lacks.
+                if !(name.starts_with("TLS_") && name.ends_with("_CBC_SHA")) {
+                    return Err(format!("cipher {name} was not found"));
+                }
+                tracing::warn!(cipher = name, "CBC cipher suites are never offered");
+            }
+        }
+        provider.cipher_suites.retain(|suite| {
+            suite.tls13().is_some() || self.ciphers.is_empty() || self.ciphers.contains(&iana_name(suite))
+        });
+        let versions = if self.only_tls13 { vec![&TLS13] } else { vec![&TLS13, &TLS12] };
+        let builder = rustls::ServerConfig::builder_with_provider(Arc::new(provider))
+            .with_protocol_versions(&versions)
+            .map_err(|error| error.to_string())?;
+        Ok(builder.with_no_client_auth().with_cert_resolver(Arc::new(certificate)))
+    }
+}
+
+fn iana_name(suite: &rustls::SupportedCipherSuite) -> String {
+    suite.suite().as_str().unwrap_or_default().replace("TLS13_", "TLS_")
+}

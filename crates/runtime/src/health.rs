@@ -54,12 +54,7 @@ impl Handler for Endpoints {
     }
 }
 
-fn answer(
-    method: &Method,
-    path: &str,
-    health: Option<&Health>,
-    metrics: Option<&Registry>,
-) -> Reply {
+fn answer(method: &Method, path: &str, health: Option<&Health>, metrics: Option<&Registry>) -> Reply {
     let (code, kind, body) = match (method, path, health, metrics) {
         (&Method::GET, "/healthz" | "/livez", Some(_), _) => (StatusCode::OK, "text/plain", "ok".to_owned()),
         (&Method::GET, "/readyz", Some(health), _) => {

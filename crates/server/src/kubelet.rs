@@ -1,8 +1,7 @@
 //! What the server asks kubelets: the logs of containers, and streams into them.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
+use coffer_http::tls::{Trust, client_config};
 use coffer_types::Value;
 use http::{HeaderMap, Method, Request};
 use http_body_util::Empty;
@@ -11,8 +10,6 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 /// Where a kubelet listens that does not say so.
 const DEFAULT_PORT: i64 = 10250;
@@ -46,27 +43,10 @@ impl Kubelets {
         authority: &[u8],
         address_types: Vec<String>,
     ) -> Result<Self, KubeletError> {
-        let client = |error: &dyn std::fmt::Display| KubeletError::Client(error.to_string());
-        let authority_error = |error: &dyn std::fmt::Display| KubeletError::Authority(error.to_string());
-        let mut roots = rustls::RootCertStore::empty();
-        for certificate in CertificateDer::pem_slice_iter(authority) {
-            let certificate = certificate.map_err(|_| authority_error(&"it is not valid PEM"))?;
-            roots.add(certificate).map_err(|error| authority_error(&error))?;
-        }
-        if roots.is_empty() {
-            return Err(authority_error(&"it contains no certificate"));
-        }
-        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate).collect();
-        let chain = chain.map_err(|_| client(&"the certificate is not valid PEM"))?;
-        // What is wrong with a key is not told in detail.
-        let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| client(&"the key is not valid PEM"))?;
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let tls = rustls::ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| client(&error))?
-            .with_root_certificates(roots)
-            .with_client_auth_cert(chain, key)
-            .map_err(|error| client(&error))?;
+        let trust = Trust::new(Some(authority))
+            .map_err(|_| KubeletError::Authority("it contains no PEM certificate".to_owned()))?;
+        let tls = client_config(trust, Some((certificate, key)))
+            .map_err(|error| KubeletError::Client(error.to_string()))?;
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_only().enable_http1().build();
         Ok(Self { client: Client::builder(TokioExecutor::new()).build(connector), address_types })
     }

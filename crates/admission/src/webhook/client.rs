@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use coffer_http::tls::{Trust, client_config};
 use coffer_types::go::quote::go_quote as quote;
 use coffer_types::time::Clock;
 use http::header::{ACCEPT, CONTENT_TYPE, USER_AGENT};
@@ -17,9 +18,6 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
-use rustls_platform_verifier::BuilderVerifierExt as _;
 use tokio::net::TcpStream;
 
 use super::pieces::Pieces;
@@ -154,24 +152,9 @@ fn refused(code: u16) -> String {
 }
 
 fn tls(bundle: &[u8]) -> Result<rustls::ClientConfig, String> {
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let builder = rustls::ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?;
-    if bundle.is_empty() {
-        let builder = builder.with_platform_verifier().map_err(|error| error.to_string())?;
-        return Ok(builder.with_no_client_auth());
-    }
     const UNREADABLE: &str = "unable to load root certificates: unable to parse bytes as PEM block";
-    let mut roots = rustls::RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(bundle) {
-        let certificate = certificate.map_err(|_| UNREADABLE.to_owned())?;
-        roots.add(certificate).map_err(|_| UNREADABLE.to_owned())?;
-    }
-    if roots.is_empty() {
-        return Err(UNREADABLE.to_owned());
-    }
-    Ok(builder.with_root_certificates(roots).with_no_client_auth())
+    let trust = Trust::new((!bundle.is_empty()).then_some(bundle)).map_err(|_| UNREADABLE)?;
+    client_config(trust, None).map_err(|error| error.to_string())
 }
 
 /// Opens connections: to where the address says, or to an endpoint of the service.

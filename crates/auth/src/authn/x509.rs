@@ -7,11 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::digest::{Context, SHA256, digest};
+use coffer_http::tls::{Bundle, Usage};
 use coffer_types::time::Clock;
 use parking_lot::Mutex;
-use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, TrustAnchor, UnixTime};
-use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
+use rustls_pki_types::{CertificateDer, UnixTime};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer as _;
 
@@ -50,7 +49,7 @@ pub(super) const MAX_CHAINS: usize = 1024;
 /// A chain that has been verified is remembered while all of its certificates are valid: a client
 /// sends the same one with every request, and nothing else that the outcome depends on changes.
 pub struct X509 {
-    anchors: Vec<TrustAnchor<'static>>,
+    anchors: Bundle,
     clock: Arc<dyn Clock>,
     verified: Mutex<HashMap<[u8; 32], Verified>>,
 }
@@ -67,17 +66,11 @@ impl X509 {
     /// From the PEM of one or more CA certificates.
     ///
     /// # Errors
-    /// When there is none, or one is malformed.
+    /// When there is no valid one.
     pub fn new(ca_pem: &[u8], clock: Arc<dyn Clock>) -> Result<Self, CertificateError> {
-        let malformed = |why: &dyn std::fmt::Display| CertificateError::Malformed(why.to_string());
-        let mut anchors = Vec::new();
-        for der in CertificateDer::pem_slice_iter(ca_pem) {
-            let der = der.map_err(|error| malformed(&error))?;
-            anchors.push(anchor_from_trusted_cert(&der).map_err(|error| malformed(&error))?.to_owned());
-        }
-        if anchors.is_empty() {
-            return Err(malformed(&"data does not contain any valid certificates"));
-        }
+        let anchors = Bundle::from_pem(ca_pem).map_err(|_| {
+            CertificateError::Malformed("data does not contain any valid certificates".to_owned())
+        })?;
         Ok(Self { anchors, clock, verified: Mutex::default() })
     }
 
@@ -118,20 +111,11 @@ impl X509 {
     }
 
     fn verify(&self, leaf: &[u8], intermediates: &[Vec<u8>], now: i64) -> Result<(), webpki::Error> {
-        let leaf = CertificateDer::from(leaf);
         let intermediates: Vec<CertificateDer<'_>> =
             intermediates.iter().map(|der| CertificateDer::from(der.as_slice())).collect();
         let seconds = u64::try_from(now).unwrap_or(0);
-        EndEntityCert::try_from(&leaf)?.verify_for_usage(
-            webpki::ALL_VERIFICATION_ALGS,
-            &self.anchors,
-            &intermediates,
-            UnixTime::since_unix_epoch(Duration::from_secs(seconds)),
-            KeyUsage::client_auth(),
-            None,
-            None,
-        )?;
-        Ok(())
+        let now = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+        self.anchors.verify(leaf, &intermediates, Usage::Client, now)
     }
 }
 

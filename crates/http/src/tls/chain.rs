@@ -120,7 +120,7 @@ impl Root {
 
 pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, Error> {
     match X509Certificate::from_der(der) {
-        Ok(([], certificate)) => Ok(certificate),
+        Ok(([], certificate)) if der.starts_with(&[0x30]) => Ok(certificate),
         _ => Err(Error::BadDer),
     }
 }

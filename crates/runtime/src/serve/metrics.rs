@@ -12,8 +12,10 @@ use crate::api::{Api, ApiError, ObjectKey, Resource};
 use crate::metrics::{CONTENT_TYPE, Registry};
 
 const PATH: &str = "/metrics";
-const TOKEN_REVIEWS: Resource = Resource::cluster("authentication.k8s.io", "v1", "tokenreviews", "TokenReview");
-const ACCESS_REVIEWS: Resource = Resource::cluster("authorization.k8s.io", "v1", "subjectaccessreviews", "SubjectAccessReview");
+const TOKEN_REVIEWS: Resource =
+    Resource::cluster("authentication.k8s.io", "v1", "tokenreviews", "TokenReview");
+const ACCESS_REVIEWS: Resource =
+    Resource::cluster("authorization.k8s.io", "v1", "subjectaccessreviews", "SubjectAccessReview");
 
 /// The metrics endpoint.
 pub struct Metrics {
@@ -36,7 +38,11 @@ impl Handler for Metrics {
                 StatusCode::INTERNAL_SERVER_ERROR
             }),
         };
-        if status.is_success() { reply(status, CONTENT_TYPE, self.registry.render()) } else { status_reply(status) }
+        if status.is_success() {
+            reply(status, CONTENT_TYPE, self.registry.render())
+        } else {
+            status_reply(status)
+        }
     }
 }
 

@@ -59,7 +59,12 @@ pub fn status_reply(status: StatusCode) -> Reply {
 }
 
 /// Serves until `stop`, then finishes the requests in progress.
-pub async fn serve(listener: TcpListener, tls: Option<rustls::ServerConfig>, handler: Arc<dyn Handler>, stop: CancellationToken) {
+pub async fn serve(
+    listener: TcpListener,
+    tls: Option<rustls::ServerConfig>,
+    handler: Arc<dyn Handler>,
+    stop: CancellationToken,
+) {
     let tls = tls.map(|config| TlsAcceptor::from(Arc::new(config)));
     let mut connections = JoinSet::new();
     loop {
@@ -80,7 +85,12 @@ pub async fn serve(listener: TcpListener, tls: Option<rustls::ServerConfig>, han
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-async fn connection(stream: TcpStream, tls: Option<TlsAcceptor>, handler: Arc<dyn Handler>, stop: CancellationToken) {
+async fn connection(
+    stream: TcpStream,
+    tls: Option<TlsAcceptor>,
+    handler: Arc<dyn Handler>,
+    stop: CancellationToken,
+) {
     let _ = stream.set_nodelay(true);
     let (stream, idle): (Box<dyn Stream>, _) = match tls {
         None => (Box::new(stream), TIMEOUT),

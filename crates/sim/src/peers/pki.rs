@@ -4,8 +4,9 @@ use std::path::{Path, PathBuf};
 
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
+    KeyUsagePurpose, SigningKey,
 };
+use x509_parser::asn1_rs::{Any, BitString, FromDer, Sequence, ToDer};
 
 /// A certificate authority in a directory, with a server certificate for loopback and a
 /// service-account key.
@@ -73,6 +74,26 @@ impl Pki {
         let certificate = parameters.signed_by(&key, &self.issuer).expect("a certificate");
         std::fs::write(self.path(&format!("{file}.crt")), certificate.pem()).expect("written");
         std::fs::write(self.path(&format!("{file}.key")), key.serialize_pem()).expect("written");
+    }
+
+    /// Makes a user's certificate in X.509 version 1, as `openssl x509 -req` did before OpenSSL 3.2.
+    ///
+    /// # Panics
+    /// When files cannot be written.
+    pub fn certificate_v1(&self, file: &str, user: &str, groups: &[&str]) {
+        let split = |der: &[u8]| -> Vec<Vec<u8>> {
+            let items: Vec<Any<'_>> = FromDer::from_der(der).expect("a sequence").1;
+            items.iter().map(|item| item.to_der_vec().expect("DER")).collect()
+        };
+        let join = |items: &[Vec<u8>]| Sequence::new(items.concat().into()).to_der_vec().expect("DER");
+        self.certificate(file, user, groups, &[]);
+        let path = self.path(&format!("{file}.crt"));
+        let mut parts = split(pem::parse(std::fs::read(&path).expect("readable")).expect("PEM").contents());
+        // The signed fields between the version and the extensions.
+        parts[0] = join(&split(&parts[0])[1..7]);
+        let signature = self.issuer.key().sign(&parts[0]).expect("signed");
+        parts[2] = BitString::new(0, &signature).to_der_vec().expect("DER");
+        std::fs::write(path, pem::encode(&pem::Pem::new("CERTIFICATE", join(&parts)))).expect("written");
     }
 
     /// Writes a kubeconfig that uses `FILE.crt` and gives its path.

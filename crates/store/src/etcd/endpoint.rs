@@ -4,16 +4,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use coffer_http::HttpsError;
+use coffer_http::tls::{Trust, client_config};
+use http::Uri;
 use http::uri::PathAndQuery;
+use hyper_rustls::HttpsConnector;
+use hyper_util::client::legacy::connect::HttpConnector;
 use prost::Message;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
 use tokio_rustls::TlsConnector;
 use tonic::client::Grpc;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Identity};
+use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 use tonic_prost::ProstCodec;
+use tower::ServiceExt as _;
 
 use super::line::{CONNECTION_WINDOW, Line, STREAM_WINDOW};
 use super::{ConnectError, EtcdConfig};
@@ -41,8 +45,11 @@ impl Endpoint {
         if scheme != "http" && scheme != "https" {
             return Err(invalid("the scheme is neither http nor https".into()));
         }
-        let mut endpoint = Channel::from_shared(url.clone())
+        let uri = url.parse::<Uri>().map_err(|error| invalid(error.to_string()))?;
+        // tonic would add its own TLS to an https address, and that rejects certificates which etcd accepts.
+        let endpoint = Channel::from_shared(url.replacen("https://", "http://", 1))
             .map_err(|error| invalid(error.to_string()))?
+            .origin(uri.clone())
             .connect_timeout(config.dial_timeout)
             .tcp_nodelay(true)
             .http2_keep_alive_interval(config.keepalive_time)
@@ -50,21 +57,23 @@ impl Endpoint {
             .keep_alive_while_idle(true)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW);
-        let mut connector = None;
-        if scheme == "https" {
-            connector = Some(tls_connector(config).map_err(invalid)?);
-            let mut tls = ClientTlsConfig::new().timeout(config.dial_timeout);
-            tls = match &config.ca {
-                Some(pem) => tls.ca_certificate(Certificate::from_pem(pem)),
-                None => tls.with_native_roots(),
-            };
-            if let Some((certificate, key)) = &config.identity {
-                tls = tls.identity(Identity::from_pem(certificate, key.expose()));
+        let tls = (scheme == "https")
+            .then(|| tls_config(config))
+            .transpose()
+            .map_err(|error| invalid(error.to_string()))?;
+        let line = Line::new(uri.clone(), tls.clone().map(TlsConnector::from), config).map_err(invalid)?;
+        let channel = match tls {
+            None => endpoint.connect_lazy(),
+            Some(tls) => {
+                let mut tcp = HttpConnector::new();
+                tcp.enforce_http(false);
+                tcp.set_nodelay(true);
+                endpoint.connect_with_connector_lazy(
+                    HttpsConnector::from((tcp, tls)).map_request(move |_: Uri| uri.clone()),
+                )
             }
-            endpoint = endpoint.tls_config(tls).map_err(|error| invalid(tls_reason(&error)))?;
-        }
-        let line = Line::new(endpoint.uri().clone(), connector, config).map_err(invalid)?;
-        Ok(Self { line, channel: endpoint.connect_lazy(), known: AtomicBool::new(false), url })
+        };
+        Ok(Self { line, channel, known: AtomicBool::new(false), url })
     }
 
     fn client(&self) -> Grpc<Channel> {
@@ -103,48 +112,11 @@ impl Endpoint {
     }
 }
 
-/// TLS by the same files as tonic's.
-fn tls_connector(config: &EtcdConfig) -> Result<TlsConnector, String> {
-    let text = |error: &dyn std::error::Error| error.to_string();
-    let mut roots = RootCertStore::empty();
-    match &config.ca {
-        Some(pem) => {
-            for certificate in CertificateDer::pem_slice_iter(pem) {
-                let certificate = certificate.map_err(|error| text(&error))?;
-                roots.add(certificate).map_err(|error| text(&error))?;
-            }
-        }
-        None => {
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        }
-    }
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| text(&error))?
-        .with_root_certificates(roots);
-    let mut tls = match &config.identity {
-        None => builder.with_no_client_auth(),
-        Some((certificates, key)) => {
-            let chain = CertificateDer::pem_slice_iter(certificates)
-                .collect::<Result<Vec<_>, _>>()
-                .map_err(|error| text(&error))?;
-            let key = PrivateKeyDer::from_pem_slice(key.expose()).map_err(|error| text(&error))?;
-            builder.with_client_auth_cert(chain, key).map_err(|error| text(&error))?
-        }
-    };
+fn tls_config(config: &EtcdConfig) -> Result<Arc<ClientConfig>, HttpsError> {
+    let identity = config.identity.as_ref().map(|(chain, key)| (&chain[..], key.expose()));
+    let mut tls = client_config(Trust::new(config.ca.as_deref())?, identity)?;
     tls.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(TlsConnector::from(Arc::new(tls)))
-}
-
-fn tls_reason(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text = format!("{text}: {cause}");
-        source = cause.source();
-    }
-    text
+    Ok(Arc::new(tls))
 }
 
 /// Defaults as kube-apiserver has them.

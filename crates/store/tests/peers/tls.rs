@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 
 use coffer_store::etcd::{ConnectError, EtcdKv};
 use coffer_types::SecretBytes;
+use futures::StreamExt as _;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use tempfile::TempDir;
 
 use crate::etcd::Etcd;
-use crate::kv::helpers::{put, read, show, single};
+use crate::kv::helpers::{put, read, show, single, watch};
 
 struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
@@ -67,6 +68,8 @@ async fn tls_with_client_certificates() {
     let kv = EtcdKv::connect(config.clone()).await.expect("connects");
     assert_eq!(put(&kv, "/a", "1").await, 2);
     assert_eq!(show(&read(&kv, single("/a")).await), ["/a=1@2.2.1"]);
+    // Streams have a connection of their own.
+    watch(&kv, "/", 1).await.next().await.expect("a message").expect("the watch works");
 
     let refused = async |config| EtcdKv::connect(config).await.map(|_| ()).expect_err("it must not connect");
     let mut anonymous = config.clone();

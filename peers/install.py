@@ -79,6 +79,7 @@ EXTERNAL_SECRETS = "github.com/external-secrets/external-secrets"
 # Files of the Go modules that peers are built from: name -> (module folder, module, file).
 FILES = {
     "external-secrets-crds": ("go/external-secrets", EXTERNAL_SECRETS, "deploy/crds/bundle.yaml"),
+    "external-secrets-chart": ("go/external-secrets", EXTERNAL_SECRETS, "deploy/charts/external-secrets"),
 }
 
 # Go programs: name -> (module folder, package, linker flags). The folders of our own
@@ -218,8 +219,19 @@ def install_file(name):
     if stamped(name, key, BIN / name):
         return
     found = run([find_go(), "mod", "download", "-json", module], cwd=HERE / folder, stdout=subprocess.PIPE)
-    shutil.copyfile(pathlib.Path(json.loads(found.stdout)["Dir"]) / path, BIN / name)
+    source = pathlib.Path(json.loads(found.stdout)["Dir"]) / path
+    (copy_chart if source.is_dir() else shutil.copyfile)(source, BIN / name)
     stamp(name, key)
+
+
+def copy_chart(source: pathlib.Path, target: pathlib.Path) -> None:
+    """Copies a Helm chart without its optional dependencies, which Helm would have to download."""
+    shutil.rmtree(target, ignore_errors=True)
+    for file in filter(pathlib.Path.is_file, source.rglob("*")):
+        copy = target / file.relative_to(source)
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copyfile(file, copy)
+    (target / "Chart.yaml").write_text((source / "Chart.yaml").read_text().split("\ndependencies:")[0])
 
 
 def pip(*requirements):

@@ -1,6 +1,8 @@
 //! The command line: every command with its flags. Help texts and manual pages are made from this file;
 //! [`shared`] decides which of the flags in [`Global`] a command has.
 
+pub(crate) mod go_flags;
+pub(crate) mod operator;
 pub(crate) mod shared;
 
 use std::ffi::OsString;
@@ -90,7 +92,11 @@ pub(crate) enum Command {
     /// Run the API server, with kube-apiserver's flags
     Apiserver(Box<Apiserver>),
     /// Run the operator alone, on any Kubernetes API server; flags as External Secrets Operator's
-    Operator(Operator),
+    Operator(operator::Operator),
+    /// Run the admission webhook that validates ExternalSecrets and stores
+    Webhook(operator::Webhook),
+    /// Issue and renew the webhook's certificate
+    Certcontroller(operator::Certcontroller),
     /// Run the node agent, with the kubelet's flags
     Node(Node),
     /// Trace a Secret from its source to its consumers and report problems
@@ -359,108 +365,6 @@ pub(crate) struct Watch {
     /// Command to run after each change; by default the path is printed
     #[arg(last = true, value_name = "COMMAND")]
     pub(crate) command: Vec<OsString>,
-}
-
-/// `coffer operator`.
-#[derive(Debug, Clone, Args)]
-pub(crate) struct Operator {
-    /// How many ExternalSecrets of one store are worked on at once
-    #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..))]
-    pub(crate) concurrent: u16,
-
-    /// Only stores of this class
-    #[arg(long, value_name = "CLASS", default_value = "default")]
-    pub(crate) controller_class: String,
-
-    /// Install the CustomResourceDefinitions at start
-    #[arg(long)]
-    pub(crate) install_crds: bool,
-
-    /// Serve the v1beta1 of the definitions too, when they are installed, for clients that still speak it
-    #[arg(long, requires = "install_crds")]
-    pub(crate) unsafe_serve_v1beta1: bool,
-
-    /// Where metrics are served; 0 for nowhere
-    #[arg(long, value_name = "ADDR", default_value = ":8080")]
-    pub(crate) metrics_addr: ListenAddress,
-
-    /// Where health is served; 0 for nowhere
-    #[arg(long, value_name = "ADDR", default_value = ":8082")]
-    pub(crate) live_addr: ListenAddress,
-
-    /// How often a store is validated
-    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = go_duration)]
-    pub(crate) store_requeue_interval: Duration,
-
-    /// Wait for a store to be ready before it is asked for values
-    #[arg(long, value_name = "BOOL", default_value_t = true, num_args = 0..=1, require_equals = true,
-        default_missing_value = "true", action = clap::ArgAction::Set)]
-    pub(crate) enable_flood_gate: bool,
-
-    /// Reconcile ClusterSecretStores
-    #[arg(long, value_name = "BOOL", default_value_t = true, num_args = 0..=1, require_equals = true,
-        default_missing_value = "true", action = clap::ArgAction::Set)]
-    pub(crate) enable_cluster_store_reconciler: bool,
-
-    /// Reconcile SecretStores
-    #[arg(long, value_name = "BOOL", default_value_t = true, num_args = 0..=1, require_equals = true,
-        default_missing_value = "true", action = clap::ArgAction::Set)]
-    pub(crate) enable_secret_store_reconciler: bool,
-
-    /// Refuse to take over a Secret that holds keys of others, instead of dropping them with a warning
-    #[arg(long)]
-    pub(crate) refuse_foreign_keys: bool,
-
-    /// Note the version of each remote value in an annotation, for `coffer trace`
-    #[arg(long, value_name = "BOOL", default_value_t = true, num_args = 0..=1, require_equals = true,
-        default_missing_value = "true", action = clap::ArgAction::Set)]
-    pub(crate) record_source_versions: bool,
-
-    #[command(flatten)]
-    pub(crate) election: ElectionFlags,
-}
-
-/// Which of several operators acts.
-#[derive(Debug, Clone, Args)]
-pub(crate) struct ElectionFlags {
-    /// Act only while holding a Lease, so that several may run
-    #[arg(long, value_name = "BOOL", default_value_t = false, num_args = 0..=1, require_equals = true,
-        default_missing_value = "true", action = clap::ArgAction::Set)]
-    pub(crate) enable_leader_election: bool,
-
-    /// Name of the Lease, in the namespace of the context or the pod
-    #[arg(long, value_name = "NAME", default_value = "external-secrets-controller")]
-    pub(crate) leader_election_id: String,
-
-    /// How long the others wait after the last renewal
-    #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = go_duration)]
-    pub(crate) leader_election_lease_duration: Duration,
-
-    /// How long the leader tries to renew before it steps down
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = go_duration)]
-    pub(crate) leader_election_renew_deadline: Duration,
-
-    /// The time between tries
-    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = go_duration)]
-    pub(crate) leader_election_retry_period: Duration,
-}
-
-/// An address to listen on as Go writes it: `:8080` for all addresses, `0` for none.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ListenAddress(pub(crate) Option<SocketAddr>);
-
-impl std::str::FromStr for ListenAddress {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        if text == "0" {
-            return Ok(Self(None));
-        }
-        let full = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.to_owned() };
-        full.parse()
-            .map(|address| Self(Some(address)))
-            .map_err(|_| "write it as IP:PORT, :PORT, or 0".to_owned())
-    }
 }
 
 fn go_duration(text: &str) -> Result<Duration, String> {

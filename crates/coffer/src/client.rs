@@ -1,9 +1,13 @@
 //! A client for the API server that the user means.
 
+use std::io::IsTerminal;
 use std::path::Path;
+use std::sync::Arc;
 
-use kube::config::{InferConfigError, KubeConfigOptions, Kubeconfig, KubeconfigError};
-use kube::{Client, Config};
+use coffer_runtime::api::ApiError;
+use coffer_runtime::client::{Config, ConfigError, SERVICE_ACCOUNT_DIR, Sources};
+use coffer_runtime::clock::SystemClock;
+use kube::Client;
 
 use crate::cli::Global;
 use crate::exit::Failure;
@@ -17,107 +21,74 @@ pub(crate) struct Server {
 
 impl Server {
     /// The server that `config` names.
-    pub(crate) fn of(config: Config) -> Result<Self, Failure> {
-        let url = config.cluster_url.to_string().trim_end_matches('/').to_owned();
-        let client = Client::try_from(config)
-            .map_err(|error| Failure::unreachable(format!("cannot make a client for {url}: {error}")))?;
+    pub(crate) async fn of(config: Config) -> Result<Self, Failure> {
+        let url = config.url();
+        let client = config
+            .connect(Arc::new(SystemClock::new()))
+            .await
+            .map_err(|error| Failure::unreachable(format!("cannot create a client for {url}: {error}")))?;
         Ok(Self { client, url })
     }
 }
 
 /// The API server that the user means.
 pub(crate) async fn connect(global: &Global) -> Result<Server, Failure> {
-    Server::of(configuration(global).await?)
+    Server::of(configuration(global)?).await
 }
 
 /// From `--kubeconfig` and `--context`, else as kubectl and in-cluster clients find it.
-pub(crate) async fn configuration(global: &Global) -> Result<Config, Failure> {
-    let options = KubeConfigOptions { context: global.context.clone(), ..KubeConfigOptions::default() };
-    let mut config = match &global.kubeconfig {
-        Some(path) => {
-            let kubeconfig = Kubeconfig::read_from(path).map_err(|error| unreadable(path, &error))?;
-            Config::from_custom_kubeconfig(kubeconfig, &options)
-                .await
-                .map_err(|error| unreadable(path, &error))?
-        }
-        None if global.context.is_some() => {
-            Config::from_kubeconfig(&options).await.map_err(|error| no_context(&error))?
-        }
-        None => Config::infer().await.map_err(|error| no_cluster(&error))?,
+pub(crate) fn configuration(global: &Global) -> Result<Config, Failure> {
+    let sources = Sources {
+        kubeconfig: global.kubeconfig.clone(),
+        context: global.context.clone(),
+        variables: crate::environment::variables(),
+        service_account_dir: SERVICE_ACCOUNT_DIR.into(),
+        interactive: std::io::stdin().is_terminal(),
     };
-    if let Some(namespace) = &global.namespace {
-        config.default_namespace.clone_from(namespace);
+    let mut config = sources.load().map_err(|error| unusable(&error))?;
+    if let Some(namespace) = global.namespace.as_ref().filter(|namespace| !namespace.is_empty()) {
+        config.namespace.clone_from(namespace);
     }
     Ok(config)
 }
 
-fn unreadable(path: &Path, error: &KubeconfigError) -> Failure {
-    let why = match error {
-        KubeconfigError::ReadConfig(error, _) => error.to_string(),
-        other => told(other),
-    };
-    Failure::unreachable(format!("cannot use the kubeconfig {}: {why}", path.display()))
-        .next(other_kubeconfig("name another with --kubeconfig, or make one with: coffer up"))
-}
-
-/// `otherwise`, or the kubeconfig of a `coffer up` in this directory.
-fn other_kubeconfig(otherwise: &str) -> String {
-    let made = Path::new("coffer-data/kubeconfig");
-    if made.exists() {
-        format!("name the one that coffer up made: --kubeconfig {}", made.display())
+fn unusable(error: &ConfigError) -> Failure {
+    const LOCAL: &str = "coffer-data/kubeconfig";
+    let failure = Failure::unreachable(error);
+    if Path::new(LOCAL).exists() {
+        failure.next(format!("to use the server of coffer up, add: --kubeconfig {LOCAL}"))
     } else {
-        otherwise.to_owned()
+        failure.next("select a file with --kubeconfig, or start a server with: coffer up")
     }
 }
 
-/// The error without anything of the file's content: a kubeconfig holds tokens and keys, and the
-/// parser's text shows the lines around the fault.
-fn told(error: &KubeconfigError) -> String {
-    match error {
-        KubeconfigError::ReadConfig(error, path) => format!("{}: {error}", path.display()),
-        KubeconfigError::LoadContext(name) => format!("it has no context {name:?}"),
-        KubeconfigError::LoadClusterOfContext(name) => format!("it has no cluster {name:?}"),
-        KubeconfigError::CurrentContextNotSet => "it has no current context".to_owned(),
-        KubeconfigError::MissingClusterUrl => "its cluster has no server".to_owned(),
-        KubeconfigError::LoadCertificateAuthority(_)
-        | KubeconfigError::LoadClientCertificate(_)
-        | KubeconfigError::LoadClientKey(_) => {
-            "a certificate or key that it names cannot be loaded".to_owned()
-        }
-        KubeconfigError::FindPath => "the home directory is not known".to_owned(),
-        _ => "it is not a valid kubeconfig".to_owned(),
-    }
-}
+/// The hint for a server that does not respond.
+pub(crate) const CHECK_SERVER: &str =
+    "check that the API server is running, or select another with --kubeconfig or --context";
+/// The hint for a 401.
+pub(crate) const CHECK_CREDENTIALS: &str =
+    "renew the credentials, or select others with --kubeconfig or --context";
 
-fn no_context(error: &KubeconfigError) -> Failure {
-    Failure::unreachable(format!("no kubeconfig can be used: {}", told(error)))
-        .next(other_kubeconfig("name one with --kubeconfig, or start a server with: coffer up"))
-}
-
-fn no_cluster(error: &InferConfigError) -> Failure {
-    let why = std::error::Error::source(error)
-        .and_then(|cause| cause.downcast_ref::<KubeconfigError>())
-        .map_or_else(|| "none can be used".to_owned(), told);
-    Failure::unreachable(format!("no kubeconfig was found: {why}"))
-        .next(other_kubeconfig("name one with --kubeconfig, or start a server with: coffer up"))
-}
-
-/// Says that the server at `url` does not answer, or what it refused; no body is shown.
+/// Reports that the server at `url` is unreachable or rejected a request. No body is shown.
 pub(crate) fn unreachable(url: &str, error: &kube::Error) -> Failure {
     match error {
         kube::Error::Api(status) => {
-            let failure = Failure::unreachable(format!("{url} refused: {}", status.message));
+            let reason = ApiError::from(kube::Error::Api(status.clone()));
+            let failure = Failure::unreachable(format!("{url} rejected the request: {reason}"));
             match status.code {
-                401 => failure
-                    .next("the kubeconfig's credentials are not valid there: name another with --kubeconfig"),
-                403 => {
-                    failure.next("ask its administrator for this right, or name another user with --context")
-                }
+                401 => failure.next(CHECK_CREDENTIALS),
+                403 => failure
+                    .next("ask an administrator for this permission, or select another user with --context"),
                 _ => failure,
             }
         }
-        other => Failure::unreachable(format!("cannot reach {url}: {}", root_cause(other)))
-            .next("is the API server running? name another with --kubeconfig or --context"),
+        // The decoder's message quotes the response.
+        kube::Error::SerdeError(_) => {
+            Failure::unreachable(format!("cannot decode the response of {url}")).next(CHECK_SERVER)
+        }
+        other => {
+            Failure::unreachable(format!("cannot reach {url}: {}", root_cause(other))).next(CHECK_SERVER)
+        }
     }
 }
 

@@ -7,8 +7,9 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer, Registry};
 
 /// Log lines go to standard error; `COFFER_LOG` overrides the level, module by module.
-pub(crate) fn start(verbose: u8) {
-    let filter = EnvFilter::try_from_env("COFFER_LOG").unwrap_or_else(|_| wanted(verbose));
+pub(crate) fn start(verbose: u8, level: Option<&str>) {
+    let filter = EnvFilter::try_from_env("COFFER_LOG")
+        .unwrap_or_else(|_| level.map_or_else(|| wanted(verbose), at_level));
     tracing_subscriber::registry().with(lines(filter)).init();
 }
 
@@ -20,6 +21,10 @@ fn wanted(verbose: u8) -> EnvFilter {
         2 => "debug",
         _ => "trace",
     };
+    at_level(level)
+}
+
+fn at_level(level: &str) -> EnvFilter {
     // Libraries below log request paths and the like: only when asked for module by module.
     EnvFilter::new(format!("warn,{}", own_crates(level)))
 }

@@ -4,6 +4,7 @@ mod cli;
 mod client;
 mod cmd;
 mod control_plane;
+mod environment;
 mod exit;
 mod logging;
 mod print;
@@ -22,7 +23,7 @@ const THREAD_STACK: usize = 16 * 1024 * 1024;
 fn main() -> ExitCode {
     // clap ends the process itself: with 0 after --help, with 2 on wrong usage.
     let cli = cli::shared::parse();
-    logging::start(cli.global.verbose);
+    logging::start(cli.global.verbose, cli.command.log_level());
     // The one provider of TLS and crypto in this process; a second call would only fail.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();

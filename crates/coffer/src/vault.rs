@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coffer_providers::https::{Https, Tls};
+use coffer_http::{Https, Options, SystemNetwork};
 use coffer_runtime::clock::SystemClock;
 use coffer_types::SecretBytes;
 use http::Request;
@@ -24,7 +24,8 @@ impl Vault {
             return Err(Failure::usage(format!("--vault-addr {address:?} is not a URL"))
                 .next("write it as http://HOST:PORT or https://HOST:PORT"));
         }
-        let https = Https::new(Tls::default(), Arc::new(SystemClock::new())).map_err(Failure::problem)?;
+        let network = SystemNetwork::new(crate::environment::proxies(), Arc::new(SystemClock::new()));
+        let https = network.client(Options::default()).map_err(Failure::problem)?;
         Ok(Self { address: address.trim_end_matches('/').to_owned(), token, https })
     }
 
@@ -47,17 +48,18 @@ impl Vault {
             .map_err(|_| {
                 Failure::usage("the token or --vault-addr contains characters that are invalid in a request")
             })?;
+        let shown = coffer_http::redact_url(&self.address);
         let answer = self.https.send(request).await.map_err(|error| {
-            Failure::unreachable(format!("cannot write to {}: {error}", self.address))
+            Failure::unreachable(format!("cannot write to {shown}: {error}"))
                 .next("start OpenBao or Vault there, or run the demo without --vault-addr")
         })?;
         match answer.status {
             200 | 204 => Ok(()),
-            403 => Err(Failure::problem(format!("{} rejected the token", self.address))
+            403 => Err(Failure::problem(format!("{shown} rejected the token"))
                 .next("the token must be allowed to write secret/coffer-demo/*")),
-            404 => Err(Failure::problem(format!("{} has no KV version 2 engine at secret/", self.address))
+            404 => Err(Failure::problem(format!("{shown} has no KV version 2 engine at secret/"))
                 .next("enable it with: bao secrets enable -path=secret -version=2 kv")),
-            status => Err(Failure::problem(format!("{} returned status {status}", self.address))),
+            status => Err(Failure::problem(format!("{shown} returned status {status}"))),
         }
     }
 }

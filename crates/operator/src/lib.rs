@@ -23,6 +23,7 @@ mod shared;
 pub mod source;
 mod store;
 mod watches;
+pub mod webhook;
 mod wire;
 
 use std::sync::Arc;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use coffer_http::Proxies;
 use coffer_node::report::{ANNOTATION, ConsumerKind, ConsumerState, Report};
 use k8s_openapi::api::core::v1::{Node, Pod, Secret};
 use kube::api::ListParams;
@@ -11,10 +12,10 @@ use serde::Deserialize;
 use super::{AtRest, Consumer, Life, SecretFacts, State, judge, source};
 
 /// Whom to ask beside the API server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub enum Ask {
     /// The external store, for the version that it holds now.
-    Source,
+    Source(Box<Proxies>),
     /// Nobody.
     Nobody,
 }
@@ -34,8 +35,8 @@ pub async fn life(client: &Client, namespace: &str, name: &str, ask: Ask) -> Res
     };
     let owner = secret.as_ref().and_then(source::owner);
     let mut source = source::find(client, namespace, name, owner.as_deref()).await?;
-    if let (Some(source), Ask::Source) = (&mut source, ask) {
-        source::ask(client, namespace, source).await;
+    if let (Some(source), Ask::Source(proxies)) = (&mut source, ask) {
+        source::ask(client, namespace, source, &proxies).await;
     }
     let at_rest = match &secret {
         _ if unreadable => at_rest(client, namespace, name).await,

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use coffer_http::{Proxies, SystemNetwork, redact_url};
 use coffer_operator::source::StoreReader;
-use coffer_providers::contract::ProviderError;
+use coffer_providers::contract::{Ambient, ProviderError};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use k8s_openapi::api::core::v1::Secret;
@@ -175,16 +176,16 @@ fn provider(store: Option<&DynamicObject>) -> String {
     let Some((provider, settings)) = providers.iter().next() else { return "no provider".to_owned() };
     let address =
         settings["server"].as_str().or_else(|| settings["server"]["url"].as_str()).unwrap_or_default();
-    format!("{provider} {address}").trim_end().to_owned()
+    format!("{provider} {}", redact_url(address)).trim_end().to_owned()
 }
 
 /// Asks each store which version it holds now. That it may not or cannot be asked is told, and no failure.
-pub(crate) async fn ask(client: &Client, namespace: &str, source: &mut Source) {
+pub(crate) async fn ask(client: &Client, namespace: &str, source: &mut Source, proxies: &Proxies) {
     let mut readers = BTreeMap::new();
     source.not_asked.clear();
     for entry in source.entries.iter_mut().filter(|entry| !entry.asked_for.is_empty()) {
         if !readers.contains_key(&entry.store) {
-            readers.insert(entry.store.clone(), connect(client, namespace, &entry.store).await);
+            readers.insert(entry.store.clone(), connect(client, namespace, &entry.store, proxies).await);
         }
         let answer = match readers.get(&entry.store) {
             Some(Ok(reader)) => reader.current_version(&entry.asked_for).await.map_err(|error| match error {
@@ -209,7 +210,12 @@ pub(crate) async fn ask(client: &Client, namespace: &str, source: &mut Source) {
 }
 
 /// A connection with what the caller may read.
-async fn connect(client: &Client, namespace: &str, name: &str) -> Result<StoreReader, String> {
+async fn connect(
+    client: &Client,
+    namespace: &str,
+    name: &str,
+    proxies: &Proxies,
+) -> Result<StoreReader, String> {
     let store = match store(client, namespace, name).await {
         Ok(Some(store)) => store,
         Ok(None) => return Err("it does not exist".to_owned()),
@@ -219,7 +225,10 @@ async fn connect(client: &Client, namespace: &str, name: &str) -> Result<StoreRe
     let mut store = serde_json::to_value(&store).map_err(|_| "it cannot be read".to_owned())?;
     store["kind"] = Value::from(name.split('/').next().unwrap_or_default());
     let (clock, random) = (Arc::new(SystemClock::new()), Arc::new(SystemRandom::new()));
-    StoreReader::connect(client.clone(), clock, random, &store, namespace)
+    // Proxies only: a store that somebody else wrote must not receive the caller's cloud credentials.
+    let mut ambient = Ambient::direct(clock.clone());
+    ambient.network = Arc::new(SystemNetwork::new(proxies.clone(), clock.clone()));
+    StoreReader::connect_with(client.clone(), clock, random, &store, namespace, ambient)
         .await
         .map_err(|error| error.to_string())
 }

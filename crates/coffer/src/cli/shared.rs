@@ -13,6 +13,8 @@ const ACTING: &[(&[&str], &[&str])] = &[
     (&["up"], &["verbose"]),
     (&["apiserver"], &["verbose"]),
     (&["operator"], &["namespace", "kubeconfig", "context", "verbose"]),
+    (&["webhook"], &["kubeconfig", "context", "verbose"]),
+    (&["certcontroller"], &["kubeconfig", "context", "verbose"]),
     (&["node"], &["kubeconfig", "context", "verbose"]),
     (&["keys", "derive"], &["output"]),
     (&["keys", "migrate"], &["kubeconfig", "context", "output", "color", "verbose"]),
@@ -28,7 +30,8 @@ const MEANINGS: &[(&[&str], &str, &str)] =
 /// The command line of this process. Ends the process after `--help` and on wrong usage.
 pub(crate) fn parse() -> Cli {
     let mut command = parser();
-    let matches = command.get_matches_mut();
+    let arguments = super::go_flags::translate(std::env::args_os().collect());
+    let matches = command.try_get_matches_from_mut(arguments).unwrap_or_else(|error| error.exit());
     refuse_idle(&command, &matches)
         .and_then(|()| Cli::from_arg_matches(&matches))
         .unwrap_or_else(|error| error.exit())

@@ -130,7 +130,7 @@ mod tests {
         });
         let mut config = kube::Config::new(url.parse().expect("a URL"));
         config.default_retry = false;
-        let server = Server::of(config).unwrap_or_else(|failure| panic!("{failure}"));
+        let server = Server { client: config.try_into().expect("a client"), url: url.clone() };
         let told = of_server(&server).await;
         answering.await.expect("no panic");
         told.map_err(|failure| {

@@ -132,7 +132,7 @@ async fn story(
 
     show.step("Who has the new value, and who still has the old one?")?;
     wait_for_stale_environment(client, clock).await?;
-    let life = life(client, Ask::Source).await?;
+    let life = life(client, Ask::Source(crate::environment::proxies().into())).await?;
     let text = crate::print::trace::render(&life, clock.now(), show.paint);
     for line in text.lines() {
         show.line(line)?;

@@ -83,6 +83,7 @@ async fn backend(flags: &KmsPlugin, random: &Arc<dyn Random>) -> Result<Arc<dyn 
         namespace: flags.transit_namespace.clone(),
         token_file: token_file.clone(),
         authority,
+        proxies: crate::environment::proxies(),
         clock: Arc::new(SystemClock::new()),
     };
     Ok(Arc::new(Transit::new(config).map_err(invalid_transit)?))

@@ -25,6 +25,8 @@ pub(crate) async fn run(cli: Cli) -> Result<Exit, Failure> {
         Command::Up(flags) => up::run(&flags).await,
         Command::Apiserver(flags) => apiserver::run(&flags).await,
         Command::Operator(flags) => operator::run(&cli.global, &flags).await,
+        Command::Webhook(flags) => operator::webhook::run(&cli.global, &flags).await,
+        Command::Certcontroller(flags) => operator::certcontroller::run(&cli.global, &flags).await,
         Command::Node(flags) => node::run(&cli.global, &flags).await,
         Command::Trace(flags) => trace::run(&cli.global, &flags).await,
         Command::Keys(command) => keys::run(&cli.global, &command.command).await,

@@ -74,9 +74,11 @@ async fn holder(global: &Global, store: &Path, locked: &OpenError) -> Result<Ser
 /// The server that the user means. One that is busy is not asked again behind the user's back: it says
 /// when to come back.
 async fn connect(global: &Global) -> Result<Server, Failure> {
-    let mut config = client::configuration(global).await?;
-    config.default_retry = false;
-    Server::of(config)
+    let mut config = client::configuration(global)?;
+    config.retry = false;
+    // An audit of a large store may be silent for long.
+    config.deadline = false;
+    Server::of(config).await
 }
 
 /// The keys of a server stay with it: no others can be tried there.

@@ -19,9 +19,10 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
     let name = secret_name(&argument)?;
     let server = client::connect(global).await?;
     let namespace = server.client.default_namespace();
-    let life = gather::life(&server.client, namespace, name, Ask::Source)
-        .await
-        .map_err(|error| client::unreachable(&server.url, &error))?;
+    let life =
+        gather::life(&server.client, namespace, name, Ask::Source(crate::environment::proxies().into()))
+            .await
+            .map_err(|error| client::unreachable(&server.url, &error))?;
     put(&rendered(&life, global)?)?;
     Ok(if life.broken.is_empty() { Exit::Done } else { Exit::Problem })
 }

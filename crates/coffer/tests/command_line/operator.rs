@@ -122,7 +122,7 @@ fn wrong_credentials_end_with_what_to_do() {
         let ran = run(coffer(server.path()).args(arguments));
         assert_eq!(ran.code, 3, "{name}: {}", ran.stderr);
         let expected = format!(
-            "coffer: {} refused: Unauthorized\n  it is Kubernetes {}; the kubeconfig's credentials are not valid there: name another with --kubeconfig or --context\n",
+            "coffer: {} rejected the request: Unauthorized\n  it is Kubernetes {}; renew the credentials, or select others with --kubeconfig or --context\n",
             server.url,
             concat!("v1.37.2+coffer-", env!("CARGO_PKG_VERSION")),
         );
@@ -139,7 +139,7 @@ async fn o35_definitions_that_are_absent_are_waited_for_and_v1beta1_objects_are_
     let mut waiting =
         operator(&server, "waiting", &["--metrics-addr", &metrics_flag, "--live-addr", &live_flag]);
     waiting.wait_until(|| log(&server, "waiting").contains("kubectl apply"));
-    let expected = "coffer: the operator waits for definitions that are not installed: externalsecrets.external-secrets.io, secretstores.external-secrets.io, clustersecretstores.external-secrets.io\n  install them with: coffer operator --install-crds, or kubectl apply -f deploy/crds\n";
+    let expected = "coffer: the operator waits for CRDs that are not installed: externalsecrets.external-secrets.io, secretstores.external-secrets.io, clustersecretstores.external-secrets.io\n  install them with: coffer operator --install-crds, or kubectl apply --server-side -f deploy/crds\n";
     assert_eq!(log(&server, "waiting"), expected);
     assert_eq!(status(live, "/healthz"), "HTTP/1.1 200 OK");
     assert_eq!(status(live, "/readyz"), "HTTP/1.1 500 Internal Server Error");
@@ -188,7 +188,7 @@ async fn o35_definitions_that_are_absent_are_waited_for_and_v1beta1_objects_are_
     assert_eq!(object["spec"]["data"], old["spec"]["data"]);
     waiting.wait_until(|| log(&server, "waiting").contains(" serves "));
     let expected = format!(
-        "coffer: the operator serves ExternalSecret, SecretStore and ClusterSecretStore in all namespaces of {} until Ctrl-C; metrics http://{metrics_flag}/metrics, health http://{live_flag}/readyz",
+        "coffer: the operator serves all namespaces of {} until Ctrl-C; metrics http://{metrics_flag}/metrics, health http://{live_flag}/readyz",
         server.url
     );
     assert_eq!(log(&server, "waiting").lines().last(), Some(expected.as_str()));

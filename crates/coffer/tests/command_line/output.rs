@@ -30,7 +30,7 @@ fn every_command_has_a_help() {
         let shared = match command {
             "" | "trace" => "namespace kubeconfig context output color",
             "operator" => "namespace kubeconfig context",
-            "node" => "kubeconfig context",
+            "node" | "webhook" | "certcontroller" => "kubeconfig context",
             "demo" => "color",
             "keys derive" => "output",
             _ => "",

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use coffer_http::{Answer, Https, HttpsError, Tls};
+use coffer_http::{Answer, Https, HttpsError, Proxies, SystemNetwork, Tls, redact_url};
 use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
 use http::{Method, Request};
@@ -35,6 +35,8 @@ pub struct TransitConfig {
     pub token_file: PathBuf,
     /// PEM of the CA; the system's unless given.
     pub authority: Option<Vec<u8>>,
+    /// The proxy settings.
+    pub proxies: Proxies,
     /// The clock for deadlines.
     pub clock: Arc<dyn Clock>,
 }
@@ -79,7 +81,7 @@ impl Transit {
     /// Reads the token; asks nobody yet.
     pub fn new(mut config: TransitConfig) -> Result<Self, TransitError> {
         if !config.address.starts_with("http://") && !config.address.starts_with("https://") {
-            return Err(TransitError::Address(config.address));
+            return Err(TransitError::Address(redact_url(&config.address)));
         }
         for (setting, name) in [("mount", &config.mount), ("key", &config.key)] {
             let usable = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b'/');
@@ -91,7 +93,9 @@ impl Transit {
         config.mount = config.mount.trim_matches('/').to_owned();
         let token = token(&config.token_file).map_err(TransitError::Token)?;
         let tls = Tls { authority: config.authority.take(), identity: None };
-        let https = Https::new(tls, config.clock.clone()).map_err(TransitError::Tls)?;
+        let https = SystemNetwork::new(config.proxies.clone(), config.clock.clone())
+            .client(tls.into())
+            .map_err(TransitError::Tls)?;
         let identity = "unknown identity".to_owned();
         Ok(Self { config, https, credential: RwLock::new(Credential { token, identity }) })
     }
@@ -104,7 +108,7 @@ impl Transit {
             self.refresh().await?;
             answer = self.send(method, path, body).await?;
         }
-        let place = format!("{}/v1/{path}", self.config.address);
+        let place = format!("{}/v1/{path}", redact_url(&self.config.address));
         match answer.status {
             200 => serde_json::from_slice(answer.body.expose())
                 .map_err(|_| BackendError::Unavailable(format!("{place} returned invalid JSON"))),
@@ -138,7 +142,9 @@ impl Transit {
             )
         })?;
         let answered = self.https.send(request).await;
-        answered.map_err(|error| BackendError::Unavailable(format!("{place} cannot be reached: {error}")))
+        answered.map_err(|error| {
+            BackendError::Unavailable(format!("{} cannot be reached: {error}", redact_url(&place)))
+        })
     }
 
     /// Reads the token again, and finds out whose it is.
@@ -177,7 +183,9 @@ impl Transit {
 
     fn text<'a>(&self, answer: &'a Value, field: &str) -> Result<&'a str, BackendError> {
         let text = answer["data"][field].as_str();
-        text.ok_or_else(|| BackendError::Unavailable(format!("{} returned no {field}", self.config.address)))
+        text.ok_or_else(|| {
+            BackendError::Unavailable(format!("{} returned no {field}", redact_url(&self.config.address)))
+        })
     }
 }
 

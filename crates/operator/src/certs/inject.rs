@@ -14,7 +14,11 @@ impl Controller {
     /// Renews the certificates if needed, and returns the CA in base64.
     pub(super) async fn renew_secret(&self) -> Result<String, Error> {
         let (key, service) = (&self.settings.secret, &self.settings.service);
-        let secret: Json = self.api.get(&SECRETS, key).await?.ok_or_else(|| format!("Secret {key} does not exist; create it empty"))?;
+        let secret: Json = self
+            .api
+            .get(&SECRETS, key)
+            .await?
+            .ok_or_else(|| format!("Secret {key} does not exist; create it empty"))?;
         let value = |name| BASE64_STANDARD.decode(secret["data"][name].as_str().unwrap_or_default());
         let old = Material {
             ca: Pair { chain: value("ca.crt")?, key: value("ca.key")?.into() },
@@ -22,7 +26,8 @@ impl Controller {
         };
         let new = old.renewed(&format!("{}.{}.svc", service.name, service.namespace), self.clock.now())?;
         let [ca, ca_key, chain, key] =
-            [&new.ca.chain, new.ca.key.expose(), &new.server.chain, new.server.key.expose()].map(|bytes| BASE64_STANDARD.encode(bytes));
+            [&new.ca.chain, new.ca.key.expose(), &new.server.chain, new.server.key.expose()]
+                .map(|bytes| BASE64_STANDARD.encode(bytes));
         if new != old {
             let data = json!({"ca.crt": ca, "ca.key": ca_key, "tls.crt": chain, "tls.key": key});
             self.patch(&SECRETS, &secret, json!({"data": data})).await?;
@@ -45,14 +50,19 @@ impl Controller {
                 }
             }
             if webhooks != items(&configuration["webhooks"]) {
-                result = result.and(self.patch(&WEBHOOKS, &configuration, json!({"webhooks": webhooks})).await);
+                result =
+                    result.and(self.patch(&WEBHOOKS, &configuration, json!({"webhooks": webhooks})).await);
             }
         }
         result
     }
 
     pub(super) async fn inject_crd(&self, name: &str, ca: &str) -> Result<(), Error> {
-        let crd: Json = self.api.get(&CRDS, &ObjectKey::new("", name)).await?.ok_or_else(|| format!("resource not ready: {name}"))?;
+        let crd: Json = self
+            .api
+            .get(&CRDS, &ObjectKey::new("", name))
+            .await?
+            .ok_or_else(|| format!("resource not ready: {name}"))?;
         let Some(old) = crd.pointer("/spec/conversion/webhook/clientConfig") else { return Ok(()) };
         let new = self.client_config(old, ca);
         if new == *old {

@@ -8,7 +8,10 @@ use std::time::Duration;
 use coffer_http::tls::{Trust, key_pair};
 use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
-use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose};
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose,
+};
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::sign::CertifiedKey;
@@ -52,9 +55,19 @@ impl Material {
 }
 
 /// Checks that `tls.crt`, `tls.key` and `ca.crt` in `directory` can serve `dns_name` at `now + ahead`.
-pub fn check_directory(directory: &Path, dns_name: &str, now: Timestamp, ahead: Duration) -> Result<(), Error> {
+pub fn check_directory(
+    directory: &Path,
+    dns_name: &str,
+    now: Timestamp,
+    ahead: Duration,
+) -> Result<(), Error> {
     let read = |name| std::fs::read(directory.join(name)).map_err(|error| format!("{name}: {error}"));
-    Pair { chain: read("tls.crt")?, key: read("tls.key")?.into() }.check(&read("ca.crt")?, dns_name, now, ahead)
+    Pair { chain: read("tls.crt")?, key: read("tls.key")?.into() }.check(
+        &read("ca.crt")?,
+        dns_name,
+        now,
+        ahead,
+    )
 }
 
 /// Creates a self-signed certificate for `localhost`.
@@ -72,7 +85,13 @@ impl Pair {
         let pair = key_pair(&self.chain, self.key.expose())?;
         let (leaf, intermediates) = pair.cert.split_first().ok_or("empty cert")?;
         let at = UnixTime::since_unix_epoch(since_epoch(now) + ahead);
-        Trust::new(Some(ca))?.verify_server_cert(leaf, intermediates, &ServerName::try_from(name)?, &[], at)?;
+        Trust::new(Some(ca))?.verify_server_cert(
+            leaf,
+            intermediates,
+            &ServerName::try_from(name)?,
+            &[],
+            at,
+        )?;
         Ok(())
     }
 
@@ -113,7 +132,8 @@ mod tests {
         let start: Timestamp = "2030-01-01T00:00:00Z".parse().unwrap();
         let first = Material::default().renewed("a.ns.svc", start).unwrap();
         assert!(first.ca.key.expose().starts_with(b"-----BEGIN RSA PRIVATE KEY-----\n"));
-        let wrong_key = Material { server: Pair { key: first.ca.key.clone(), ..first.server.clone() }, ..first.clone() };
+        let wrong_key =
+            Material { server: Pair { key: first.ca.key.clone(), ..first.server.clone() }, ..first.clone() };
         let due = start + (VALIDITY - LOOKAHEAD);
         for (old, name, now, kept) in [
             (&first, "a.ns.svc", due, (true, true)),

@@ -17,8 +17,14 @@ use tokio_util::sync::CancellationToken;
 
 pub use material::{Error, check_directory, self_signed};
 
-const CRDS: Resource = Resource::cluster("apiextensions.k8s.io", "v1", "customresourcedefinitions", "CustomResourceDefinition");
-const WEBHOOKS: Resource = Resource::cluster("admissionregistration.k8s.io", "v1", "validatingwebhookconfigurations", "ValidatingWebhookConfiguration");
+const CRDS: Resource =
+    Resource::cluster("apiextensions.k8s.io", "v1", "customresourcedefinitions", "CustomResourceDefinition");
+const WEBHOOKS: Resource = Resource::cluster(
+    "admissionregistration.k8s.io",
+    "v1",
+    "validatingwebhookconfigurations",
+    "ValidatingWebhookConfiguration",
+);
 const SLICES: Resource = Resource::namespaced("discovery.k8s.io", "v1", "endpointslices", "EndpointSlice");
 const ENDPOINTS: Resource = Resource::namespaced("", "v1", "endpoints", "Endpoints");
 /// The shortest time between two passes, and the first retry delay.
@@ -75,16 +81,23 @@ impl Controller {
         let source = informer::metadata(self.api.client().clone(), resource, &self.settings.secret.namespace);
         let keep = |object: kube::api::PartialObjectMeta<_>| {
             let name = object.metadata.name.filter(|name| names.is_none_or(|names| names.contains(name)))?;
-            Some(Kept { key: ObjectKey::new("", name), resource_version: object.metadata.resource_version?, object: () })
+            Some(Kept {
+                key: ObjectKey::new("", name),
+                resource_version: object.metadata.resource_version?,
+                object: (),
+            })
         };
-        Informer::default().run(source, keep, |_| self.changed.notify_one(), &*self.clock, stop.clone()).await;
+        Informer::default()
+            .run(source, keep, |_| self.changed.notify_one(), &*self.clock, stop.clone())
+            .await;
     }
 
     async fn work(&self) {
         let mut failures = 0_u32;
         loop {
             let problem = self.pass().await.err().map(|error| error.to_string());
-            let wait = if problem.is_some() { backoff(PAUSE, RETRY_MAX, failures) } else { self.settings.interval };
+            let wait =
+                if problem.is_some() { backoff(PAUSE, RETRY_MAX, failures) } else { self.settings.interval };
             failures = if problem.is_some() { failures.saturating_add(1) } else { 0 };
             if std::mem::replace(&mut *self.problem.lock(), problem.clone()) != problem {
                 match problem {
@@ -108,13 +121,20 @@ impl Controller {
             result = result.and(self.inject_crd(name, &ca).await);
         }
         result?;
-        if self.has_endpoint().await? { Ok(()) } else { Err(format!("addresses not ready: Service {}", self.settings.service).into()) }
+        if self.has_endpoint().await? {
+            Ok(())
+        } else {
+            Err(format!("addresses not ready: Service {}", self.settings.service).into())
+        }
     }
 
     async fn has_endpoint(&self) -> Result<bool, ApiError> {
         let service = &self.settings.service;
         match self.list(&SLICES, &format!("kubernetes.io/service-name={}", service.name)).await {
-            Ok(slices) => Ok(slices.iter().flat_map(|slice| items(&slice["endpoints"])).any(|one| one["conditions"]["ready"] == true)),
+            Ok(slices) => Ok(slices
+                .iter()
+                .flat_map(|slice| items(&slice["endpoints"]))
+                .any(|one| one["conditions"]["ready"] == true)),
             // Older charts grant access to Endpoints only.
             Err(error) if matches!(error.code, 403 | 404) => {
                 let endpoints: Json = self.api.get(&ENDPOINTS, service).await?.unwrap_or_default();

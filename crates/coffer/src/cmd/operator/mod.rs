@@ -1,30 +1,30 @@
 //! `coffer operator`: the operator alone, on any Kubernetes API server.
 
+pub(super) mod certcontroller;
+mod process;
 mod start;
+pub(super) mod webhook;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_operator::{OperatorConfig, crd};
-use coffer_runtime::api::ObjectKey;
+use coffer_operator::{OperatorConfig, Options, crd};
+use coffer_providers::contract::Ambient;
 use coffer_runtime::clock::SystemClock;
-use coffer_runtime::health::{self, Health};
-use coffer_runtime::lease::{ElectionConfig, Ended};
-use coffer_runtime::metrics::Registry;
 use coffer_runtime::random::SystemRandom;
-use coffer_types::random::{Random, uuid};
+use coffer_types::random::Random;
 use coffer_types::time::Clock;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client, Error};
-use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::cli::{ElectionFlags, Global, Operator};
+use self::process::{Process, done, election};
+use crate::cli::Global;
+use crate::cli::operator::Operator;
 use crate::client::{self, Server};
+use crate::environment;
 use crate::exit::{Exit, Failure};
-use crate::signals::{self, Signals};
 
 /// How the operator's writes of definitions are named in managed fields.
 const MANAGER: &str = "coffer";
@@ -35,16 +35,43 @@ const SERVED_LIMIT: Duration = Duration::from_secs(30);
 
 /// Runs until it is asked to end.
 pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failure> {
-    let mut signals = Signals::listen()?;
-    let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
-    let configuration = client::configuration(global).await?;
-    let election = election(&flags.election, &configuration.default_namespace, &*random)?;
-    let server = Server::of(configuration.clone())?;
-    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-    start::check(&server, &configuration, &*clock).await?;
-    let Server { client, url } = server;
-    let stop = CancellationToken::new();
-    let mut config = OperatorConfig::new(client.clone(), clock.clone(), random);
+    let process = Process::new(global, &flags.process)?;
+    // In a pod, --namespace limits only what is reconciled: ESO's chart grants the Lease beside the pod.
+    let in_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
+    let namespace = global.namespace.clone().filter(|_| !in_pod);
+    let configuration = client::configuration(&Global { namespace, ..global.clone() })?;
+    let election = election(&flags.election, &configuration.namespace)?;
+    let Server { client, url } = start::connect(&configuration, &SystemClock::new()).await?;
+    let (mut config, options) = settings(global, flags, client.clone());
+    config.leader_election = election;
+    let (clock, synced) = (config.clock.clone(), config.synced.clone());
+    process.health.add("caches", move || synced.is_cancelled());
+    let endpoints = process.listen(config.metrics.clone(), flags.live_addr, "--live-addr").await?;
+    if flags.install_crds {
+        let served = if flags.unsafe_serve_v1beta1 { Old::Served } else { Old::Stored };
+        install(&client, &url, &*clock, served).await?;
+    }
+    let serves = start::Serves {
+        server: url,
+        namespace: config.namespace.clone(),
+        endpoints,
+        cluster_stores: config.namespace.is_empty() && config.enable_cluster_store_reconciler,
+        standby: config.leader_election.is_some(),
+    };
+    let synced = config.synced.clone();
+    let operator = coffer_operator::run_with(config, options, process.stop.clone());
+    let work = async {
+        tokio::select! {
+            ended = operator => done(ended),
+            () = start::tell(client, &*clock, serves, synced) => Ok(()),
+        }
+    };
+    process.run(work).await
+}
+
+/// The operator's settings from its flags and the environment, without leader election.
+fn settings(global: &Global, flags: &Operator, client: Client) -> (OperatorConfig, Options) {
+    let mut config = OperatorConfig::new(client, Arc::new(SystemClock::new()), Arc::new(SystemRandom::new()));
     config.concurrent = usize::from(flags.concurrent);
     config.controller_class.clone_from(&flags.controller_class);
     config.namespace = global.namespace.clone().unwrap_or_default();
@@ -54,95 +81,23 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
     config.enable_secret_store_reconciler = flags.enable_secret_store_reconciler;
     config.refuse_foreign_keys = flags.refuse_foreign_keys;
     config.record_source_versions = flags.record_source_versions;
-    config.leader_election = election;
-    let (metrics, health) = listen(flags, &config, &stop).await?;
-    if flags.install_crds {
-        let served = if flags.unsafe_serve_v1beta1 { Old::Served } else { Old::Stored };
-        install(&client, &url, &*clock, served).await?;
-    }
-    let serves = start::Serves {
-        server: url,
-        namespace: config.namespace.clone(),
-        metrics,
-        health,
-        standby: config.leader_election.is_some(),
-    };
-    let synced = config.synced.clone();
-    let operator = coffer_operator::run(config, stop.clone());
-    tokio::pin!(operator);
-    let ended = tokio::select! {
-        ended = &mut operator => ended,
-        () = start::tell(client, &*clock, serves, synced) => Ended::Shutdown,
-        () = signals.asked_to_end() => {
-            stop.cancel();
-            let ended = operator.await;
-            signals::ended();
-            ended
-        }
-    };
-    stop.cancel();
-    done(ended).map(|()| Exit::Done)
+    let mut options = default_options(&config);
+    options.push_secrets = flags.enable_push_secret_reconciler;
+    options.cluster_push_secrets = flags.enable_cluster_push_secret_reconciler;
+    options.cluster_external_secrets = flags.enable_cluster_external_secret_reconciler;
+    options.generic_targets = flags.unsafe_allow_generic_targets;
+    options.generator_state = flags.enable_generator_state;
+    options.generator_gc_grace_period = flags.generator_gc_grace_period;
+    options.template_left_delimiter.clone_from(&flags.template_left_delimiter);
+    options.template_right_delimiter.clone_from(&flags.template_right_delimiter);
+    (config, options)
 }
 
-fn done(ended: Ended) -> Result<(), Failure> {
-    match ended {
-        Ended::Shutdown => Ok(()),
-        _ => Err(Failure::problem("the operator lost its leadership")
-            .next("another one acts now; start this one again to stand by")),
-    }
-}
-
-fn election(
-    flags: &ElectionFlags,
-    namespace: &str,
-    random: &dyn Random,
-) -> Result<Option<ElectionConfig>, Failure> {
-    if !flags.enable_leader_election {
-        return Ok(None);
-    }
-    let id = uuid(random).map_err(Failure::problem)?;
-    let config = ElectionConfig {
-        lease: ObjectKey::new(namespace, flags.leader_election_id.clone()),
-        identity: format!("{}_{id}", super::node::host_name()),
-        lease_duration: flags.leader_election_lease_duration,
-        renew_deadline: flags.leader_election_renew_deadline,
-        retry_period: flags.leader_election_retry_period,
-    };
-    config.check().map_err(|why| {
-        Failure::usage(why).next("change --leader-election-lease-duration, -renew-deadline or -retry-period")
-    })?;
-    Ok(Some(config))
-}
-
-/// Serves metrics and health until `stop`; where.
-async fn listen(
-    flags: &Operator,
-    config: &OperatorConfig,
-    stop: &CancellationToken,
-) -> Result<(Option<SocketAddr>, Option<SocketAddr>), Failure> {
-    let health = Arc::new(Health::default());
-    let synced = config.synced.clone();
-    health.add("caches", move || synced.is_cancelled());
-    let serve = |listener: TcpListener, health: Option<Arc<Health>>, metrics: Option<Arc<Registry>>| {
-        let address = listener.local_addr().ok();
-        tokio::spawn(health::serve(listener, health, metrics, stop.clone()));
-        address
-    };
-    let metrics_at = match flags.metrics_addr.0 {
-        Some(address) => serve(
-            crate::control_plane::listen::bind(address, "--metrics-addr").await?,
-            None,
-            Some(config.metrics.clone()),
-        ),
-        None => None,
-    };
-    let health_at = match flags.live_addr.0 {
-        Some(address) => {
-            serve(crate::control_plane::listen::bind(address, "--live-addr").await?, Some(health), None)
-        }
-        None => None,
-    };
-    Ok((metrics_at, health_at))
+/// The defaults, with this process's proxies and cloud credentials.
+fn default_options(config: &OperatorConfig) -> Options {
+    let mut options = Options::default();
+    options.ambient = Some(Ambient::system(environment::variables(), config.clock.clone()));
+    options
 }
 
 /// What an operator works with.
@@ -156,7 +111,8 @@ pub(crate) struct Parts {
 pub(crate) async fn start(parts: Parts, stop: CancellationToken) -> Result<(), Failure> {
     let mut config = OperatorConfig::new(parts.client, parts.clock, parts.random);
     config.concurrent = CONCURRENT;
-    done(coffer_operator::run(config, stop).await)
+    let options = default_options(&config);
+    done(coffer_operator::run_with(config, options, stop).await)
 }
 
 /// What becomes of the version v1beta1.

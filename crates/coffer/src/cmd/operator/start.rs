@@ -1,15 +1,14 @@
 //! What an operator tells of its start: what stands in its way, and then what it serves.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
-use coffer_operator::crd;
-use coffer_runtime::anonymous::anonymous;
+use coffer_runtime::api::{ApiError, Resource};
+use coffer_runtime::client::Config;
 use coffer_types::time::Clock;
-use kube::{Client, Config, Error};
+use kube::{Client, Error};
 use tokio_util::sync::CancellationToken;
 
-use crate::client::{Server, root_cause, unreachable};
+use crate::client::{CHECK_CREDENTIALS, CHECK_SERVER, Server, unreachable};
 use crate::exit::Failure;
 use crate::say;
 
@@ -21,42 +20,39 @@ const AGAIN: Duration = Duration::from_secs(600);
 /// How long the first answer of the API server may take.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Fails unless the API server answers and takes the credentials: what is named wrongly does not mend itself.
-pub(super) async fn check(server: &Server, config: &Config, clock: &dyn Clock) -> Result<(), Failure> {
+/// The operator starts once these are installed. Its other controllers wait for their own CRDs.
+const REQUIRED: [Resource; 3] = [
+    Resource::namespaced("external-secrets.io", "v1", "externalsecrets", "ExternalSecret"),
+    Resource::namespaced("external-secrets.io", "v1", "secretstores", "SecretStore"),
+    Resource::cluster("external-secrets.io", "v1", "clustersecretstores", "ClusterSecretStore"),
+];
+
+/// Fails unless the API server responds and accepts the credentials: waiting cures no wrong configuration.
+pub(super) async fn connect(config: &Config, clock: &dyn Clock) -> Result<Server, Failure> {
+    let server = Server::of(config.clone()).await?;
     let url = &server.url;
-    let answer = tokio::select! {
-        answer = server.client.apiserver_version() => answer,
+    let response = tokio::select! {
+        response = server.client.apiserver_version() => response,
         () = clock.sleep(PATIENCE) => {
-            let text = format!("{url} does not answer within {} s", PATIENCE.as_secs());
-            return Err(Failure::unreachable(text)
-                .next("is the API server running? name another with --kubeconfig or --context"));
+            let message = format!("{url} did not respond within {} s", PATIENCE.as_secs());
+            return Err(Failure::unreachable(message).next(CHECK_SERVER));
         }
     };
-    match answer {
-        Ok(_) => Ok(()),
-        // Whoever may not see the version may still do the rest.
-        Err(Error::Api(status)) if status.code == 403 => Ok(()),
-        Err(Error::Api(status)) if status.code == 401 => {
-            let next = format!(
-                "{}; the kubeconfig's credentials are not valid there: name another with --kubeconfig or --context",
-                named(config).await
-            );
-            Err(Failure::unreachable(format!("{url} refused: {}", status.message)).next(next))
+    let Err(error) = response else { return Ok(server) };
+    match &error {
+        // A user who may not see the version may still do the rest.
+        Error::Api(status) if status.code == 403 => Ok(server),
+        Error::Api(status) if status.code == 401 => {
+            let version = public_version(config).await.map(|version| format!("it is Kubernetes {version}; "));
+            Err(unreachable(url, &error).next(version.unwrap_or_default() + CHECK_CREDENTIALS))
         }
-        Err(error) => Err(unreachable(url, &error)),
+        _ => Err(unreachable(url, &error)),
     }
 }
 
-/// What the server says of itself to anybody.
-async fn named(config: &Config) -> String {
-    let version = match Client::try_from(anonymous(config)) {
-        Ok(client) => client.apiserver_version().await.ok(),
-        Err(_) => None,
-    };
-    version.map_or_else(
-        || "it tells strangers nothing".to_owned(),
-        |version| format!("it is Kubernetes {}", version.git_version),
-    )
+async fn public_version(config: &Config) -> Option<String> {
+    let server = Server::of(config.anonymous()).await.ok()?;
+    Some(server.client.apiserver_version().await.ok()?.git_version)
 }
 
 /// What an operator serves, and where.
@@ -64,24 +60,21 @@ pub(super) struct Serves {
     pub(super) server: String,
     /// "" for all.
     pub(super) namespace: String,
-    pub(super) metrics: Option<SocketAddr>,
-    pub(super) health: Option<SocketAddr>,
+    /// The URLs of the metrics and probes.
+    pub(super) endpoints: String,
     pub(super) standby: bool,
+    pub(super) cluster_stores: bool,
 }
 
 impl Serves {
     fn text(&self) -> String {
-        let kinds = if self.namespace.is_empty() {
-            "ExternalSecret, SecretStore and ClusterSecretStore in all namespaces".to_owned()
+        let scope = if self.namespace.is_empty() {
+            "all namespaces".to_owned()
         } else {
-            format!("ExternalSecret and SecretStore in namespace {}", self.namespace)
+            format!("namespace {}", self.namespace)
         };
         let does = if self.standby { "stands by to serve" } else { "serves" };
-        let at = |what: &str, address: Option<SocketAddr>, path: &str| {
-            address.map_or_else(|| format!("no {what}"), |address| format!("{what} http://{address}/{path}"))
-        };
-        let (metrics, health) = (at("metrics", self.metrics, "metrics"), at("health", self.health, "readyz"));
-        format!("coffer: the operator {does} {kinds} of {} until Ctrl-C; {metrics}, {health}", self.server)
+        format!("coffer: the operator {does} {scope} of {} until Ctrl-C; {}", self.server, self.endpoints)
     }
 }
 
@@ -94,7 +87,7 @@ pub(super) async fn tell(client: Client, clock: &dyn Clock, serves: Serves, sync
             serving = true;
             say(&serves.text());
         }
-        let trouble = trouble(&client, &serves.namespace).await;
+        let trouble = trouble(&client, &serves.namespace, serves.cluster_stores).await;
         if let Some(text) = teller.next(trouble, clock.monotonic()) {
             say(&text);
         }
@@ -106,34 +99,28 @@ pub(super) async fn tell(client: Client, clock: &dyn Clock, serves: Serves, sync
 }
 
 /// What is in the way now, with what to do, or "".
-async fn trouble(client: &Client, namespace: &str) -> String {
+async fn trouble(client: &Client, namespace: &str, cluster_stores: bool) -> String {
     let mut missing = Vec::new();
-    for definition in crd::all() {
-        let part =
-            |pointer: &str| definition.pointer(pointer).and_then(|value| value.as_str()).unwrap_or_default();
-        let (name, plural) = (part("/metadata/name"), part("/spec/names/plural"));
-        let cluster = part("/spec/scope") == "Cluster";
-        if cluster && !namespace.is_empty() {
-            continue;
-        }
-        let within = if namespace.is_empty() { String::new() } else { format!("/namespaces/{namespace}") };
-        let path = format!("/apis/{}/v1{within}/{plural}?limit=1", part("/spec/group"));
+    for resource in REQUIRED.iter().filter(|resource| resource.namespaced || cluster_stores) {
+        let path = resource.path(namespace, "", "") + "?limit=1";
         match get(client, &path).await {
             Ok(()) => {}
-            Err(Error::Api(status)) if status.code == 404 => missing.push(name.to_owned()),
-            Err(error) => return refused(&error),
+            Err(Error::Api(status)) if status.code == 404 => {
+                missing.push(format!("{}.{}", resource.plural, resource.group))
+            }
+            Err(error) => return refused(&error.into()),
         }
     }
     if !missing.is_empty() {
         return format!(
-            "coffer: the operator waits for definitions that are not installed: {}\n  install them with: coffer operator --install-crds, or kubectl apply -f deploy/crds",
+            "coffer: the operator waits for CRDs that are not installed: {}\n  install them with: coffer operator --install-crds, or kubectl apply --server-side -f deploy/crds",
             missing.join(", ")
         );
     }
     let within = if namespace.is_empty() { String::new() } else { format!("/namespaces/{namespace}") };
     match get(client, &format!("/api/v1{within}/secrets?limit=1")).await {
         Ok(()) => String::new(),
-        Err(error) => refused(&error),
+        Err(error) => refused(&error.into()),
     }
 }
 
@@ -146,16 +133,12 @@ async fn get(client: &Client, path: &str) -> Result<(), Error> {
     client.request::<serde::de::IgnoredAny>(request).await.map(|_| ())
 }
 
-fn refused(error: &Error) -> String {
-    match error {
-        Error::Api(status) if matches!(status.code, 401 | 403) => format!(
-            "coffer: the operator waits for the right to read: {}\n  bind its user to a role that may get, list, watch and write these kinds",
-            status.message
+fn refused(error: &ApiError) -> String {
+    match error.code {
+        401 | 403 => format!(
+            "coffer: the operator waits for permission: {error}\n  bind its user to a role that may get, list, watch and write these kinds"
         ),
-        Error::Api(status) => {
-            format!("coffer: the operator waits for the API server, which answers: {}", status.message)
-        }
-        other => format!("coffer: the operator waits for the API server: {}", root_cause(other)),
+        _ => format!("coffer: the operator waits for the API server: {error}"),
     }
 }
 
@@ -205,23 +188,16 @@ mod tests {
 
     #[test]
     fn one_line_says_what_is_served() {
-        let address = |text: &str| Some(text.parse().unwrap());
-        let mut serves = Serves {
+        let serves = Serves {
             server: "https://127.0.0.1:6443".to_owned(),
-            namespace: String::new(),
-            metrics: address("0.0.0.0:8080"),
-            health: address("0.0.0.0:8082"),
-            standby: false,
+            namespace: "team".to_owned(),
+            endpoints: "no metrics, no health".to_owned(),
+            standby: true,
+            cluster_stores: false,
         };
         assert_eq!(
             serves.text(),
-            "coffer: the operator serves ExternalSecret, SecretStore and ClusterSecretStore in all namespaces of https://127.0.0.1:6443 until Ctrl-C; metrics http://0.0.0.0:8080/metrics, health http://0.0.0.0:8082/readyz"
-        );
-        serves =
-            Serves { namespace: "team".to_owned(), metrics: None, health: None, standby: true, ..serves };
-        assert_eq!(
-            serves.text(),
-            "coffer: the operator stands by to serve ExternalSecret and SecretStore in namespace team of https://127.0.0.1:6443 until Ctrl-C; no metrics, no health"
+            "coffer: the operator stands by to serve namespace team of https://127.0.0.1:6443 until Ctrl-C; no metrics, no health"
         );
     }
 }

@@ -1,0 +1,264 @@
+//! The flags of `coffer operator`, `webhook` and `certcontroller`, named as ESO's.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+
+use super::go_duration;
+use super::go_flags::{GoBool, Ignored, ListenAddress};
+
+/// `coffer operator`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Operator {
+    /// Number of ExternalSecrets reconciled at once for each store
+    #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) concurrent: u16,
+
+    /// Use only stores with this spec.controller, or with none
+    #[arg(long, value_name = "CLASS", default_value = "default")]
+    pub(crate) controller_class: String,
+
+    /// Install or update the CRDs at start
+    #[arg(long)]
+    pub(crate) install_crds: bool,
+
+    /// Also serve version v1beta1 in the installed CRDs
+    #[arg(long, requires = "install_crds")]
+    pub(crate) unsafe_serve_v1beta1: bool,
+
+    /// Address of /healthz and /readyz; 0 disables them
+    #[arg(long, value_name = "ADDR", default_value = ":8082")]
+    pub(crate) live_addr: ListenAddress,
+
+    /// Interval between validations of a store
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = go_duration)]
+    pub(crate) store_requeue_interval: Duration,
+
+    /// Read from a store only when it is ready
+    #[arg(long, go_bool = true)]
+    pub(crate) enable_flood_gate: bool,
+
+    /// Reconcile ClusterSecretStores
+    #[arg(long, go_bool = true)]
+    pub(crate) enable_cluster_store_reconciler: bool,
+
+    /// Reconcile SecretStores
+    #[arg(long, go_bool = true)]
+    pub(crate) enable_secret_store_reconciler: bool,
+
+    /// Reconcile ClusterExternalSecrets
+    #[arg(long, go_bool = true)]
+    pub(crate) enable_cluster_external_secret_reconciler: bool,
+
+    /// Reconcile PushSecrets
+    #[arg(long, go_bool = true)]
+    pub(crate) enable_push_secret_reconciler: bool,
+
+    /// Reconcile ClusterPushSecrets
+    #[arg(long, go_bool = true)]
+    pub(crate) enable_cluster_push_secret_reconciler: bool,
+
+    /// Record generated credentials in GeneratorStates, so that they can be revoked
+    #[arg(long, go_bool = true)]
+    pub(crate) enable_generator_state: bool,
+
+    /// Delay before a replaced generated credential is revoked
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = go_duration)]
+    pub(crate) generator_gc_grace_period: Duration,
+
+    /// Allow targets other than Secrets, which are usually less protected
+    #[arg(long, go_bool = false)]
+    pub(crate) unsafe_allow_generic_targets: bool,
+
+    /// Opening delimiter of template actions
+    #[arg(long, value_name = "STRING", default_value = "{{")]
+    pub(crate) template_left_delimiter: String,
+
+    /// Closing delimiter of template actions
+    #[arg(long, value_name = "STRING", default_value = "}}")]
+    pub(crate) template_right_delimiter: String,
+
+    /// Do not take over a Secret with keys of other owners. By default they are removed with a warning
+    #[arg(long)]
+    pub(crate) refuse_foreign_keys: bool,
+
+    /// Record the version of each remote value in an annotation, for `coffer trace`
+    #[arg(long, go_bool = true)]
+    pub(crate) record_source_versions: bool,
+
+    #[command(flatten)]
+    pub(crate) election: ElectionFlags,
+
+    #[command(flatten)]
+    pub(crate) process: ProcessFlags,
+}
+
+/// `coffer webhook`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Webhook {
+    /// IP address of the webhook; defaults to all
+    #[arg(long, value_name = "IP", default_value = "::", hide_default_value = true)]
+    pub(crate) bind_address: IpAddr,
+
+    /// Port of the webhook
+    #[arg(long, default_value_t = 10250)]
+    pub(crate) port: u16,
+
+    /// Directory with tls.crt, tls.key and ca.crt; changes apply without a restart
+    #[arg(long, value_name = "DIR", default_value = "/tmp/k8s-webhook-server/serving-certs")]
+    pub(crate) cert_dir: PathBuf,
+
+    /// Name that the certificate must be valid for
+    #[arg(long, value_name = "NAME", default_value = "localhost")]
+    pub(crate) dns_name: String,
+
+    /// Interval between checks of the certificate
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = go_duration)]
+    pub(crate) check_interval: Duration,
+
+    /// Warn when the certificate expires within this time
+    #[arg(long, value_name = "DURATION", default_value = "2160h", value_parser = go_duration)]
+    pub(crate) lookahead_interval: Duration,
+
+    /// Allowed TLS 1.2 cipher suites, by IANA name
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    pub(crate) tls_ciphers: Vec<String>,
+
+    /// Lowest TLS version: 1.2 or 1.3
+    #[arg(long, value_name = "VERSION", default_value = "1.2", value_parser = ["", "1.0", "1.1", "1.2", "1.3"], hide_possible_values = true)]
+    pub(crate) tls_min_version: String,
+
+    /// Address of /healthz and /readyz; 0 disables them
+    #[arg(long, value_name = "ADDR", default_value = ":8081")]
+    pub(crate) healthz_addr: ListenAddress,
+
+    #[command(flatten)]
+    pub(crate) process: ProcessFlags,
+}
+
+/// `coffer certcontroller`.
+#[derive(Debug, Clone, Args)]
+#[command(mut_arg("leader_election_id", |flag| flag.default_value("crd-certs-controller")))]
+pub(crate) struct Certcontroller {
+    /// Name of the webhook's Service
+    #[arg(long, value_name = "NAME", default_value = "external-secrets-webhook")]
+    pub(crate) service_name: String,
+
+    /// Namespace of the Service
+    #[arg(long, value_name = "NAMESPACE", default_value = "default")]
+    pub(crate) service_namespace: String,
+
+    /// Name of the existing Secret that receives the certificates
+    #[arg(long, value_name = "NAME", default_value = "external-secrets-webhook")]
+    pub(crate) secret_name: String,
+
+    /// Namespace of the Secret
+    #[arg(long, value_name = "NAMESPACE", default_value = "default")]
+    pub(crate) secret_namespace: String,
+
+    /// CRDs whose conversion webhook receives the CA
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', default_values = [
+        "externalsecrets.external-secrets.io",
+        "clustersecretstores.external-secrets.io",
+        "secretstores.external-secrets.io",
+    ])]
+    pub(crate) crd_names: Vec<String>,
+
+    /// Interval between checks while nothing changes
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = go_duration)]
+    pub(crate) crd_requeue_interval: Duration,
+
+    /// Address of /healthz and /readyz; 0 disables them
+    #[arg(long, value_name = "ADDR", default_value = ":8081")]
+    pub(crate) healthz_addr: ListenAddress,
+
+    #[command(flatten)]
+    pub(crate) election: ElectionFlags,
+
+    #[command(flatten)]
+    pub(crate) process: ProcessFlags,
+}
+
+/// Leader election.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ElectionFlags {
+    /// Act only while holding a Lease, so that several replicas can run
+    #[arg(long, go_bool = false)]
+    pub(crate) enable_leader_election: bool,
+
+    /// Name of the Lease, in the namespace of the pod or the context
+    #[arg(long, value_name = "NAME", default_value = "external-secrets-controller")]
+    pub(crate) leader_election_id: String,
+
+    /// How long other replicas wait after the last renewal
+    #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = go_duration)]
+    pub(crate) leader_election_lease_duration: Duration,
+
+    /// How long the leader tries to renew before it steps down
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = go_duration)]
+    pub(crate) leader_election_renew_deadline: Duration,
+
+    /// Interval between attempts
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = go_duration)]
+    pub(crate) leader_election_retry_period: Duration,
+}
+
+/// The flags that all three commands have. As in Go, the last of a repeated flag wins.
+#[derive(Debug, Clone, Args)]
+#[command(args_override_self = true)]
+pub(crate) struct ProcessFlags {
+    /// Address of /metrics; 0 disables it
+    #[arg(long, value_name = "ADDR", default_value = ":8080")]
+    pub(crate) metrics_addr: ListenAddress,
+
+    /// Serve metrics over HTTPS
+    #[arg(long, go_bool = false)]
+    pub(crate) metrics_secure: bool,
+
+    /// Serve metrics only to callers that RBAC allows to get /metrics; requires --metrics-secure
+    #[arg(long, go_bool = false)]
+    pub(crate) metrics_auth: bool,
+
+    /// Directory of the metrics certificate. Without the files, a self-signed one is used
+    #[arg(long, value_name = "DIR", default_value = "/tmp/k8s-metrics-server/serving-certs")]
+    pub(crate) metrics_cert_dir: String,
+
+    /// Certificate file in --metrics-cert-dir
+    #[arg(long, value_name = "FILE", default_value = "tls.crt")]
+    pub(crate) metrics_cert_name: String,
+
+    /// Key file in --metrics-cert-dir
+    #[arg(long, value_name = "FILE", default_value = "tls.key")]
+    pub(crate) metrics_key_name: String,
+
+    /// Log level: debug, info, warn or error. Overrides -v
+    #[arg(long, value_name = "LEVEL", value_parser = zap_level)]
+    pub(crate) loglevel: Option<&'static str>,
+
+    #[command(flatten)]
+    pub(crate) ignored: Ignored,
+}
+
+fn zap_level(name: &str) -> Result<&'static str, &'static str> {
+    match name.to_lowercase().as_str() {
+        "debug" => Ok("debug"),
+        "info" | "" => Ok("info"),
+        "warn" | "warning" => Ok("warn"),
+        "error" | "dpanic" | "panic" | "fatal" => Ok("error"),
+        _ => Err("expected debug, info, warn or error"),
+    }
+}
+
+impl super::Command {
+    /// The value of `--loglevel`, for the commands that have it.
+    pub(crate) fn log_level(&self) -> Option<&'static str> {
+        match self {
+            Self::Operator(flags) => flags.process.loglevel,
+            Self::Webhook(flags) => flags.process.loglevel,
+            Self::Certcontroller(flags) => flags.process.loglevel,
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! `coffer certcontroller`: issues and renews the webhook's certificate.
+
+use std::sync::Arc;
+
+use coffer_operator::certs::{Controller, Settings};
+use coffer_runtime::api::{Api, ObjectKey};
+use coffer_runtime::clock::SystemClock;
+use coffer_runtime::lease::Election;
+
+use super::process::{Process, done, election};
+use crate::cli::Global;
+use crate::cli::operator::Certcontroller;
+use crate::exit::{Exit, Failure};
+use crate::{client, say};
+
+/// Runs until a signal arrives or the leadership is lost.
+pub(crate) async fn run(global: &Global, flags: &Certcontroller) -> Result<Exit, Failure> {
+    let process = Process::new(global, &flags.process)?;
+    let configuration = client::configuration(global)?;
+    let election = election(&flags.election, &configuration.namespace)?;
+    let clock = Arc::new(SystemClock::new());
+    let api = Api::new(super::start::connect(&configuration, &*clock).await?.client);
+    let secret = ObjectKey::new(&flags.secret_namespace, &flags.secret_name);
+    let settings = Settings {
+        service: ObjectKey::new(&flags.service_namespace, &flags.service_name),
+        secret: secret.clone(),
+        crd_names: flags.crd_names.iter().filter(|name| !name.is_empty()).cloned().collect(),
+        interval: flags.crd_requeue_interval,
+    };
+    let controller = Arc::new(Controller::new(settings, api.clone(), clock.clone()));
+    let probed = controller.clone();
+    process.health.add("validation-webhook-inject", move || probed.is_ready());
+    let endpoints = process.listen(Arc::default(), flags.healthz_addr, "--healthz-addr").await?;
+    say(&format!("coffer: the certcontroller maintains Secret {secret}; {endpoints}"));
+    let stop = process.stop.clone();
+    let work = async {
+        match election {
+            Some(config) => {
+                done(Election::new(config, api, clock).run(stop, |stop| controller.run(stop)).await)?
+            }
+            None => controller.run(stop).await,
+        }
+        Ok(())
+    };
+    process.run(work).await
+}

@@ -1,0 +1,156 @@
+//! What the operator, the webhook and the certcontroller share: probes, metrics, elections and shutdown.
+
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::Path;
+use std::sync::Arc;
+
+use coffer_runtime::api::{Api, ObjectKey};
+use coffer_runtime::clock::SystemClock;
+use coffer_runtime::health::{self, Health};
+use coffer_runtime::lease::{ElectionConfig, Ended};
+use coffer_runtime::metrics::Registry;
+use coffer_runtime::random::SystemRandom;
+use coffer_runtime::serve::{Certificate, Metrics, TlsPolicy, serve};
+use coffer_types::random::uuid;
+use coffer_types::time::Clock;
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+
+use crate::cli::Global;
+use crate::cli::go_flags::ListenAddress;
+use crate::cli::operator::{ElectionFlags, ProcessFlags};
+use crate::control_plane::listen;
+use crate::exit::{Exit, Failure};
+use crate::signals::{self, Signals};
+use crate::{client, say};
+
+/// A long-running command.
+pub(super) struct Process<'a> {
+    global: &'a Global,
+    flags: &'a ProcessFlags,
+    signals: Signals,
+    pub(super) health: Arc<Health>,
+    pub(super) stop: CancellationToken,
+}
+
+impl<'a> Process<'a> {
+    pub(super) fn new(global: &'a Global, flags: &'a ProcessFlags) -> Result<Self, Failure> {
+        if flags.metrics_auth && !flags.metrics_secure {
+            return Err(Failure::usage(
+                "--metrics-auth requires --metrics-secure, so that tokens are encrypted",
+            ));
+        }
+        for message in &flags.ignored.0 {
+            say(&format!("coffer: {message}"));
+        }
+        Ok(Self {
+            global,
+            flags,
+            signals: Signals::listen()?,
+            health: Arc::default(),
+            stop: CancellationToken::new(),
+        })
+    }
+
+    /// Starts the metrics and the probes, whose address came from `flag`. Returns their URLs for the user.
+    pub(super) async fn listen(
+        &self,
+        registry: Arc<Registry>,
+        probes: ListenAddress,
+        flag: &str,
+    ) -> Result<String, Failure> {
+        let (mut metrics, mut health) = ("no metrics".to_owned(), "no health".to_owned());
+        if let Some(address) = self.flags.metrics_addr.0 {
+            let tls = self
+                .flags
+                .metrics_secure
+                .then(|| self.metrics_tls())
+                .transpose()
+                .map_err(Failure::problem)?;
+            let authorizer = if self.flags.metrics_auth {
+                Some(Api::new(client::connect(self.global).await?.client))
+            } else {
+                None
+            };
+            let (listener, address) = bind(address, "--metrics-addr").await?;
+            metrics = format!("metrics {}://{address}/metrics", if tls.is_some() { "https" } else { "http" });
+            tokio::spawn(serve(listener, tls, Arc::new(Metrics { registry, authorizer }), self.stop.clone()));
+        }
+        if let Some(address) = probes.0 {
+            let (listener, address) = bind(address, flag).await?;
+            health = format!("health http://{address}/readyz");
+            tokio::spawn(health::serve(listener, Some(self.health.clone()), None, self.stop.clone()));
+        }
+        Ok(format!("{metrics}, {health}"))
+    }
+
+    fn metrics_tls(&self) -> Result<rustls::ServerConfig, coffer_operator::certs::Error> {
+        let directory = Path::new(&self.flags.metrics_cert_dir);
+        let chain = directory.join(&self.flags.metrics_cert_name);
+        let certificate = if chain.exists() {
+            Certificate::from_files(chain, directory.join(&self.flags.metrics_key_name))
+        } else {
+            say(&format!(
+                "coffer: {} does not exist; metrics use a self-signed certificate",
+                chain.display()
+            ));
+            Certificate::fixed(coffer_operator::certs::self_signed(SystemClock::new().now())?)
+        };
+        certificate.reload()?;
+        Ok(TlsPolicy::default().server_config(certificate)?)
+    }
+
+    /// Runs `work` to its end. A signal cancels [`Self::stop`].
+    pub(super) async fn run(
+        mut self,
+        work: impl Future<Output = Result<(), Failure>>,
+    ) -> Result<Exit, Failure> {
+        tokio::pin!(work);
+        let result = tokio::select! {
+            result = &mut work => result,
+            () = self.signals.asked_to_end() => {
+                self.stop.cancel();
+                work.await.inspect(|()| signals::ended())
+            }
+        };
+        self.stop.cancel();
+        result.map(|()| Exit::Done)
+    }
+}
+
+/// Listens on `address`. On a machine without IPv6, all addresses means all IPv4 addresses.
+pub(super) async fn bind(address: SocketAddr, flag: &str) -> Result<(TcpListener, SocketAddr), Failure> {
+    let listener = match listen::bind(address, flag).await {
+        Err(_) if address.ip() == Ipv6Addr::UNSPECIFIED => {
+            listen::bind((Ipv4Addr::UNSPECIFIED, address.port()).into(), flag).await?
+        }
+        other => other?,
+    };
+    let address = listener.local_addr().map_err(Failure::problem)?;
+    Ok((listener, address))
+}
+
+pub(super) fn election(flags: &ElectionFlags, namespace: &str) -> Result<Option<ElectionConfig>, Failure> {
+    if !flags.enable_leader_election {
+        return Ok(None);
+    }
+    let id = uuid(&SystemRandom::new()).map_err(Failure::problem)?;
+    let config = ElectionConfig {
+        lease: ObjectKey::new(namespace, flags.leader_election_id.clone()),
+        identity: format!("{}_{id}", crate::cmd::node::host_name()),
+        lease_duration: flags.leader_election_lease_duration,
+        renew_deadline: flags.leader_election_renew_deadline,
+        retry_period: flags.leader_election_retry_period,
+    };
+    config.check().map_err(|why| {
+        Failure::usage(why).next("change --leader-election-lease-duration, -renew-deadline or -retry-period")
+    })?;
+    Ok(Some(config))
+}
+
+pub(super) fn done(ended: Ended) -> Result<(), Failure> {
+    match ended {
+        Ended::Shutdown => Ok(()),
+        _ => Err(Failure::problem("this replica lost its leadership").next("restart it to stand by")),
+    }
+}

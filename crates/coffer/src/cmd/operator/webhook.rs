@@ -1,0 +1,77 @@
+//! `coffer webhook`: validates ExternalSecrets and stores for the API server.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_operator::{certs, webhook};
+use coffer_runtime::clock::SystemClock;
+use coffer_runtime::metrics::Registry;
+use coffer_runtime::serve::{Certificate, TlsPolicy, serve};
+use coffer_types::time::Clock;
+
+use super::process::{Process, bind};
+use crate::cli::Global;
+use crate::cli::operator::Webhook;
+use crate::exit::{Exit, Failure};
+use crate::say;
+
+/// The kubelet needs a minute or more to mount the certcontroller's first certificate.
+const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL: Duration = Duration::from_secs(1);
+
+/// Runs until a signal arrives.
+pub(crate) async fn run(global: &Global, flags: &Webhook) -> Result<Exit, Failure> {
+    let process = Process::new(global, &flags.process)?;
+    let tls = tls(flags)?;
+    let probed = flags.clone();
+    process.health.add("certs", move || check(&probed, Duration::ZERO).is_ok());
+    let metrics = Arc::new(Registry::default());
+    let handler = Arc::new(webhook::Webhook::new(&metrics));
+    let (listener, address) = bind((flags.bind_address, flags.port).into(), "--port").await?;
+    let endpoints = process.listen(metrics, flags.healthz_addr, "--healthz-addr").await?;
+    say(&format!("coffer: the webhook listens on https://{address}; {endpoints}"));
+    let server = serve(listener, Some(tls), handler, process.stop.clone());
+    let work = async {
+        tokio::select! {
+            () = server => Ok(()),
+            failure = monitor(flags) => Err(failure),
+        }
+    };
+    process.run(work).await
+}
+
+fn tls(flags: &Webhook) -> Result<rustls::ServerConfig, Failure> {
+    if flags.tls_min_version.as_str() < "1.2" {
+        say("coffer: --tls-min-version has no effect: versions below 1.2 are never offered");
+    }
+    let ciphers = flags.tls_ciphers.iter().filter(|name| !name.is_empty()).cloned().collect();
+    let certificate = Certificate::from_files(flags.cert_dir.join("tls.crt"), flags.cert_dir.join("tls.key"));
+    TlsPolicy { only_tls13: flags.tls_min_version == "1.3", ciphers }
+        .server_config(certificate)
+        .map_err(Failure::usage)
+}
+
+fn check(flags: &Webhook, ahead: Duration) -> Result<(), certs::Error> {
+    certs::check_directory(&flags.cert_dir, &flags.dns_name, SystemClock::new().now(), ahead)
+}
+
+/// Returns only if no valid certificate arrives after the start. Later problems are warnings.
+async fn monitor(flags: &Webhook) -> Failure {
+    let (clock, directory) = (SystemClock::new(), flags.cert_dir.display());
+    if let Err(error) = check(flags, Duration::ZERO) {
+        say(&format!("coffer: waiting for a valid certificate in {directory}: {error}"));
+    }
+    while let Err(error) = check(flags, Duration::ZERO) {
+        if CERTIFICATE_TIMEOUT < clock.monotonic() {
+            return Failure::problem(format!("unable to validate certificates in {directory}: {error}"))
+                .next("check --dns-name, and that coffer certcontroller or cert-manager fills the mounted Secret");
+        }
+        clock.sleep(POLL).await;
+    }
+    loop {
+        if let Err(error) = check(flags, flags.lookahead_interval) {
+            tracing::warn!(%error, "the certificate is invalid or expires within --lookahead-interval");
+        }
+        clock.sleep(flags.check_interval.max(POLL)).await;
+    }
+}

@@ -1,0 +1,17 @@
+//! The process environment, in the forms that the libraries take.
+
+use std::collections::BTreeMap;
+
+use coffer_http::Proxies;
+
+/// All variables that are valid UTF-8.
+pub(crate) fn variables() -> BTreeMap<String, String> {
+    std::env::vars_os()
+        .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
+        .collect()
+}
+
+/// `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`.
+pub(crate) fn proxies() -> Proxies {
+    Proxies::from_variables(|name| std::env::var(name).ok())
+}

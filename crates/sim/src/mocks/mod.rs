@@ -4,17 +4,27 @@
 
 pub mod azure;
 pub mod google;
+mod bitwarden;
+mod doppler;
+mod github;
 mod jwt;
 mod message;
+mod onepassword;
 mod server;
 mod tls;
+mod webhook;
 
 use serde_json::Value;
 
+pub use bitwarden::Bitwarden;
+pub use doppler::Doppler;
+pub use github::GitHub;
 pub use jwt::{SigningKey, verify_rs256};
 pub use message::{Request, Response};
+pub use onepassword::OnePassword;
 pub use server::{Exchange, Fault, MockServer};
 pub use tls::Certificate;
+pub use webhook::Webhook;
 
 /// The behaviour of one service.
 pub trait Mock: Send + 'static {
@@ -36,4 +46,10 @@ impl<F: FnMut(&Request) -> Option<Response> + Send + 'static> Mock for F {
     fn respond(&mut self, request: &Request) -> Option<Response> {
         self(request)
     }
+}
+
+/// 64 hexadecimal digits that depend only on `seed`, so that IDs do not depend on the order of requests.
+fn stable_id(seed: &str) -> String {
+    let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, seed.as_bytes());
+    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }

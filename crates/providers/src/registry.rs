@@ -20,12 +20,18 @@ pub fn stores() -> Vec<StoreEntry> {
         "azurekv" => crate::stores::azurekv::AzureKeyVault,
         "aws" => crate::stores::aws::Aws,
         "gcpsm" => crate::stores::gcpsm::GcpSecretManager,
+        "bitwarden" => crate::stores::bitwarden::Bitwarden,
+        "doppler" => crate::stores::doppler::Doppler,
+        "github" => crate::stores::github::GitHub,
+        "onepassword" => crate::stores::onepassword::OnePassword,
+        "webhook" => crate::stores::webhook::Webhook,
     }
 }
 
 /// The built-in generators.
 pub fn generators() -> Vec<GeneratorEntry> {
     entries! { GeneratorEntry;
+        "webhook" => crate::generators::webhook::Webhook,
         "fake" => crate::generators::fake::Fake,
         "mfa" => crate::generators::mfa::Mfa,
         "password" => crate::generators::password::Password,

@@ -14,3 +14,5 @@ pub mod ssh_key;
 pub mod sts;
 #[cfg(feature = "uuid")]
 pub mod uuid;
+#[cfg(feature = "webhook")]
+pub mod webhook;

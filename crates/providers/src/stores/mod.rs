@@ -3,6 +3,17 @@
 pub mod aws;
 #[cfg(feature = "azurekv")]
 pub mod azurekv;
+#[cfg(feature = "bitwarden")]
+pub mod bitwarden;
 pub(crate) mod cloud;
+#[cfg(feature = "doppler")]
+pub mod doppler;
 #[cfg(feature = "gcpsm")]
 pub mod gcpsm;
+#[cfg(feature = "github")]
+pub mod github;
+#[cfg(feature = "onepassword")]
+pub mod onepassword;
+mod support;
+#[cfg(feature = "webhook")]
+pub mod webhook;

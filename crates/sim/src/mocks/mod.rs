@@ -3,10 +3,10 @@
 //! A mock verifies credentials and signatures, and rejects every request that it does not model.
 
 pub mod azure;
-pub mod google;
 mod bitwarden;
 mod doppler;
 mod github;
+pub mod google;
 mod jwt;
 mod message;
 mod onepassword;

@@ -1,0 +1,51 @@
+//! Values from an HTTP endpoint that returns a JSON object.
+
+use async_trait::async_trait;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap};
+use crate::references::SecretKeySelector;
+use crate::stores::webhook::endpoint::{Endpoint, Operation};
+use crate::stores::webhook::select;
+use crate::stores::webhook::spec::{RequestSpec, Selection, TemplateSecret};
+
+/// The `Webhook` generator.
+pub struct Webhook;
+
+/// Calls an HTTP endpoint and uses the members of the JSON object that it returns.
+#[derive(Deserialize, JsonSchema)]
+pub struct Spec {
+    #[serde(flatten)]
+    request: RequestSpec,
+    /// Selects the object in the response.
+    result: Selection,
+    /// Secrets that templates can use. Each needs the label `external-secrets.io/type: webhook`.
+    #[serde(default)]
+    secrets: Vec<TemplateSecret<LocalSecret>>,
+}
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default)]
+struct LocalSecret {
+    /// Name of a Secret in the namespace that uses the generator.
+    name: String,
+    /// Has no effect.
+    key: String,
+}
+
+#[async_trait]
+impl GeneratorBackend for Webhook {
+    const KIND: &'static str = "Webhook";
+    type Spec = Spec;
+
+    async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
+        let secrets = Vec::from_iter(spec.secrets.into_iter().map(|secret| {
+            let LocalSecret { name, key } = secret.secret_ref;
+            TemplateSecret { name: secret.name, secret_ref: SecretKeySelector { name, key, namespace: None } }
+        }));
+        let endpoint = Endpoint::new(spec.request, secrets, context).await?;
+        let body = endpoint.call(Operation::Generate, SecretMap::new()).await?;
+        select::map(&body, &spec.result.json_path).map(Generated::from)
+    }
+}

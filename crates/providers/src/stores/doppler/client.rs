@@ -1,0 +1,97 @@
+//! Reading and pushing Doppler secrets.
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use coffer_types::SecretBytes;
+use serde_json::json;
+
+use super::api::Api;
+use crate::client::Response;
+use crate::contract::{
+    Document, Find, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter,
+    SecretsClient, Validation, config,
+};
+use crate::stores::support::{is_html, text};
+use crate::strategies::compile_name;
+
+const JSON: &str = "application/json";
+const FILE_KEY: &str = "DOPPLER_SECRETS_FILE";
+
+#[async_trait]
+impl SecretsClient for Api {
+    async fn fetch(&self, RemoteKey { key, .. }: &RemoteKey) -> Result<Document> {
+        let read = async {
+            let value = secrets(&*self.download(&[("secrets", key)], JSON).await?)?.remove(key);
+            // Not `NotFound`: upstream applies no deletion policy to this provider.
+            value.ok_or_else(|| {
+                ProviderError::Retryable(format!("Doppler API Client Error: secret '{key}' not found"))
+            })
+        };
+        read.await.map(Document::new).map_err(|error| error.context(&format!("could not get secret {key}")))
+    }
+
+    fn value(&self, document: &Document, _: &RemoteRef) -> Result<SecretBytes> {
+        Ok(SecretBytes::clone(&document.content))
+    }
+
+    fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
+        let members = crate::json::members(document.text()?).ok_or_else(|| {
+            config(format!("unable to unmarshal secret {}: not a JSON object", remote.remote.key))
+        })?;
+        Ok(members.into_iter().map(|(name, value)| (name, crate::json::raw_bytes(value))).collect())
+    }
+
+    async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
+        let pattern = compile_name(find.name.as_deref().unwrap_or_default())?;
+        let found = self.whole_config(&self.spec.name_transformer, &self.spec.format).await;
+        let mut found = found.map_err(|error| error.context("could not get secrets"))?;
+        found.retain(|name, _| {
+            pattern.is_match(name) && name.starts_with(find.path.as_deref().unwrap_or_default())
+        });
+        Ok(found)
+    }
+
+    async fn validate(&self) -> Result<Validation> {
+        self.check_token().await.map(|()| Validation::Ready)
+    }
+}
+
+#[async_trait]
+impl SecretWriter for Api {
+    async fn push(&self, push: &Push<'_>) -> Result<()> {
+        let (key, value) = (&push.remote.key, push.value()?);
+        let pushed = self.update(json!({"secrets": {key: text(&value)?}})).await;
+        pushed.map_err(|error| error.context(&format!("could not push secrets {key}")))
+    }
+
+    async fn delete(&self, PushRef { key, .. }: &PushRef) -> Result<()> {
+        let change = json!({"name": key, "originalName": key, "value": null, "shouldDelete": true});
+        let deleted = self.update(json!({"change_requests": [change]})).await;
+        deleted.map_err(|error| error.context(&format!("could not delete secrets {key}")))
+    }
+
+    async fn exists(&self, remote: &PushRef) -> Result<bool> {
+        Ok(self.whole_config("", "").await?.contains_key(&remote.key))
+    }
+}
+
+impl Api {
+    async fn whole_config(&self, transformer: &str, format: &str) -> Result<SecretMap> {
+        let accept = if matches!(format, "" | "json") { JSON } else { "text/plain" };
+        let response =
+            self.download(&[("name_transformer", transformer), ("format", format)], accept).await?;
+        let found = match format {
+            "" => secrets(&response)?,
+            _ if response.body.is_empty() || is_html(&response) => SecretMap::new(),
+            _ => SecretMap::from([(FILE_KEY.to_owned(), response.body.clone())]),
+        };
+        // Every config has DOPPLER_PROJECT and two more reserved secrets, so it is never empty.
+        if found.is_empty() { Err(response.malformed()) } else { Ok(found) }
+    }
+}
+
+fn secrets(response: &Response) -> Result<SecretMap> {
+    let values: BTreeMap<String, String> = response.json()?;
+    Ok(values.into_iter().map(|(name, value)| (name, value.into())).collect())
+}

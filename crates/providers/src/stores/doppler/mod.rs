@@ -1,0 +1,48 @@
+//! Doppler.
+
+mod api;
+mod client;
+mod spec;
+
+use async_trait::async_trait;
+pub use spec::Spec;
+
+use super::support::require_namespace;
+use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+
+const NO_AUTH: &str = "either auth.secretRef or auth.oidcConfig must be specified";
+
+/// The `doppler` provider.
+pub struct Doppler;
+
+#[async_trait]
+impl StoreBackend for Doppler {
+    const KEY: &'static str = "doppler";
+    /// Upstream reports this although it can push.
+    const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    type Spec = Spec;
+
+    fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
+        check(&spec.auth, scope).map_err(|error| error.context("invalid store"))?;
+        Ok(Vec::new())
+    }
+
+    async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
+        api::Api::new(spec, context).await.map(Clients::read_write)
+    }
+}
+
+fn check(auth: &spec::Auth, scope: &Scope) -> Result<()> {
+    let require = |field: &str, value: &str| match value {
+        "" => Err(config(format!("{field} cannot be empty"))),
+        _ => Ok(()),
+    };
+    if let Some(spec::SecretRef { doppler_token }) = &auth.secret_ref {
+        require_namespace(scope, doppler_token.namespace.as_deref())?;
+        return require("dopplerToken.name", &doppler_token.name);
+    }
+    let oidc = auth.oidc_config.as_ref().ok_or_else(|| config(NO_AUTH))?;
+    require("oidcConfig.identity", &oidc.identity)?;
+    require("oidcConfig.serviceAccountRef.name", &oidc.service_account_ref.name)?;
+    require_namespace(scope, oidc.service_account_ref.namespace.as_deref())
+}

@@ -1,0 +1,35 @@
+//! GitHub Actions secrets, which can be written but not read.
+
+mod app;
+mod client;
+mod spec;
+
+use async_trait::async_trait;
+pub use spec::Spec;
+
+use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend};
+
+const IGNORED_ENVIRONMENT: &str = "environment is ignored without repository: secrets go to the organization";
+
+/// The `github` provider.
+pub struct GitHub;
+
+#[async_trait]
+impl StoreBackend for GitHub {
+    const KEY: &'static str = "github";
+    const CAPABILITIES: Capabilities = Capabilities::WriteOnly;
+    type Spec = Spec;
+
+    fn validate(spec: &Spec, _: &Scope) -> Result<Vec<String>> {
+        let ignored = spec.repository.is_empty() && !spec.environment.is_empty();
+        Ok(Vec::from_iter(ignored.then(|| IGNORED_ENVIRONMENT.to_owned())))
+    }
+
+    fn endpoint(spec: &Spec) -> Option<String> {
+        Some(spec.api_url())
+    }
+
+    async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
+        client::Client::new(spec, context).await.map(Clients::read_write)
+    }
+}

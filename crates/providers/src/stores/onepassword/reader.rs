@@ -1,0 +1,128 @@
+//! Reading fields and files.
+
+use async_trait::async_trait;
+use coffer_types::SecretBytes;
+use regex::Regex;
+
+use super::api::Connect;
+use super::item::{Item, Part};
+use crate::contract::{
+    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+};
+use crate::strategies::compile_name;
+
+#[async_trait]
+impl SecretsClient for Connect {
+    async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
+        if !remote.version.is_empty() {
+            return Err(config("'remoteRef.version' is not implemented in the 1Password provider"));
+        }
+        // Not `NotFound`: upstream applies no deletion policy to this provider.
+        let response = self.find_item(&remote.key).await?.ok_or_else(|| {
+            ProviderError::Retryable(format!(
+                "key not found in 1Password Vaults: {} in: {:?}",
+                remote.key, self.vaults
+            ))
+        })?;
+        let version = response.json::<Item>()?.version.map(|version| version.to_string());
+        Ok(Document::new(response.body).with_version(version.unwrap_or_default()))
+    }
+
+    fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
+        let item = parse(document)?;
+        item.field(field_label(&item, remote)?)
+    }
+
+    fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
+        let item = parse(document)?;
+        item.fields(field_label(&item, remote)?)
+    }
+
+    /// The property decides which files are downloaded.
+    fn shares_reads(&self) -> bool {
+        false
+    }
+
+    async fn get_secret(&self, remote: &RemoteRef) -> Result<SecretBytes> {
+        let item = parse(&self.fetch(&remote.remote).await?)?;
+        match item.part(&remote.property) {
+            Part::Field(label) => item.field(label),
+            Part::File(name) => match item.files(name).first() {
+                Some(file) => self.download(file).await,
+                None => Err(config(format!("error finding 1Password Document: '{}', '{name}'", item.title))),
+            },
+        }
+    }
+
+    async fn get_secret_map(&self, remote: &RemoteRef) -> Result<SecretMap> {
+        let item = parse(&self.fetch(&remote.remote).await?)?;
+        match item.part(&remote.property) {
+            Part::Field(label) => item.fields(label),
+            Part::File(name) => {
+                let mut files = SecretMap::new();
+                for file in item.files(name) {
+                    files.insert(file.name.clone(), self.download(file).await?);
+                }
+                Ok(files)
+            }
+        }
+    }
+
+    async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
+        let pattern = compile_name(find.name.as_deref().unwrap_or_default())?;
+        // As upstream, a search by tags covers only the first vault.
+        let vault_count = if find.tags.is_empty() { self.vaults.len() } else { 1 };
+        let mut found = SecretMap::new();
+        for name in self.vaults.iter().take(vault_count) {
+            let mut items: Vec<Item> =
+                self.get("ListItems", &self.vault(name).await?.items_path()?).await?.json()?;
+            items.retain(|item| selects(find, item));
+            for summary in &items {
+                self.collect(summary, &pattern, &mut found).await?;
+            }
+        }
+        Ok(found)
+    }
+
+    async fn validate(&self) -> Result<Validation> {
+        for name in &self.vaults {
+            self.vault(name).await?;
+        }
+        Ok(Validation::Ready)
+    }
+}
+
+impl Connect {
+    /// Adds the matching files and fields of an item. The first value of a name wins.
+    async fn collect(&self, summary: &Item, pattern: &Regex, found: &mut SecretMap) -> Result<()> {
+        for file in summary.files("") {
+            if pattern.is_match(&file.name) && !found.contains_key(&file.name) {
+                found.insert(file.name.clone(), self.download(file).await?);
+            }
+        }
+        let item: Item = self.get("GetItem", &summary.path()?).await?.json()?;
+        for (label, value) in item.fields("")?.into_iter().filter(|(label, _)| pattern.is_match(label)) {
+            found.entry(label).or_insert(value);
+        }
+        Ok(())
+    }
+}
+
+fn selects(find: &Find, item: &Item) -> bool {
+    if find.tags.is_empty() {
+        return find.path.as_ref().is_none_or(|title| *title == item.title);
+    }
+    item.tags.as_ref().is_some_and(|tags| find.tags.keys().all(|tag| tags.contains(tag)))
+}
+
+fn parse(document: &Document) -> Result<Item> {
+    serde_json::from_slice(document.content.expose())
+        .map_err(|_| config("the document is not a 1Password item"))
+}
+
+fn field_label<'a>(item: &Item, remote: &'a RemoteRef) -> Result<&'a str> {
+    match item.part(&remote.property) {
+        Part::Field(label) => Ok(label),
+        Part::File(_) => Err(config("a fetched 1Password item does not include its files")),
+    }
+}

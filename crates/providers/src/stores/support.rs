@@ -1,0 +1,78 @@
+//! Small rules that several stores share.
+
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use coffer_types::SecretBytes;
+use coffer_types::time::{Clock, Timestamp};
+use serde::Deserialize;
+
+use crate::client::{Request, Response};
+use crate::contract::{Result, Scope, config};
+use crate::credentials::TokenCache;
+
+/// Checks a reference of a provider that has no per-namespace credentials.
+pub(super) fn require_namespace(scope: &Scope, namespace: Option<&str>) -> Result<()> {
+    if scope.is_referent(namespace) {
+        return Err(config("cluster scope requires namespace"));
+    }
+    scope.check_namespace(namespace)
+}
+
+/// Rejects a binary value, which a JSON string would corrupt.
+pub(super) fn text(value: &SecretBytes) -> Result<&str> {
+    str::from_utf8(value.expose())
+        .map_err(|_| config("the value is not valid UTF-8, and this provider accepts only text"))
+}
+
+/// Adds HTTP Basic credentials.
+pub(super) fn basic_auth(request: Request, user: &[u8], password: &[u8]) -> Request {
+    let encoded = BASE64_STANDARD.encode(SecretBytes::new([user, b":", password].concat()));
+    request.secret_header("authorization", format!("Basic {encoded}"))
+}
+
+/// The token and its lifetime from a login response with `token` and `expires_at`.
+pub(super) fn expiring_token(
+    response: &Response,
+    clock: &dyn Clock,
+) -> Result<(SecretBytes, Option<Duration>)> {
+    #[derive(Deserialize)]
+    struct Login {
+        token: String,
+        expires_at: String,
+    }
+    let Login { token, expires_at } = response.json()?;
+    let expiry: Timestamp = expires_at.parse().map_err(|_| response.malformed())?;
+    Ok((token.into(), Some(expiry.duration_since(clock.now()).try_into().unwrap_or_default())))
+}
+
+/// Sends a request with the cached token, and once more after a 401 if a login gives another token.
+pub(super) async fn send_with_token<L, S>(
+    cache: &TokenCache,
+    login: impl Fn() -> L,
+    send: impl Fn(&SecretBytes) -> S,
+) -> Result<(Response, SecretBytes)>
+where
+    L: Future<Output = Result<(SecretBytes, Option<Duration>)>>,
+    S: Future<Output = Result<Response>>,
+{
+    let token = cache.get(login()).await?;
+    let response = send(&token).await?;
+    if response.status != 401 {
+        return Ok((response, token));
+    }
+    cache.invalidate(&token).await;
+    let fresh = cache.get(login()).await?;
+    Ok((if fresh == token { response } else { send(&fresh).await? }, fresh))
+}
+
+/// Whether a response is a web page, as proxies send.
+pub(super) fn is_html(response: &Response) -> bool {
+    let starts_with = |text: &[u8], prefix: &str| {
+        text.trim_ascii_start()
+            .get(..prefix.len())
+            .is_some_and(|start| start.eq_ignore_ascii_case(prefix.as_bytes()))
+    };
+    response.header("content-type").is_some_and(|kind| starts_with(kind.as_bytes(), "text/html"))
+        || ["<html", "<!doctype html"].iter().any(|prefix| starts_with(response.body.expose(), prefix))
+}

@@ -1,0 +1,197 @@
+//! Renders and sends the requests of a webhook store or generator.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coffer_http::{Answer, redact_url};
+use coffer_template::{Data, Engine, MissingKey};
+use coffer_types::SecretBytes;
+use coffer_types::go::duration::parse_non_negative;
+use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
+
+use super::ntlm::Ntlm;
+use super::spec::{RequestSpec, TemplateSecret};
+use crate::client::{HttpClient, Method, Options, Request, Response, Tls};
+use crate::contract::{ProviderContext, ProviderError, Result, SecretMap, config};
+use crate::references::SecretKeySelector;
+use crate::stores::support::is_html;
+
+/// Labels of the call metric.
+pub(super) const PROVIDER: &str = "Webhook";
+pub(super) const CALL: &str = "HTTPRequest";
+/// The most requests in a chain of redirects, as in Go.
+const REDIRECT_LIMIT: usize = 10;
+/// Characters that Go accepts in a URL and `http::Uri` does not.
+const UNSAFE: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`').add(b'\\');
+
+#[derive(Clone, Copy)]
+pub(crate) enum Operation<'a> {
+    Read,
+    /// A read that may create something, so it is never retried.
+    Generate,
+    /// Always a GET: the configured method and body could overwrite the secret.
+    Exists,
+    /// Holds the default body.
+    Push(&'a SecretBytes),
+    Delete,
+}
+
+pub(crate) struct Endpoint {
+    spec: RequestSpec,
+    secrets: BTreeMap<String, SecretMap>,
+    engine: Engine,
+    http: HttpClient,
+    ntlm: Option<Ntlm>,
+}
+
+impl Endpoint {
+    pub(crate) async fn new(
+        spec: RequestSpec,
+        references: Vec<TemplateSecret<SecretKeySelector>>,
+        context: &ProviderContext,
+    ) -> Result<Self> {
+        let mut secrets = BTreeMap::<String, SecretMap>::new();
+        for TemplateSecret { name, secret_ref } in references {
+            check_label(&secret_ref, context).await?;
+            let data = context.secret_data(secret_ref.namespace.as_deref(), &secret_ref.name).await?;
+            secrets.entry(name).or_default().extend(SecretMap::clone(&data));
+        }
+        let mut options =
+            Options::from(Tls { authority: spec.trust.authority(context).await?, identity: None });
+        options.timeout = timeout(&spec)?.unwrap_or(options.timeout);
+        let mut ntlm = None;
+        if let Some(auth) = spec.ntlm() {
+            check_label(&auth.username_secret, context).await?;
+            check_label(&auth.password_secret, context).await?;
+            ntlm = Some(Ntlm::new(auth, options.clone(), context).await?);
+        }
+        let engine = Engine::new(context.clock().clone(), context.random().clone())
+            .with_missing_key(MissingKey::NoValue);
+        Ok(Self { spec, secrets, engine, http: context.http(PROVIDER, options)?, ntlm })
+    }
+
+    /// Sends a request and returns the response body. `remote` is `.remoteRef` in templates.
+    pub(crate) async fn call(&self, operation: Operation<'_>, remote: SecretMap) -> Result<SecretBytes> {
+        let response = self.send(operation, self.request(operation, &remote)?.build()?).await;
+        let response = response.map_err(|error| error.context("failed to call endpoint"))?;
+        let can_be_absent = !matches!(operation, Operation::Push(_) | Operation::Generate);
+        match response.status {
+            200..300 => Ok(response.body),
+            404 if can_be_absent && !is_html(&response) => Err(ProviderError::NotFound),
+            _ => Err(response.error("").context("endpoint gave error")),
+        }
+    }
+
+    pub(super) fn render(&self, part: &str, template: &str, remote: &SecretMap) -> Result<SecretBytes> {
+        let mut data = self.secrets.clone();
+        if !remote.is_empty() {
+            data.entry("remoteRef".to_owned()).or_default().extend(remote.clone());
+        }
+        let rendered = self.engine.render("webhooktemplate", template.as_bytes(), Data::Nested(&data));
+        rendered.map_err(|error| config(format!("failed to parse {part}: {error}")))
+    }
+
+    fn request(&self, operation: Operation<'_>, remote: &SecretMap) -> Result<Request> {
+        let method = match (operation, self.spec.method.as_str()) {
+            (Operation::Delete, _) => Method::DELETE,
+            (Operation::Push(_), "") => Method::POST,
+            (Operation::Exists, _) | (_, "") => Method::GET,
+            (_, method) => method.parse().map_err(|_| config(format!("invalid method {method:?}")))?,
+        };
+        let body = match operation {
+            Operation::Delete | Operation::Exists => SecretBytes::default(),
+            Operation::Push(value) if self.spec.body.is_empty() => value.clone(),
+            _ => self.render("body", &self.spec.body, remote)?,
+        };
+        let escaped = remote.iter().map(|(name, value)| (name.clone(), query_escape(value))).collect();
+        let url = self.render("url", &self.spec.url, &escaped)?;
+        let mut request = Request::new(method, percent_encode(url.expose(), UNSAFE).to_string()).body(body);
+        for (name, template) in &self.spec.headers {
+            // Go's client derives these itself and ignores configured ones.
+            if !["host", "content-length", "transfer-encoding"].contains(&name.to_ascii_lowercase().as_str())
+            {
+                let value = self.render(&format!("header {name}"), template, remote)?;
+                request = request.secret_header(name, value.expose().trim_ascii());
+            }
+        }
+        Ok(request)
+    }
+
+    /// Follows redirects. Headers, body and NTLM credentials never reach another host.
+    async fn send(&self, operation: Operation<'_>, mut request: http::Request<Vec<u8>>) -> Result<Response> {
+        let mut ntlm = self.ntlm.as_ref();
+        for _ in 0..REDIRECT_LIMIT {
+            let retry =
+                request.method().is_safe() && matches!(operation, Operation::Read | Operation::Exists);
+            let attempt = Request::from(request.clone()).label(origin(&self.spec)).idempotent(retry);
+            let response = match ntlm {
+                Some(ntlm) => ntlm.send(attempt).await?,
+                None => self.http.send(CALL, attempt).await?,
+            };
+            let head = Answer {
+                status: response.status,
+                headers: response.headers.clone(),
+                body: SecretBytes::default(),
+            };
+            let target = head.redirect(request.uri()).map_err(|error| response.error(&error.to_string()))?;
+            let Some(target) = target else { return Ok(response) };
+            match (response.status, operation) {
+                (307 | 308, _) => {}
+                // Continuing with GET would report a write that never happened.
+                (301 | 302, Operation::Push(_) | Operation::Delete) => return Ok(response),
+                _ => (*request.method_mut(), *request.body_mut()) = (Method::GET, Vec::new()),
+            }
+            if (target.host(), target.port_u16()) != (request.uri().host(), request.uri().port_u16()) {
+                if !request.body().is_empty() {
+                    return Err(response.error("the request body is not sent to another host"));
+                }
+                request.headers_mut().clear();
+                ntlm = None;
+            }
+            *request.uri_mut() = target;
+        }
+        Err(ProviderError::Retryable(format!("stopped after {REDIRECT_LIMIT} redirects")))
+    }
+}
+
+/// The scheme and host of the URL template. The path may contain secrets.
+pub(super) fn origin(spec: &RequestSpec) -> String {
+    redact_url(&spec.url).split('/').take(3).collect::<Vec<_>>().join("/")
+}
+
+pub(super) fn timeout(spec: &RequestSpec) -> Result<Option<Duration>> {
+    let timeout = spec.timeout.as_deref().map(parse_non_negative).transpose();
+    Ok(timeout
+        .map_err(|error| config(format!("invalid timeout: {error}")))?
+        .filter(|timeout| !timeout.is_zero()))
+}
+
+pub(super) fn check_namespace(selector: &SecretKeySelector, cluster_store: bool) -> Result<()> {
+    if cluster_store && selector.namespace.is_none() {
+        return Err(config(format!("no namespace on ClusterScoped webhook secret {}", selector.name)));
+    }
+    Ok(())
+}
+
+/// Only Secrets that opt in may be sent to a URL that the store's author chose.
+async fn check_label(selector: &SecretKeySelector, context: &ProviderContext) -> Result<()> {
+    check_namespace(selector, context.is_cluster_store())?;
+    let SecretKeySelector { name, namespace, .. } = selector;
+    let labels = context.secret_labels(namespace.as_deref(), name).await;
+    let labels = labels
+        .map_err(|error| error.context(&format!("failed to get clustersecretstore webhook secret {name}")))?;
+    let message = match labels.get("external-secrets.io/type").map(String::as_str) {
+        Some("webhook") => return Ok(()),
+        Some(_) => "secret type is not 'webhook'",
+        None => {
+            "secret does not contain needed label 'external-secrets.io/type: webhook'. Update secret label to use it with webhook"
+        }
+    };
+    Err(ProviderError::Auth(message.to_owned()))
+}
+
+/// Go's `url.QueryEscape`, which differs from form encoding in two characters.
+fn query_escape(value: &SecretBytes) -> SecretBytes {
+    let encoded: String = form_urlencoded::byte_serialize(value.expose()).collect();
+    encoded.replace('*', "%2A").replace("%7E", "~").into()
+}

@@ -1,0 +1,44 @@
+//! Any HTTP service, described by templates.
+
+mod client;
+pub(crate) mod endpoint;
+mod jsonpath;
+mod ntlm;
+pub(crate) mod select;
+pub(crate) mod spec;
+
+use async_trait::async_trait;
+pub use spec::Spec;
+
+use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend};
+
+/// The `webhook` provider.
+pub struct Webhook;
+
+#[async_trait]
+impl StoreBackend for Webhook {
+    const KEY: &'static str = "webhook";
+    const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    type Spec = Spec;
+
+    fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
+        let ntlm =
+            spec.request.ntlm().into_iter().flat_map(|ntlm| [&ntlm.username_secret, &ntlm.password_secret]);
+        for selector in spec.secrets.iter().map(|secret| &secret.secret_ref).chain(ntlm) {
+            endpoint::check_namespace(selector, scope.cluster)?;
+        }
+        endpoint::timeout(&spec.request).map(|_| Vec::new())
+    }
+
+    fn endpoint(spec: &Spec) -> Option<String> {
+        Some(endpoint::origin(&spec.request))
+    }
+
+    async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
+        Ok(Clients::read_write(client::Client {
+            endpoint: endpoint::Endpoint::new(spec.request, spec.secrets, context).await?,
+            json_path: spec.result.json_path,
+            namespace: context.namespace(None)?.to_owned(),
+        }))
+    }
+}

@@ -1,0 +1,52 @@
+//! Turns a response body into secret values.
+
+use coffer_types::SecretBytes;
+
+use super::jsonpath;
+use crate::contract::{ProviderError, Result, SecretMap};
+use crate::json::{self, Numbers};
+
+/// The value at `path`, or the whole body for "". A list stands for its first element.
+pub(super) fn value(body: &SecretBytes, path: &str) -> Result<SecretBytes> {
+    if path.is_empty() {
+        return Ok(body.clone());
+    }
+    let selected = select(body, path)?;
+    let mut first = selected.as_str();
+    while let Some(items) = json::items(first) {
+        first = items.first().ok_or_else(|| failure("filter worked but didn't get any result"))?.get();
+    }
+    match first.parse::<f64>() {
+        // Upstream rounds, and the Secret must not change.
+        Ok(number) => Ok(format!("{number:.0}").into()),
+        Err(_) => bytes(first),
+    }
+}
+
+/// The members of the object at `path`, which may be encoded in a string.
+pub(crate) fn map(body: &SecretBytes, path: &str) -> Result<SecretMap> {
+    let selected = select(body, if path.is_empty() { "$" } else { path })?;
+    let object = json::string(&selected).unwrap_or(selected);
+    let members = json::members(&object)
+        .ok_or_else(|| failure("failed to get response (wrong type: not an object)"))?;
+    members.into_iter().map(|(name, value)| Ok((name, bytes(value.get())?))).collect()
+}
+
+/// Errors omit the path, because its template can use secrets.
+fn select(body: &SecretBytes, path: &str) -> Result<String> {
+    let text = String::from_utf8_lossy(body.expose());
+    // Building the tree also enforces serde_json's depth limit.
+    serde_json::from_str::<serde_json::Value>(&text).map_err(|error| {
+        failure(&format!("failed to parse response json: line {} column {}", error.line(), error.column()))
+    })?;
+    jsonpath::get(path, text.trim())
+        .map_err(|error| failure(&format!("failed to get response path: {error}")))
+}
+
+fn bytes(value: &str) -> Result<SecretBytes> {
+    json::bytes(value, Numbers::Float).ok_or_else(|| failure("failed to parse response json from jsonpath"))
+}
+
+fn failure(message: &str) -> ProviderError {
+    ProviderError::Retryable(message.to_owned())
+}

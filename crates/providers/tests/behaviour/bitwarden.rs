@@ -1,0 +1,94 @@
+//! The Bitwarden provider against a mock SDK server.
+
+use coffer_providers::contract::{Clients, Find};
+use coffer_sim::mocks::{Bitwarden, MockServer, Response};
+use serde_json::{Value as Json, json};
+
+use crate::subject::{Feature, Subject};
+use crate::suite;
+use crate::world::{World, read, remote_ref, shown};
+
+struct Sidecar {
+    world: World,
+    server: MockServer<Bitwarden>,
+}
+
+async fn start() -> (Sidecar, Clients) {
+    let sidecar = Sidecar { world: World::default(), server: MockServer::https(Bitwarden::default()) };
+    let clients = sidecar.world.open(sidecar.key(), &sidecar.spec()).await.unwrap();
+    (sidecar, clients)
+}
+
+impl Subject for Sidecar {
+    fn key(&self) -> &'static str {
+        "bitwardensecretsmanager"
+    }
+
+    fn features(&self) -> &'static [Feature] {
+        &[Feature::Read, Feature::Empty, Feature::Push, Feature::Exists, Feature::Delete]
+    }
+
+    fn spec(&self) -> Json {
+        json!({
+            "bitwardenServerSDKURL": self.server.url(), "caBundle": self.server.ca_pem(),
+            "organizationID": Bitwarden::ORGANIZATION, "projectID": Bitwarden::PROJECT,
+            "auth": {"secretRef": {"credentials": self.world.secret("machine", "token", Bitwarden::TOKEN)}},
+        })
+    }
+
+    fn seed(&self, name: &str, value: &[u8]) {
+        self.server.mock().set(name, str::from_utf8(value).unwrap());
+    }
+
+    fn stored(&self, name: &str) -> Option<Vec<u8>> {
+        Some(
+            self.server.mock().secrets.values().find(|secret| secret["key"] == name)?["value"]
+                .as_str()?
+                .into(),
+        )
+    }
+}
+
+#[tokio::test]
+async fn passes_the_suite() {
+    let (sidecar, _) = start().await;
+    suite::run(&sidecar.world, &sidecar).await;
+    assert_eq!(sidecar.server.unknown(), [""; 0]);
+}
+
+#[tokio::test]
+async fn names_resolve_in_the_project_and_ids_anywhere() {
+    let (Sidecar { server, .. }, clients) = start().await;
+    server.mock().set("db", "ours");
+    let other = server.mock().add("other", "db", "theirs");
+    assert_eq!(read(&clients, "db", "ignored").await.unwrap(), "ours");
+    assert_eq!(read(&clients, &other, "").await.unwrap(), "theirs");
+    server.mock().add(Bitwarden::PROJECT, "db", "twin");
+    assert!(read(&clients, "db", "").await.unwrap_err().to_string().starts_with("more than one secret"));
+}
+
+#[tokio::test]
+async fn find_returns_everything_by_id_or_fails() {
+    let (Sidecar { world, server }, clients) = start().await;
+    let [one, two] = ["1", "2"].map(|name| server.mock().set(name, name));
+    let find = Find { name: Some("ignored".to_owned()), ..Find::default() };
+    assert_eq!(shown(&clients.reader.get_all_secrets(&find).await.unwrap()), json!({one: "1", two: "2"}));
+    for position in 0..3 {
+        world.network.inject(position..position + 1, Ok(Response::new(200, "{}")));
+        clients.reader.get_all_secrets(&find).await.unwrap_err();
+    }
+}
+
+/// `cargo xtask conformance providers` runs the same cases on upstream. Null stands for an error.
+#[tokio::test]
+async fn extract_formats_values_as_upstream() {
+    let (Sidecar { server, .. }, clients) = start().await;
+    let mut cases: Vec<(String, Json)> =
+        serde_json::from_str(include_str!("cases/bitwarden_extract.json")).unwrap();
+    cases.push(("{a: ".repeat(20_000), Json::Null));
+    for (text, expected) in cases {
+        server.mock().set("document", &text);
+        let members = clients.reader.get_secret_map(&remote_ref("document", "")).await;
+        assert_eq!(members.map(|members| shown(&members)).unwrap_or_default(), expected, "{text}");
+    }
+}

@@ -1,0 +1,184 @@
+//! The webhook provider and generator against a mock key-value service.
+
+use coffer_providers::contract::{Clients, ProviderError};
+use coffer_providers::registry;
+use coffer_sim::mocks::{Fault, MockServer, Request, Response, Webhook};
+use serde_json::{Value as Json, json};
+
+use crate::subject::{Feature, Subject};
+use crate::suite;
+use crate::world::{World, push, push_ref, read, remote_ref, shown, strings};
+
+struct Service {
+    world: World,
+    server: MockServer<Webhook>,
+    auth: &'static str,
+}
+
+impl Service {
+    fn new(auth: &'static str) -> Self {
+        let world = World::default();
+        world.secret("login", "user", Webhook::USER);
+        world.secret("login", "token", Webhook::TOKEN);
+        let labels = strings(&[("external-secrets.io/type", "webhook")]);
+        world.cluster.secret_labels.lock().insert("login".to_owned(), labels);
+        Self { world, server: MockServer::https(Webhook::default()), auth }
+    }
+
+    fn spec_with(&self, changes: Json) -> Json {
+        let mut spec = self.spec();
+        spec.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+        spec
+    }
+
+    async fn open(&self, changes: Json) -> Clients {
+        self.world.open("webhook", &self.spec_with(changes)).await.unwrap()
+    }
+
+    fn url(&self, rest: &str) -> String {
+        format!("{}/{}/{rest}", self.server.url(), self.auth)
+    }
+}
+
+impl Subject for Service {
+    fn key(&self) -> &'static str {
+        "webhook"
+    }
+
+    fn features(&self) -> &'static [Feature] {
+        use Feature::*;
+        &[Read, Absent, Empty, Binary, Push, Exists, Delete, StatusOnly]
+    }
+
+    fn spec(&self) -> Json {
+        let url = self.url("{{ or .remoteRef.remoteKey .remoteRef.key }}");
+        let mut spec = json!({"url": url, "caBundle": self.server.ca_pem()});
+        let [user, token] = ["user", "token"].map(|key| json!({"name": "login", "key": key}));
+        if self.auth == "bearer" {
+            spec["headers"] = json!({"Authorization": "Bearer {{ .auth.token }}"});
+            spec["secrets"] = json!([{"name": "auth", "secretRef": token}]);
+        } else {
+            spec["auth"] = json!({"ntlm": {"usernameSecret": user, "passwordSecret": token}});
+        }
+        spec
+    }
+
+    fn seed(&self, name: &str, value: &[u8]) {
+        self.server.mock().values.insert(name.to_owned(), value.to_vec());
+    }
+
+    fn stored(&self, name: &str) -> Option<Vec<u8>> {
+        self.server.mock().values.get(name).cloned()
+    }
+}
+
+#[tokio::test]
+async fn passes_the_suite_with_each_kind_of_authentication() {
+    for service in ["bearer", "basic", "ntlm", "negotiate"].map(Service::new) {
+        suite::run(&service.world, &service).await;
+        assert_eq!(service.server.unknown(), [""; 0]);
+    }
+}
+
+/// `cargo xtask conformance providers` runs the same cases on upstream. Null stands for an error.
+#[tokio::test]
+async fn json_paths_select_as_upstream() {
+    let service = Service::new("bearer");
+    let table: Json = serde_json::from_str(include_str!("cases/jsonpath.json")).unwrap();
+    service.seed("document", table["document"].to_string().as_bytes());
+    let clients = service.open(json!({"result": {"jsonPath": "{{ .remoteRef.property }}"}})).await;
+    for case in table["cases"].as_array().unwrap() {
+        let value = read(&clients, "document", case[0].as_str().unwrap()).await;
+        assert_ne!(value, Err(ProviderError::NotFound));
+        assert_eq!(value.as_deref().ok(), case[1].as_str(), "{}", case[0]);
+    }
+    for garbage in ["", "<html>canary", r#"{"a":"canary"#, &"[".repeat(100_000)] {
+        service.seed("document", garbage.as_bytes());
+        assert!(!read(&clients, "document", "$..a").await.unwrap_err().to_string().contains("canary"));
+    }
+}
+
+#[tokio::test]
+async fn references_are_escaped_only_in_the_url() {
+    let service = Service::new("bearer");
+    let template = "{{ .remoteRef.property }}&{{ .remoteRef.namespace }}";
+    let clients =
+        service.open(json!({"url": service.url(&format!("echo?{template}")), "body": template})).await;
+    let echo = shown(&clients.reader.get_secret_map(&remote_ref("key", "a b/*~")).await.unwrap());
+    assert_eq!([&echo["query"], &echo["body"]], ["a+b%2F%2A~&team", "a b/*~&team"]);
+}
+
+#[tokio::test]
+async fn unlabelled_secrets_are_never_sent() {
+    for service in ["bearer", "ntlm"].map(Service::new) {
+        service.world.cluster.secret_labels.lock().clear();
+        let error = service.world.open("webhook", &service.spec()).await.err().unwrap();
+        assert!(error.to_string().starts_with("secret does not contain needed label"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn failures_are_not_absence_and_do_not_show_the_url() {
+    let service = Service::new("bearer");
+    let clients = service.open(json!({"url": service.url("{{ .auth.token }}"), "timeout": "200ms"})).await;
+    let respond = |status, body| Fault::Respond(Response::new(status, body));
+    for fault in [respond(404, "<HTML>"), respond(304, ""), Fault::Disconnect, Fault::Hang] {
+        service.server.inject(Some(fault));
+        let error = read(&clients, "key", "").await.unwrap_err();
+        assert!(error != ProviderError::NotFound && !error.to_string().contains(Webhook::TOKEN), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn an_existence_check_does_not_write() {
+    let service = Service::new("bearer");
+    let clients = service.open(json!({"method": "PUT"})).await;
+    push(&clients, &push_ref("a-b/c", ""), b"kept").await.unwrap();
+    assert_eq!(clients.writer.unwrap().exists(&push_ref("a-b/c", "")).await, Ok(true));
+    assert_eq!(service.stored("a-b/c").unwrap(), b"kept");
+}
+
+#[tokio::test]
+async fn redirects_keep_credentials_and_values_on_their_host() {
+    let service = Service::new("bearer");
+    service.seed("key", b"value");
+    let clients = service.open(json!({})).await;
+    let moved = |times| format!("{}key", "moved-".repeat(times));
+    assert_eq!(read(&clients, &moved(9), "").await.unwrap(), "value");
+    read(&clients, &moved(10), "").await.unwrap_err();
+
+    let other =
+        MockServer::http(|request: &Request| Some(Response::new(200, request.header("authorization"))));
+    let redirect = Response::new(307, "").header("location", other.url());
+    let first = MockServer::http(move |_: &Request| Some(redirect.clone()));
+    let clients = service.open(json!({"url": first.url()})).await;
+    assert_eq!(read(&clients, "key", "").await.unwrap(), "");
+    push(&clients, &push_ref("key", ""), b"value").await.unwrap_err();
+    assert_eq!(other.requests().len(), 1);
+}
+
+#[tokio::test]
+async fn ntlm_rejects_a_wrong_password_and_a_truncated_challenge() {
+    let service = Service::new("ntlm");
+    service.world.secret("login", "token", "wrong");
+    let clients = service.open(json!({})).await;
+    assert!(matches!(read(&clients, "key", "").await, Err(ProviderError::Auth(_))));
+    service
+        .world
+        .network
+        .inject(1..2, Ok(Response::new(401, "").header("www-authenticate", "NTLM TlRMTVNTUAACAAAA")));
+    assert!(read(&clients, "key", "").await.unwrap_err().to_string().contains("invalid NTLM challenge"));
+}
+
+#[tokio::test]
+async fn the_generator_returns_the_selected_object_and_never_retries() {
+    let service = Service::new("bearer");
+    let spec = service.spec_with(json!({"url": service.url("lease"), "result": {"jsonPath": "$.data"}}));
+    let generate =
+        async || registry::generator("Webhook").unwrap().generate(&spec, &service.world.context()).await;
+    assert!(matches!(generate().await, Err(ProviderError::Retryable(_))));
+    service.seed("lease", br#"{"data": {"user": "ada", "ttl": 1.50}}"#);
+    service.world.network.inject(0..1, Ok(Response::new(503, "")));
+    assert!(generate().await.is_err());
+    assert_eq!(shown(&generate().await.unwrap().data), json!({"user": "ada", "ttl": "1.5"}));
+}

@@ -25,6 +25,10 @@ pub fn stores() -> Vec<StoreEntry> {
         "github" => crate::stores::github::GitHub,
         "onepassword" => crate::stores::onepassword::OnePassword,
         "webhook" => crate::stores::webhook::Webhook,
+        "fake" => crate::stores::fake::Fake,
+        "kubernetes" => crate::stores::kubernetes::Kubernetes,
+        "openbao" => crate::stores::open_bao::OpenBao,
+        "vault" => crate::stores::vault::Vault,
     }
 }
 
@@ -39,6 +43,7 @@ pub fn generators() -> Vec<GeneratorEntry> {
         "uuid" => crate::generators::uuid::Uuid,
         "ecr" => crate::generators::ecr::EcrAuthorizationToken,
         "sts" => crate::generators::sts::StsSessionToken,
+        "vault-dynamic-secret" => crate::generators::vault_dynamic_secret::VaultDynamicSecret,
     }
 }
 

@@ -10,7 +10,7 @@ use coffer_types::time::Clock;
 use parking_lot::Mutex;
 
 use super::{
-    Ambient, Context, ProviderError, Result, RetrySettings, Scope, SecretMap, ServiceAccount, config,
+    Ambient, Calls, Context, ProviderError, Result, RetrySettings, Scope, SecretMap, ServiceAccount, config,
 };
 use crate::client::HttpClient;
 use crate::references::{SecretKeySelector, ServiceAccountSelector};
@@ -22,11 +22,12 @@ use crate::references::{SecretKeySelector, ServiceAccountSelector};
 #[derive(Clone)]
 pub struct ProviderContext(Arc<Inner>);
 
+#[derive(Clone)]
 struct Inner {
     scope: Scope,
     base: Context,
     ambient: Ambient,
-    usage: Mutex<Usage>,
+    usage: Arc<Mutex<Usage>>,
 }
 
 #[derive(Default)]
@@ -38,7 +39,7 @@ struct Usage {
 impl ProviderContext {
     /// Binds `base` and `ambient` to `scope`.
     pub fn new(scope: Scope, base: Context, ambient: Ambient) -> Self {
-        Self(Arc::new(Inner { scope, base, ambient, usage: Mutex::default() }))
+        Self(Arc::new(Inner { scope, base, ambient, usage: Arc::default() }))
     }
 
     /// The name of the store.
@@ -64,6 +65,19 @@ impl ProviderContext {
     /// The store's `retrySettings`.
     pub fn retry_settings(&self) -> Option<RetrySettings> {
         self.0.base.retry
+    }
+
+    /// The same context with other retry settings.
+    #[must_use]
+    pub fn with_retry_settings(&self, retry: RetrySettings) -> Self {
+        let mut inner = Inner::clone(&self.0);
+        inner.base.retry = Some(retry);
+        Self(Arc::new(inner))
+    }
+
+    /// The call counter, for calls that do not go through [`ProviderContext::http`].
+    pub fn calls(&self) -> &Arc<dyn Calls> {
+        &self.0.base.calls
     }
 
     /// Creates an HTTP client. `provider` is the label of its call metrics.

@@ -16,3 +16,5 @@ pub mod sts;
 pub mod uuid;
 #[cfg(feature = "webhook")]
 pub mod webhook;
+#[cfg(feature = "vault-dynamic-secret")]
+pub mod vault_dynamic_secret;

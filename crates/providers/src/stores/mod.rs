@@ -17,3 +17,11 @@ pub mod onepassword;
 mod support;
 #[cfg(feature = "webhook")]
 pub mod webhook;
+#[cfg(feature = "fake")]
+pub mod fake;
+#[cfg(feature = "kubernetes")]
+pub mod kubernetes;
+#[cfg(feature = "openbao")]
+pub mod open_bao;
+#[cfg(feature = "vault")]
+pub mod vault;

@@ -1,4 +1,4 @@
-//! Paths and answers of the two KV engines: pure.
+//! Parsing the responses of the two KV engines.
 
 use std::collections::BTreeMap;
 
@@ -10,56 +10,17 @@ use crate::contract::{Document, ProviderError, RemoteKey, SecretMap, SecretsClie
 use crate::json::{self, Numbers};
 use crate::property;
 
-/// The most names that one search may list.
-pub(super) const MAX_NAMES: usize = 10_000;
 /// What of a secret's metadata counts beside its own.
 const SYSTEM_METADATA: [&str; 3] = ["created_time", "current_version", "delete_version_after"];
 
-/// Where the value of `key` is read.
-pub(crate) fn data_path(mount: Option<&str>, version_two: bool, key: &str) -> String {
-    if let Some(mount) = mount {
-        let mut rest = key;
-        if let Some(cut) = key.strip_prefix(mount).and_then(|rest| rest.strip_prefix('/')) {
-            rest = cut;
-            if version_two && let Some(cut) = rest.strip_prefix("data/") {
-                rest = cut;
-            }
-        }
-        let middle = if version_two { "/data/" } else { "/" };
-        return format!("{mount}{middle}{rest}");
-    }
-    if version_two && !key.contains("/data/") {
-        return match key.split_once('/') {
-            Some((first, rest)) => format!("{first}/data/{rest}"),
-            None => format!("{key}/data"),
-        };
-    }
-    key.to_owned()
-}
+/// A secret's system and custom metadata.
+pub(super) type Metadata = BTreeMap<String, String>;
 
-/// Where the metadata of `key` is read and listed.
-pub(crate) fn metadata_path(
-    mount: Option<&str>,
-    version_two: bool,
-    key: &str,
-) -> Result<String, ProviderError> {
-    match (mount, version_two) {
-        (Some(mount), true) => Ok(format!("{mount}/metadata/{key}")),
-        (Some(mount), false) => Ok(format!("{mount}/{key}")),
-        (None, true) if key.contains("data") => Ok(key.replacen("/data/", "/metadata/", 1)),
-        (None, true) => Err(config("provided Path isn't a valid kv v2 path")),
-        // Upstream panics here.
-        (None, false) => Err(config("path must be set for this operation with kv version v1")),
-    }
-}
-
-/// Where the versions of the secret at a data path are told; `None` for a path that has none.
-pub(crate) fn versions_path(mount: Option<&str>, key: &str) -> Option<String> {
-    let data = data_path(mount, true, key);
-    // A mount may hold the word itself.
-    let (mount, rest) = data.split_at_checked(mount.map_or(0, str::len))?;
-    let (before, after) = rest.split_once("/data/")?;
-    Some(format!("{mount}{before}/metadata/{after}"))
+/// One version of a secret.
+pub(super) struct Entry {
+    /// Its JSON object; `None` if the version was deleted.
+    pub(super) object: Option<SecretBytes>,
+    pub(super) version: Option<u64>,
 }
 
 /// The newest version that a secret's metadata tells, unless that one was deleted or destroyed.
@@ -78,58 +39,55 @@ pub(super) fn current_version(answer: &SecretBytes, now: Timestamp) -> Result<Op
     Ok(Some(current.to_string()))
 }
 
-/// What was read as one JSON object.
-pub(crate) fn data_document(answer: &SecretBytes, version_two: bool) -> Result<Document, ProviderError> {
-    let text = std::str::from_utf8(answer.expose()).map_err(|_| unreadable())?;
-    let members = json::members(text).ok_or_else(unreadable)?;
-    let mut data = json::member(&members, "data").ok_or(ProviderError::NotFound)?.get();
-    let inner;
-    let mut version = String::new();
-    if version_two {
-        if data == "null" {
-            return Err(ProviderError::NotFound);
-        }
-        inner = json::members(data).ok_or_else(|| config("failed to find data field"))?;
-        data = json::member(&inner, "data").ok_or_else(|| config("failed to find data field"))?.get();
-        version = json::member(&inner, "metadata").and_then(|own| own_version(own.get())).unwrap_or_default();
-    }
-    if data == "null" {
-        return Err(ProviderError::NotFound);
-    }
-    let canonical = if data.starts_with('{') { json::canonical(data, Numbers::Raw, true) } else { None };
-    let canonical = canonical.ok_or_else(|| config("failed to unmarshall JSON"))?;
-    Ok(Document::new(SecretBytes::from(canonical)).with_version(version))
+/// The secret in a response, as one JSON object.
+pub(super) fn data_document(body: &SecretBytes, version_two: bool) -> Result<Document, ProviderError> {
+    let Entry { object, version } = entry(body, version_two)?;
+    let version = version.map(|version| version.to_string()).unwrap_or_default();
+    Ok(Document::new(object.ok_or(ProviderError::NotFound)?).with_version(version))
 }
 
-/// The version in the metadata beside a value; a number, whatever else a server may say.
-fn own_version(metadata: &str) -> Option<String> {
-    let members = json::members(metadata)?;
-    let version: u64 = json::member(&members, "version")?.get().parse().ok()?;
-    Some(version.to_string())
-}
-
-fn unreadable() -> ProviderError {
-    ProviderError::Retryable("the server's answer is not JSON".to_owned())
-}
-
-/// A secret's metadata as one JSON object of strings.
-pub(super) fn metadata_document(answer: &SecretBytes) -> Result<Document, ProviderError> {
-    let answer: Json = serde_json::from_slice(answer.expose()).map_err(|_| unreadable())?;
-    let data = &answer["data"];
-    let mut out: BTreeMap<String, String> = BTreeMap::new();
-    let mut add = |key: &str, value: &Json| match value {
-        Json::Null => {}
-        Json::String(text) => drop(out.insert(key.to_owned(), text.clone())),
-        other => drop(out.insert(key.to_owned(), other.to_string())),
+/// Parses the response to a read of a data path.
+pub(super) fn entry(body: &SecretBytes, version_two: bool) -> Result<Entry, ProviderError> {
+    let text = std::str::from_utf8(body.expose()).map_err(|_| unreadable())?;
+    let outer = field(text, "data").ok_or_else(unreadable)?;
+    let (data, metadata) = if version_two {
+        (field(outer, "data").ok_or_else(|| config("failed to find data field"))?, field(outer, "metadata"))
+    } else {
+        (outer, None)
     };
-    for key in SYSTEM_METADATA {
-        add(key, &data[key]);
-    }
-    for (key, value) in data["custom_metadata"].as_object().into_iter().flatten() {
-        add(key, value);
-    }
-    let text = serde_json::to_string(&out).map_err(|_| unreadable())?;
-    Ok(Document::new(SecretBytes::from(text)))
+    let object = match data {
+        "null" if metadata.is_some() => None,
+        object if object.starts_with('{') => Some(canonical(object)?.into()),
+        _ => return Err(config("failed to unmarshall JSON")),
+    };
+    Ok(Entry { object, version: metadata.and_then(|metadata| field(metadata, "version")?.parse().ok()) })
+}
+
+fn field<'a>(object: &'a str, name: &str) -> Option<&'a str> {
+    json::members(object)?.into_iter().rfind(|(key, _)| key == name).map(|(_, value)| value.get())
+}
+
+/// JSON as Go's encoder writes it, with numbers unchanged.
+pub(super) fn canonical(text: &str) -> Result<String, ProviderError> {
+    json::canonical(text, Numbers::Raw, true).ok_or_else(|| config("failed to unmarshall JSON"))
+}
+
+pub(crate) fn unreadable() -> ProviderError {
+    ProviderError::Retryable("the response does not have Vault's format".to_owned())
+}
+
+/// Parses the response to a read of a metadata path.
+pub(super) fn metadata(body: &SecretBytes) -> Result<Metadata, ProviderError> {
+    let response: Json = serde_json::from_slice(body.expose()).map_err(|_| unreadable())?;
+    let data = response["data"].as_object().ok_or_else(unreadable)?;
+    let system = SYSTEM_METADATA.into_iter().filter_map(|key| data.get_key_value(key));
+    let custom = response["data"]["custom_metadata"].as_object().into_iter().flatten();
+    let text = |value: &Json| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    Ok(system
+        .chain(custom)
+        .filter(|(_, value)| !value.is_null())
+        .map(|(key, value)| (key.clone(), text(value)))
+        .collect())
 }
 
 /// The whole object, one key of it, or what a path names in it.
@@ -184,18 +142,10 @@ pub(crate) async fn all<C: SecretsClient>(
     Ok(found)
 }
 
-/// The names in the answer to a LIST.
-pub(crate) fn list_keys(answer: &SecretBytes) -> Vec<String> {
-    let answer: Json = serde_json::from_slice(answer.expose()).unwrap_or_default();
-    let keys = answer["data"]["keys"].as_array();
-    keys.into_iter().flatten().filter_map(|key| key.as_str().map(str::to_owned)).collect()
-}
-
-/// Whether a secret's own metadata holds all of `tags`.
-pub(super) fn has_tags(answer: &SecretBytes, tags: &BTreeMap<String, String>) -> bool {
-    let answer: Json = serde_json::from_slice(answer.expose()).unwrap_or_default();
-    let own = &answer["data"]["custom_metadata"];
-    tags.iter().all(|(key, value)| own[key] == value.as_str())
+/// The names in the response to a LIST.
+pub(super) fn list_keys(body: &SecretBytes) -> Result<Vec<String>, ProviderError> {
+    let response: Json = serde_json::from_slice(body.expose()).map_err(|_| unreadable())?;
+    serde::Deserialize::deserialize(&response["data"]["keys"]).map_err(|_| unreadable())
 }
 
 #[cfg(test)]
@@ -208,54 +158,6 @@ mod tests {
 
     fn shown(bytes: &SecretBytes) -> String {
         String::from_utf8(bytes.expose().to_vec()).unwrap()
-    }
-
-    #[test]
-    fn data_paths_are_upstreams() {
-        let cases = [
-            (Some("secret/path"), true, "foo", "secret/path/data/foo"),
-            (Some("secret/path"), true, "secret/path/foo", "secret/path/data/foo"),
-            (Some("secret/path"), true, "secret/path/data/foo", "secret/path/data/foo"),
-            (Some("secret/path"), false, "foo", "secret/path/foo"),
-            (Some("secret/path"), false, "secret/path/foo", "secret/path/foo"),
-            (None, true, "secret/path/foo", "secret/data/path/foo"),
-            (None, true, "secret/path/data/foo", "secret/path/data/foo"),
-            (None, true, "foo", "foo/data"),
-            (None, false, "secret/foo", "secret/foo"),
-        ];
-        for (mount, version_two, key, expected) in cases {
-            assert_eq!(data_path(mount, version_two, key), expected, "{mount:?} {version_two} {key}");
-        }
-    }
-
-    #[test]
-    fn metadata_paths_are_upstreams() {
-        let cases = [
-            (Some("kv"), true, "foo", Some("kv/metadata/foo")),
-            (Some("kv"), false, "foo", Some("kv/foo")),
-            (None, true, "kv/data/foo", Some("kv/metadata/foo")),
-            (None, true, "kv/foo", None),
-            (None, false, "kv/foo", None),
-        ];
-        for (mount, version_two, key, expected) in cases {
-            assert_eq!(metadata_path(mount, version_two, key).ok().as_deref(), expected, "{mount:?} {key}");
-        }
-    }
-
-    #[test]
-    fn versions_paths_follow_the_data() {
-        let cases = [
-            (Some("secret"), "foo", Some("secret/metadata/foo")),
-            (Some("secret"), "secret/data/foo", Some("secret/metadata/foo")),
-            (Some("a/data/b"), "foo", Some("a/data/b/metadata/foo")),
-            (Some("secret"), "my/data/foo", Some("secret/metadata/my/data/foo")),
-            (None, "secret/foo", Some("secret/metadata/foo")),
-            (None, "secret/data/foo", Some("secret/metadata/foo")),
-            (None, "foo", None),
-        ];
-        for (mount, key, expected) in cases {
-            assert_eq!(versions_path(mount, key).as_deref(), expected, "{mount:?} {key}");
-        }
     }
 
     #[test]
@@ -292,7 +194,8 @@ mod tests {
                 r#"{"data":{"data":null,"metadata":{"deletion_time":"x"}}}"#,
                 Err(ProviderError::NotFound),
             ),
-            (true, r#"{"data":null}"#, Err(ProviderError::NotFound)),
+            (true, r#"{"data":null}"#, Err(config("failed to find data field"))),
+            (false, "{}", Err(unreadable())),
             (true, r#"{"data":{"metadata":{}}}"#, Err(config("failed to find data field"))),
             (true, r#"{"data":{"data":[1]}}"#, Err(config("failed to unmarshall JSON"))),
             (true, "<html>", Err(unreadable())),
@@ -350,10 +253,8 @@ mod tests {
     fn metadata_is_text() {
         let answer =
             r#"{"data":{"created_time":"t","current_version":3,"custom_metadata":{"owner":"me"},"x":1}}"#;
-        let document = metadata_document(&secret(answer)).unwrap();
-        assert_eq!(shown(&document.content), r#"{"created_time":"t","current_version":"3","owner":"me"}"#);
-        let tags = BTreeMap::from([("owner".to_owned(), "me".to_owned())]);
-        assert!(has_tags(&secret(answer), &tags));
-        assert!(!has_tags(&secret("{}"), &tags));
+        let found = serde_json::to_string(&metadata(&secret(answer)).unwrap()).unwrap();
+        assert_eq!(found, r#"{"created_time":"t","current_version":"3","owner":"me"}"#);
+        assert_eq!(metadata(&secret("{}")), Err(unreadable()));
     }
 }

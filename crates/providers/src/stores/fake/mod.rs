@@ -1,56 +1,57 @@
-//! `fake`: values that stand in the store's own specification.
-//!
-//! Absent (thin): pushed values.
+//! `fake`: values from the store's own spec, and pushed values held in memory.
+
+mod pushed;
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use coffer_types::SecretBytes;
+use pushed::Pushed;
+use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::Value as Json;
 
 use crate::contract::{
-    Calls, Capabilities, Context, Document, Find, Maintenance, Provider, ProviderError, RemoteKey, RemoteRef,
-    Scope, SecretMap, SecretsClient, Validation,
+    Calls, Capabilities, Clients, Document, Find, Maintenance, ProviderContext, ProviderError, Push, PushRef,
+    RemoteKey, RemoteRef, Scope, SecretMap, SecretWriter, SecretsClient, StoreBackend, Validation, config,
 };
-use crate::{contract, json, property, strategies};
+use crate::{json, property, strategies};
 
 /// The provider.
 #[derive(Debug, Default)]
 pub struct Fake;
 
-#[derive(Deserialize, Default)]
+/// Serves fixed values, for tests and examples.
+#[derive(Deserialize, JsonSchema, Default)]
 #[serde(default, rename_all = "camelCase")]
-struct Spec {
+#[schemars(extend("required" = ["data"]))]
+pub struct Spec {
+    /// The secrets of the store.
     data: Vec<Entry>,
+    /// The result of validating the store: 0 is ready, 1 is unknown and 2 is an error.
     validation_result: i64,
 }
 
-/// No `Debug`: the value is a secret.
-#[derive(Deserialize, Default)]
+// No `Debug`: the value is a secret.
+#[derive(Deserialize, JsonSchema, Default)]
 #[serde(default)]
+#[schemars(extend("required" = ["key", "value"]))]
 struct Entry {
+    /// The remote key.
     key: String,
+    /// The value.
     value: String,
+    /// The version that a reference must name to get this value.
     version: String,
 }
 
 #[async_trait]
-impl Provider for Fake {
-    fn key(&self) -> &'static str {
-        "fake"
-    }
+impl StoreBackend for Fake {
+    const KEY: &'static str = "fake";
+    const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    const MAINTENANCE: Maintenance = Maintenance::NotMaintained;
+    type Spec = Spec;
 
-    fn capabilities(&self) -> Capabilities {
-        Capabilities::ReadWrite
-    }
-
-    fn maintenance(&self) -> Maintenance {
-        Maintenance::NotMaintained
-    }
-
-    fn check(&self, spec: &Json, _: &Scope) -> Result<Vec<String>, ProviderError> {
-        let spec = parse(spec)?;
+    fn validate(spec: &Spec, _: &Scope) -> Result<Vec<String>, ProviderError> {
         for (index, entry) in spec.data.iter().enumerate() {
             if entry.key.is_empty() {
                 return Err(ProviderError::Config(format!("key must be set in data {index}")));
@@ -62,28 +63,20 @@ impl Provider for Fake {
         Ok(Vec::new())
     }
 
-    async fn connect(
-        &self,
-        spec: &Json,
-        _: &Scope,
-        context: &Context,
-    ) -> Result<Arc<dyn SecretsClient>, ProviderError> {
-        let spec = parse(spec)?;
+    async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients, ProviderError> {
+        let namespace = if context.is_cluster_store() { "" } else { context.namespace(None)? };
         let entries = spec.data.into_iter().map(|entry| Stored {
             key: entry.key,
             version: entry.version,
             value: SecretBytes::from(entry.value),
         });
-        Ok(Arc::new(Client {
+        Ok(Clients::read_write(Client {
+            pushed: Pushed { namespace: namespace.to_owned(), store: context.store_name().to_owned() },
             entries: entries.collect(),
             validation: spec.validation_result,
-            calls: context.calls.clone(),
+            calls: context.calls().clone(),
         }))
     }
-}
-
-fn parse(spec: &Json) -> Result<Spec, ProviderError> {
-    contract::parse(spec, "missing store provider fake")
 }
 
 struct Stored {
@@ -94,6 +87,7 @@ struct Stored {
 
 struct Client {
     entries: Vec<Stored>,
+    pushed: Pushed,
     validation: i64,
     calls: Arc<dyn Calls>,
 }
@@ -116,6 +110,7 @@ impl SecretsClient for Client {
             .find(|entry| entry.key == remote.key && entry.version == remote.version);
         let found = entry
             .map(|entry| Document::new(entry.value.clone()).with_version(entry.version.as_str()))
+            .or_else(|| self.pushed.get(&remote.key).filter(|_| remote.version.is_empty()).map(Document::new))
             .ok_or(ProviderError::NotFound);
         self.observed("GetSecret", found)
     }
@@ -143,9 +138,11 @@ impl SecretsClient for Client {
     }
 
     async fn current_version(&self, key: &str) -> Result<Option<String>, ProviderError> {
-        let versions = self.entries.iter().filter(|entry| entry.key == key).map(|entry| &entry.version);
-        let newest = versions.max().ok_or(ProviderError::NotFound);
-        let newest = newest.map(|version| (!version.is_empty()).then(|| version.clone()));
+        let versions =
+            self.entries.iter().filter(|entry| entry.key == key).map(|entry| entry.version.as_str());
+        let newest =
+            versions.max().or_else(|| self.pushed.get(key).map(|_| "")).ok_or(ProviderError::NotFound);
+        let newest = newest.map(|version| (!version.is_empty()).then(|| version.to_owned()));
         self.observed("GetSecret", newest)
     }
 
@@ -156,11 +153,32 @@ impl SecretsClient for Client {
             _ => Err(ProviderError::Config("unable to validate".to_owned())),
         }
     }
+}
 
-    async fn close(&self) {}
+#[async_trait]
+impl SecretWriter for Client {
+    async fn push(&self, push: &Push<'_>) -> Result<(), ProviderError> {
+        if self.is_in_spec(&push.remote.key) {
+            return Err(config("key already exists"));
+        }
+        self.pushed.insert(&push.remote.key, push.value()?)
+    }
+
+    /// Keeps the value, as ESO does.
+    async fn delete(&self, _: &PushRef) -> Result<(), ProviderError> {
+        Ok(())
+    }
+
+    async fn exists(&self, remote: &PushRef) -> Result<bool, ProviderError> {
+        Ok(self.is_in_spec(&remote.key) || self.pushed.get(&remote.key).is_some())
+    }
 }
 
 impl Client {
+    fn is_in_spec(&self, key: &str) -> bool {
+        self.entries.iter().any(|entry| entry.key == key && entry.version.is_empty())
+    }
+
     fn find(&self, find: &Find) -> Result<SecretMap, ProviderError> {
         let Some(pattern) = &find.name else {
             return Err(ProviderError::Config(
@@ -175,7 +193,9 @@ impl Client {
                 *kept = entry;
             }
         }
-        let map = newest.into_iter().map(|(key, entry)| (key.to_owned(), entry.value.clone())).collect();
+        let mut map = self.pushed.all();
+        map.retain(|key, _| pattern.is_match(key));
+        map.extend(newest.into_iter().map(|(key, entry)| (key.to_owned(), entry.value.clone())));
         strategies::convert_keys(&find.conversion, map).map_err(ProviderError::Config)
     }
 }
@@ -207,7 +227,7 @@ mod tests {
             stored("/json", "", r#"{"a":"x","n": 1.50,"o":{"k": [1]}}"#),
             stored("/json", "", r#"{"a":"y","n": 1.50,"o":{"k": [1]}}"#),
         ];
-        Client { entries, validation: 0, calls }
+        Client { entries, pushed: Pushed::default(), validation: 0, calls }
     }
 
     fn reference(key: &str, version: &str, property: &str) -> RemoteRef {
@@ -221,8 +241,9 @@ mod tests {
 
     #[test]
     fn a_specification_of_another_form_is_refused() {
-        let error = parse(&serde_json::json!({"data": 1})).err();
-        assert_eq!(error, Some(ProviderError::Config("missing store provider fake".to_owned())));
+        let scope = Scope { cluster: true, store: String::new(), namespace: String::new() };
+        let result = crate::contract::Provider::check(&Fake, &serde_json::json!({"data": 1}), &scope);
+        assert_eq!(result, Err(config("invalid fake provider: data: expected a sequence")));
     }
 
     #[tokio::test]

@@ -1,0 +1,177 @@
+//! `VaultDynamicSecret`: the response of any Vault endpoint, such as database credentials or a certificate.
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use coffer_types::SecretBytes;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+
+use crate::client::Method;
+use crate::contract::{
+    Generated, GeneratorBackend, ProviderContext, Result, RetrySettings, SecretMap, config,
+};
+use crate::json::{self, Numbers};
+use crate::stores::vault::{self, Api, kv};
+
+/// The generator.
+#[derive(Debug)]
+pub struct VaultDynamicSecret;
+
+/// Calls a Vault endpoint and returns the fields of its response.
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Spec {
+    /// Only the operator with this controller class runs the generator.
+    #[serde(default, rename = "controller")]
+    _controller: String,
+    /// The server and login, as in a `vault` store.
+    provider: vault::Spec,
+    /// The API path, without `/v1/`.
+    path: String,
+    /// `GET` (the default), `LIST` or `DELETE`. Any other value writes to the path.
+    #[serde(default)]
+    method: String,
+    /// The JSON body of a write.
+    #[serde(default)]
+    #[schemars(extend("x-kubernetes-preserve-unknown-fields" = true))]
+    parameters: Json,
+    /// The query parameters of a `GET`.
+    #[serde(default)]
+    get_parameters: BTreeMap<String, Vec<String>>,
+    /// Which part of the response to return: its `data`, its `auth` or all of it.
+    #[serde(default)]
+    #[schemars(extend("default" = "Data"))]
+    result_type: ResultType,
+    /// Returns no values instead of an error when Vault has nothing to return.
+    #[serde(default)]
+    #[schemars(extend("x-keep-default" = true))]
+    allow_empty_response: bool,
+    /// Retries of failed reads. Without it there are none, because each attempt may create a credential.
+    #[serde(default)]
+    retry_settings: Retry,
+}
+
+#[derive(Deserialize, JsonSchema, Default, Clone, Copy)]
+enum ResultType {
+    #[default]
+    Data,
+    Auth,
+    Raw,
+}
+
+#[derive(Deserialize, JsonSchema, Default)]
+#[serde(rename_all = "camelCase")]
+struct Retry {
+    /// The number of retries.
+    max_retries: Option<i32>,
+    /// The delay between attempts, such as `5s`.
+    retry_interval: Option<String>,
+}
+
+#[async_trait]
+impl GeneratorBackend for VaultDynamicSecret {
+    const KIND: &'static str = "VaultDynamicSecret";
+    type Spec = Spec;
+
+    async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
+        let Retry { max_retries, retry_interval } = &spec.retry_settings;
+        let context = context.with_retry_settings(RetrySettings {
+            max_retries: max_retries.and_then(|count| count.try_into().ok()),
+            interval: retry_interval.as_deref().map(crate::duration::parse).transpose().map_err(config)?,
+        });
+        let api = Api::connect(vault::METRIC_LABEL, spec.provider.clone(), &context).await;
+        let api = api.map_err(|error| error.context("unable to setup Vault client"))?;
+        let result = match call(&api, &spec).await {
+            Ok(Some(body)) if !body.is_empty() => values(&body, spec.result_type),
+            Ok(_) if spec.allow_empty_response => Ok(SecretMap::new()),
+            Ok(_) => Err(config("unable to get dynamic secret: empty response from Vault")),
+            Err(error) => Err(error),
+        };
+        // After a success the token must live on: revoking it would revoke the credential's lease.
+        if result.is_err() {
+            api.close().await;
+        }
+        result.map(Generated::from)
+    }
+}
+
+async fn call(api: &Api, spec: &Spec) -> Result<Option<SecretBytes>> {
+    let request = |method| api.request(method, &spec.path);
+    match spec.method.as_str() {
+        "" | "GET" => {
+            let mut request = request(Method::GET)?;
+            for (name, values) in &spec.get_parameters {
+                request = values.iter().fold(request, |request, value| request.query(name, value));
+            }
+            api.read("ReadSecretData", request).await
+        }
+        "LIST" => api.read("ListSecrets", request(Method::GET)?.query("list", "true")).await,
+        "DELETE" => api.write("DeleteSecret", request(Method::DELETE)?).await.map(Some),
+        _ => {
+            let body = match &spec.parameters {
+                Json::Null => &json!({}),
+                object @ Json::Object(_) => object,
+                _ => return Err(config("parameters must be an object")),
+            };
+            api.write("WriteSecretData", request(Method::PUT)?.json(body)).await.map(Some)
+        }
+    }
+}
+
+fn values(body: &SecretBytes, result_type: ResultType) -> Result<SecretMap> {
+    let response: Json = serde_json::from_slice(body.expose()).map_err(|_| kv::unreadable())?;
+    let absent =
+        |part| config(format!("unable to get dynamic secret: the response has no {part}; check resultType"));
+    let selected = match result_type {
+        ResultType::Data if response["data"].is_null() => return Err(absent("data")),
+        ResultType::Data => return data(body).ok_or_else(kv::unreadable),
+        ResultType::Auth => auth(&response).ok_or_else(|| absent("auth"))?,
+        ResultType::Raw => raw(&response),
+    };
+    kv::map(selected.to_string().into())
+}
+
+/// The fields of `data`, with numbers as Vault wrote them.
+fn data(body: &SecretBytes) -> Option<SecretMap> {
+    let response = json::members(std::str::from_utf8(body.expose()).ok()?)?;
+    let fields = json::members(json::member(&response, "data")?.get())?;
+    fields.into_iter().map(|(name, value)| Some((name, json::bytes(value.get(), Numbers::Raw)?))).collect()
+}
+
+fn auth(response: &Json) -> Option<Json> {
+    let defaults = json!({
+        "client_token": "", "accessor": "", "policies": null, "token_policies": null,
+        "identity_policies": null, "metadata": null, "orphan": false, "entity_id": "",
+        "lease_duration": 0, "renewable": false, "mfa_requirement": null,
+    });
+    response["auth"].is_object().then(|| known_fields(&response["auth"], defaults))
+}
+
+fn raw(response: &Json) -> Json {
+    let defaults = json!({
+        "request_id": "", "lease_id": "", "lease_duration": 0, "renewable": false,
+        "data": null, "warnings": null,
+    });
+    let mut raw = known_fields(response, defaults);
+    let auth = auth(response).unwrap_or_default();
+    for (name, value) in
+        [("auth", &auth), ("wrap_info", &response["wrap_info"]), ("mount_type", &response["mount_type"])]
+    {
+        if !value.is_null() && value != "" {
+            raw[name] = value.clone();
+        }
+    }
+    raw
+}
+
+/// Keeps exactly the fields that Vault's Go client knows, because they become the keys of a Secret.
+fn known_fields(object: &Json, mut defaults: Json) -> Json {
+    for (name, value) in defaults.as_object_mut().into_iter().flatten() {
+        if !object[name].is_null() {
+            *value = object[name].clone();
+        }
+    }
+    defaults
+}

@@ -1,0 +1,165 @@
+//! Authenticated requests to an API server.
+
+use std::time::Duration;
+
+use coffer_types::SecretBytes;
+use serde::Deserialize;
+
+use super::spec::Auth;
+use super::{Spec, kubeconfig};
+use crate::client::{HttpClient, Method, Request, Response, Tls};
+use crate::contract::{ProviderContext, ProviderError, Result, config};
+use crate::credentials::TokenCache;
+use crate::references::ServiceAccountSelector;
+
+/// The lifetime of a requested ServiceAccount token.
+const TOKEN_SECONDS: u32 = 3600;
+
+/// An API server and the credentials for it.
+pub(super) struct Endpoint {
+    pub(super) url: String,
+    pub(super) tls: Tls,
+    pub(super) bearer: Option<Bearer>,
+}
+
+pub(super) enum Bearer {
+    Static(SecretBytes),
+    ServiceAccount(ServiceAccountSelector),
+}
+
+pub(super) struct Api {
+    pub(super) context: ProviderContext,
+    http: HttpClient,
+    base: String,
+    bearer: Option<Bearer>,
+    token: TokenCache,
+}
+
+/// The kind of any object, and the fields of a Status.
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct Header {
+    kind: String,
+    message: String,
+    reason: String,
+    details: Details,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct Details {
+    kind: String,
+}
+
+impl Api {
+    pub(super) async fn connect(spec: Spec, context: &ProviderContext) -> Result<Self> {
+        let Endpoint { url, tls, bearer } = endpoint(spec, context).await?;
+        let http = context
+            .http("Kubernetes", tls.into())
+            .map_err(|error| error.context("error configuring clientset"))?;
+        let url = url.trim_end_matches('/');
+        let base = if url.contains("://") { url.to_owned() } else { format!("https://{url}") };
+        let api = Self {
+            context: context.clone(),
+            http,
+            base,
+            bearer,
+            token: TokenCache::new(context.clock().clone()),
+        };
+        api.token().await?;
+        Ok(api)
+    }
+
+    pub(super) fn request(&self, method: Method, path: &str) -> Request {
+        Request::new(method, format!("{}{path}", self.base)).header("accept", "application/json")
+    }
+
+    /// Returns a successful response that has one of `kinds`. Only the API server's own Status about a
+    /// missing Secret becomes [`ProviderError::NotFound`].
+    pub(super) async fn send(
+        &self,
+        call: &'static str,
+        request: Request,
+        kinds: &[&str],
+    ) -> Result<Response> {
+        let mut response = self.authorized(call, request.clone()).await?;
+        if response.status == 401 && self.token.take().await.is_some() {
+            response = self.authorized(call, request).await?;
+        }
+        let header: Header = response.json().unwrap_or_default();
+        match response.status {
+            200..=299 if kinds.contains(&header.kind.as_str()) => Ok(response),
+            200..=299 => Err(response.malformed()),
+            _ if header.kind != "Status" => Err(response.error("")),
+            404 if header.reason == "NotFound" && header.details.kind == "secrets" => {
+                Err(ProviderError::NotFound)
+            }
+            status => Err(ProviderError::from_status(status, response.redact(&header.message))),
+        }
+    }
+
+    async fn authorized(&self, call: &'static str, request: Request) -> Result<Response> {
+        let request = match self.token().await? {
+            Some(token) => request.bearer(&token),
+            None => request,
+        };
+        self.http.send(call, request).await
+    }
+
+    async fn token(&self) -> Result<Option<SecretBytes>> {
+        let account = match &self.bearer {
+            None => return Ok(None),
+            Some(Bearer::Static(token)) => return Ok(Some(token.clone())),
+            Some(Bearer::ServiceAccount(account)) => account,
+        };
+        let request = async {
+            let token = self.context.service_account_token(account, &account.audiences, TOKEN_SECONDS.into());
+            Ok((token.await?, Some(Duration::from_secs(TOKEN_SECONDS.into()))))
+        };
+        let failed = "could not fetch Auth.ServiceAccount: cannot create service account token";
+        self.token.get(request).await.map(Some).map_err(|error| error.context(failed))
+    }
+}
+
+async fn endpoint(spec: Spec, context: &ProviderContext) -> Result<Endpoint> {
+    let auth = match (spec.auth_ref, spec.auth) {
+        (Some(_), Some(_)) => return Err(config("authRef and inline auth cannot both be set")),
+        (Some(selector), None) => {
+            let file = context.secret(&selector).await?;
+            return kubeconfig::parse(file.expose()).map_err(|error| error.context("invalid kubeconfig"));
+        }
+        (None, Some(_)) if spec.server.url.is_empty() => return Err(config("no server URL provided")),
+        (None, auth) => auth.unwrap_or_default(),
+    };
+    let mut tls = Tls { authority: spec.server.trust.authority(context).await?, identity: None };
+    let bearer = match auth {
+        Auth { cert: None, token: None, service_account: None } => {
+            return Err(config("no auth provider given"));
+        }
+        Auth { cert: None, token: None, service_account: Some(account) } => {
+            Some(Bearer::ServiceAccount(account))
+        }
+        Auth { cert: None, token: Some(token), service_account: None } => {
+            let token = context.secret_text(&token.bearer_token).await;
+            Some(Bearer::Static(
+                token.map_err(|error| error.context("could not fetch Auth.Token.BearerToken"))?,
+            ))
+        }
+        Auth { cert: Some(cert), token: None, service_account: None } => {
+            let failed = |error: ProviderError, what| {
+                error.context(&format!("could not fetch client key and cert: unable to fetch client {what}"))
+            };
+            let certificate =
+                context.secret(&cert.client_cert).await.map_err(|error| failed(error, "certificate"))?;
+            let key = context.secret(&cert.client_key).await.map_err(|error| failed(error, "key"))?;
+            tls.identity = Some((certificate.expose().to_vec(), key));
+            None
+        }
+        _ => {
+            return Err(config(
+                "multiple auth methods provided: set exactly one of Token, ServiceAccount, or Cert",
+            ));
+        }
+    };
+    Ok(Endpoint { url: spec.server.url, tls, bearer })
+}

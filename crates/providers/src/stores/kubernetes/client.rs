@@ -1,0 +1,209 @@
+//! Reading and finding Secrets.
+
+use async_trait::async_trait;
+use coffer_types::{SecretBytes, names};
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+
+use super::api::Api;
+use super::secret::{Secret, Strings, resource_version};
+use crate::client::{Method, PAGE_LIMIT};
+use crate::contract::{
+    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+};
+use crate::https::segment;
+use crate::{go_json, strategies};
+
+const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
+const METADATA_LIST: &str =
+    "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
+/// A page fits the response size limit even if each Secret has the maximum of 256 KiB of annotations.
+const PAGE_SIZE: &str = "50";
+
+pub(super) struct Client {
+    pub(super) api: Api,
+    pub(super) namespace: String,
+}
+
+#[derive(Deserialize)]
+struct Page {
+    metadata: Json,
+    items: Option<Vec<Secret>>,
+}
+
+#[async_trait]
+impl SecretsClient for Client {
+    async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
+        let body = self.read(&self.namespace, &remote.key).await?;
+        let version = resource_version(&body);
+        Ok(Document::new(body).with_version(version))
+    }
+
+    fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
+        let (secret, key, property) =
+            (Secret::parse(&document.content)?, &remote.remote.key, &remote.property);
+        let (part, value) = if remote.remote.metadata {
+            ("metadata", secret.metadata_value(property)?)
+        } else {
+            ("data", secret.data_value(property)?)
+        };
+        value.ok_or_else(|| config(format!("property {property} does not exist in {part} of secret {key:?}")))
+    }
+
+    fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
+        Secret::parse(&document.content)?.extract(remote)
+    }
+
+    fn missing_value(&self, remote: &RemoteRef) -> ProviderError {
+        // Upstream hands the API server's error through here, so no deletion policy applies.
+        ProviderError::Retryable(format!("secrets {:?} not found", remote.remote.key))
+    }
+
+    async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
+        let pattern = match &find.name {
+            _ if !find.tags.is_empty() => None,
+            Some(name) => Some(strategies::compile_name(name)?),
+            None => return Err(config("unexpected find operator: neither name nor tags are set")),
+        };
+        let names = self.names(&selector(&find.tags)?).await;
+        let mut found = SecretMap::new();
+        for name in names.map_err(|error| error.context("unable to list secrets"))? {
+            if pattern.as_ref().is_none_or(|pattern| pattern.is_match(&name))
+                && let Some(secret) = self.get(&self.namespace, &name).await?
+            {
+                found.insert(name, go_json::object(&secret.values()?, false));
+            }
+        }
+        strategies::convert_keys(&find.conversion, found).map_err(config)
+    }
+
+    async fn current_version(&self, key: &str) -> Result<Option<String>> {
+        let request =
+            self.api.request(Method::GET, &secret_path(&self.namespace, key)?).header("accept", METADATA);
+        let response = self.api.send("GetSecret", request, &["PartialObjectMetadata", "Secret"]).await?;
+        Ok(Some(resource_version(&response.body)).filter(|version| !version.is_empty()))
+    }
+
+    async fn validate(&self) -> Result<Validation> {
+        match self.may_get_secrets().await {
+            Ok(true) => Ok(Validation::Ready),
+            Ok(false) => Err(ProviderError::Auth("client is not allowed to get secrets".to_owned())),
+            Err(error) => {
+                Ok(Validation::Undetermined(format!("could not verify if client is valid: {error}")))
+            }
+        }
+    }
+}
+
+impl Client {
+    pub(super) async fn get(&self, namespace: &str, name: &str) -> Result<Option<Secret>> {
+        match self.read(namespace, name).await {
+            Err(ProviderError::NotFound) => Ok(None),
+            body => Secret::parse(&body?).map(Some),
+        }
+    }
+
+    async fn read(&self, namespace: &str, name: &str) -> Result<SecretBytes> {
+        let request = self.api.request(Method::GET, &secret_path(namespace, name)?);
+        Ok(self.api.send("GetSecret", request, &["Secret"]).await?.body)
+    }
+
+    /// Lists metadata only, so that the data of unrelated Secrets is not transferred.
+    async fn names(&self, selector: &str) -> Result<Vec<String>> {
+        let first =
+            self.api.request(Method::GET, &secrets_path(&self.namespace)?).header("accept", METADATA_LIST);
+        let first = first.query("labelSelector", selector).query("limit", PAGE_SIZE);
+        let (mut request, mut names) = (first.clone(), Vec::new());
+        for _ in 0..PAGE_LIMIT {
+            let response =
+                self.api.send("ListSecrets", request, &["PartialObjectMetadataList", "SecretList"]);
+            let page: Page = response.await?.json()?;
+            names.extend(page.items.into_iter().flatten().map(|secret| secret.metadata.name));
+            match page.metadata["continue"].as_str() {
+                None | Some("") => return Ok(names),
+                Some(token) => request = first.clone().query("continue", token),
+            }
+        }
+        Err(config(format!("the list has more than {PAGE_LIMIT} pages")))
+    }
+
+    async fn may_get_secrets(&self) -> Result<bool> {
+        if allows(&self.review("CreateSelfSubjectRulesReview", json!({"namespace": self.namespace})).await?) {
+            return Ok(true);
+        }
+        let attributes = json!({"namespace": self.namespace, "verb": "get", "resource": "secrets"});
+        let review = self.review("CreateSelfSubjectAccessReview", json!({"resourceAttributes": attributes}));
+        Ok(review.await?["status"]["allowed"] == true)
+    }
+
+    async fn review(&self, call: &'static str, spec: Json) -> Result<Json> {
+        let kind = call.trim_start_matches("Create");
+        let path = format!("/apis/authorization.k8s.io/v1/{}s", kind.to_lowercase());
+        let body = json!({"apiVersion": "authorization.k8s.io/v1", "kind": kind, "spec": spec});
+        self.api.send(call, self.api.request(Method::POST, &path).json(&body), &[kind]).await?.json()
+    }
+}
+
+pub(super) fn secrets_path(namespace: &str) -> Result<String> {
+    Ok(format!("/api/v1/namespaces/{}/secrets", name_segment(namespace)?))
+}
+
+pub(super) fn secret_path(namespace: &str, name: &str) -> Result<String> {
+    Ok(format!("{}/{}", secrets_path(namespace)?, name_segment(name)?))
+}
+
+/// The API server routes on the decoded path, so escaping a slash is not enough.
+fn name_segment(name: &str) -> Result<String> {
+    match names::is_path_segment(name).first() {
+        Some(problem) => Err(config(format!("invalid resource name {name:?}: [{problem}]"))),
+        None => segment(name),
+    }
+}
+
+fn selector(tags: &Strings) -> Result<String> {
+    let mut terms = Vec::new();
+    for (key, value) in tags {
+        if let Some(problem) = [names::is_qualified_name(key), names::is_label_value(value)].concat().first()
+        {
+            return Err(config(format!("unable to validate selector tags: {key:?}: {problem}")));
+        }
+        terms.push(format!("{key}={value}"));
+    }
+    Ok(terms.join(","))
+}
+
+/// Whether a rules review lets one get Secrets.
+fn allows(review: &Json) -> bool {
+    let has = |rule: &Json, field: &str, wanted: &str| {
+        rule[field].as_array().is_some_and(|list| list.iter().any(|item| item == wanted || item == "*"))
+    };
+    let rules = review["status"]["resourceRules"].as_array();
+    rules.into_iter().flatten().any(|rule| {
+        let groups = rule["apiGroups"].as_array();
+        has(rule, "resources", "secrets")
+            && has(rule, "verbs", "get")
+            && (groups.is_none_or(Vec::is_empty) || has(rule, "apiGroups", ""))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rules_that_allow_reading() {
+        let rule = |groups: Json, resources: &str, verb: &str| json!({"status": {"resourceRules": [{"apiGroups": groups, "resources": [resources], "verbs": [verb]}]}});
+        let cases = [
+            (rule(json!([""]), "secrets", "get"), true),
+            (rule(json!(["*"]), "*", "*"), true),
+            (rule(json!([]), "secrets", "get"), true),
+            (rule(json!(["apps"]), "*", "*"), false),
+            (rule(json!([""]), "secrets", "list"), false),
+            (rule(json!([""]), "configmaps", "get"), false),
+            (json!({}), false),
+        ];
+        for (review, expected) in cases {
+            assert_eq!(allows(&review), expected, "{review}");
+        }
+    }
+}

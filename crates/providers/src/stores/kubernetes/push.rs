@@ -1,0 +1,119 @@
+//! Pushing and deleting Secrets.
+
+use async_trait::async_trait;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::client::{Client, secret_path, secrets_path};
+use super::secret::{Secret, Strings};
+use crate::client::Method;
+use crate::contract::{ProviderError, Push, PushRef, Result, SecretWriter, config};
+
+/// The `spec` of an entry's PushSecretMetadata.
+#[derive(Deserialize, Default)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+struct Options {
+    source_merge_policy: String,
+    target_merge_policy: String,
+    labels: Strings,
+    annotations: Strings,
+    remote_namespace: String,
+}
+
+#[async_trait]
+impl SecretWriter for Client {
+    async fn push(&self, push: &Push<'_>) -> Result<()> {
+        if push.remote.property.is_empty() && !push.secret_key.is_empty() {
+            return Err(config(
+                "requires property in RemoteRef to push secret value if secret key is defined",
+            ));
+        }
+        let options: Options =
+            push.metadata_spec().map_err(|error| error.context("unable to parse metadata parameters"))?;
+        let namespace = match options.remote_namespace.as_str() {
+            "" => &self.namespace,
+            other if self.api.context.is_cluster_store() => other,
+            _ => return Err(config("remoteNamespace override is only supported with ClusterSecretStore")),
+        };
+        let current = self.get(namespace, &push.remote.key).await?;
+        let secret =
+            updated(current.clone().unwrap_or_else(|| Secret::named(&push.remote.key)), push, &options)?;
+        match current {
+            Some(current) if current == secret => Ok(()),
+            Some(_) => self.update(namespace, &secret).await,
+            None => {
+                let request = self.api.request(Method::POST, &secrets_path(namespace)?).json(&json!(secret));
+                self.api.send("CreateSecret", request, &["Secret"]).await.map(drop)
+            }
+        }
+    }
+
+    async fn delete(&self, PushRef { key, property }: &PushRef) -> Result<()> {
+        let Some(mut secret) = self.get(&self.namespace, key).await? else { return Ok(()) };
+        if !property.is_empty() {
+            if secret.data.remove(property).is_none() {
+                return Ok(());
+            }
+            if !secret.data.is_empty() {
+                return self.update(&self.namespace, &secret).await;
+            }
+        }
+        // A key that was added since the read must not be deleted with the Secret.
+        let options = json!({"preconditions": {"resourceVersion": secret.metadata.resource_version}});
+        let request = self.api.request(Method::DELETE, &secret_path(&self.namespace, key)?).json(&options);
+        match self.api.send("DeleteSecret", request, &["Status", "Secret"]).await {
+            Ok(_) | Err(ProviderError::NotFound) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn exists(&self, PushRef { key, property }: &PushRef) -> Result<bool> {
+        let secret = self.get(&self.namespace, key).await?;
+        Ok(secret.is_some_and(|secret| property.is_empty() || secret.data.contains_key(property)))
+    }
+}
+
+impl Client {
+    async fn update(&self, namespace: &str, secret: &Secret) -> Result<()> {
+        let request = self.api.request(Method::PUT, &secret_path(namespace, &secret.metadata.name)?);
+        self.api.send("UpdateSecret", request.json(&json!(secret)), &["Secret"]).await.map(drop)
+    }
+}
+
+fn updated(mut secret: Secret, push: &Push<'_>, options: &Options) -> Result<Secret> {
+    let source = push.secret;
+    secret.secret_type =
+        if source.secret_type.is_empty() { "Opaque" } else { &source.secret_type }.to_owned();
+    options.merge(&mut secret.metadata.labels, &source.labels, &options.labels)?;
+    options.merge(&mut secret.metadata.annotations, &source.annotations, &options.annotations)?;
+    if push.remote.property.is_empty() {
+        secret.data =
+            source.data.iter().map(|(key, value)| (key.clone(), BASE64_STANDARD.encode(value))).collect();
+    } else {
+        secret.data.insert(push.remote.property.clone(), BASE64_STANDARD.encode(push.value()?));
+    }
+    Ok(secret)
+}
+
+impl Options {
+    /// Applies both merge policies to labels or annotations.
+    fn merge(&self, target: &mut Strings, source: &Strings, extra: &Strings) -> Result<()> {
+        let unexpected = |side, policy| {
+            config(format!("failed to merge {side} metadata: unexpected {side} merge policy {policy:?}"))
+        };
+        let mut wanted = match self.source_merge_policy.as_str() {
+            "" | "Merge" => source.clone(),
+            "Replace" => Strings::new(),
+            other => return Err(unexpected("source", other)),
+        };
+        wanted.extend(extra.clone());
+        match self.target_merge_policy.as_str() {
+            "" | "Merge" => target.extend(wanted),
+            "Replace" => *target = wanted,
+            "Ignore" => {}
+            other => return Err(unexpected("target", other)),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,173 @@
+//! A remote Secret and the values that a reference selects from it.
+
+use std::collections::BTreeMap;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use coffer_types::SecretBytes;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value as Json, json};
+
+use crate::contract::{Document, ProviderError, RemoteRef, Result, SecretMap, config};
+use crate::json::{self, Numbers};
+use crate::{go_json, property};
+
+pub(super) type Strings = BTreeMap<String, String>;
+
+/// A Secret that keeps its other fields through an update. No `Debug`: it holds values.
+#[derive(Deserialize, Serialize, Default, Clone, PartialEq)]
+#[serde(default)]
+pub(super) struct Secret {
+    pub(super) metadata: Metadata,
+    #[serde(rename = "type")]
+    pub(super) secret_type: String,
+    /// Base64-encoded values.
+    pub(super) data: Strings,
+    #[serde(flatten)]
+    other: Map<String, Json>,
+}
+
+#[derive(Deserialize, Serialize, Default, Clone, PartialEq)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Metadata {
+    pub(super) name: String,
+    pub(super) resource_version: String,
+    pub(super) labels: Strings,
+    pub(super) annotations: Strings,
+    #[serde(flatten)]
+    other: Map<String, Json>,
+}
+
+impl Secret {
+    pub(super) fn named(name: &str) -> Self {
+        let metadata = Metadata { name: name.to_owned(), ..Metadata::default() };
+        let other = Map::from_iter([("apiVersion".into(), "v1".into()), ("kind".into(), "Secret".into())]);
+        Self { metadata, other, ..Self::default() }
+    }
+
+    pub(super) fn parse(body: &SecretBytes) -> Result<Self> {
+        serde_json::from_slice(body.expose()).map_err(|_| malformed())
+    }
+
+    pub(super) fn values(&self) -> Result<SecretMap> {
+        self.data.iter().map(|(key, value)| Ok((key.clone(), decode(value)?))).collect()
+    }
+
+    /// All data, one key, or `KEY.PATH` into a JSON value.
+    pub(super) fn data_value(&self, property: &str) -> Result<Option<SecretBytes>> {
+        if property.is_empty() {
+            return Ok(Some(go_json::object(&self.values()?, false)));
+        }
+        if let Some(value) = self.data.get(property) {
+            return decode(value).map(Some);
+        }
+        let Some((key, path)) = property.split_once('.') else { return Ok(None) };
+        let Some(value) = self.data.get(key).filter(|_| !path.is_empty()) else { return Ok(None) };
+        Ok(property::get(&String::from_utf8_lossy(decode(value)?.expose()), path)?.map(SecretBytes::from))
+    }
+
+    /// All metadata, `labels`, `annotations`, `labels.KEY`, or a path into the value of one.
+    pub(super) fn metadata_value(&self, property: &str) -> Result<Option<SecretBytes>> {
+        let metadata = self.metadata_json();
+        let found = match property.split('.').collect::<Vec<_>>().as_slice() {
+            [] | [""] => Some(metadata.to_string()),
+            [part] => metadata.get(part).map(Json::to_string),
+            [part, key] => metadata[part][key].as_str().map(str::to_owned),
+            // ESO joins the remaining segments without dots.
+            [part, key, path @ ..] => match metadata[part][key].as_str() {
+                Some(value) => property::get(value, &path.concat())?,
+                None => None,
+            },
+        };
+        Ok(found.map(SecretBytes::from))
+    }
+
+    /// The result of `dataFrom.extract`. With a property, values stay JSON-encoded, as in ESO.
+    pub(super) fn extract(&self, RemoteRef { remote, property }: &RemoteRef) -> Result<SecretMap> {
+        let values = if remote.metadata {
+            let metadata = self.metadata_json();
+            ["labels", "annotations"].map(|part| (part.to_owned(), metadata[part].to_string().into())).into()
+        } else {
+            self.values()?
+        };
+        if property.is_empty() {
+            return Ok(values);
+        }
+        let whole = Document::new(go_json::object(&values, false));
+        let found = match property::get(whole.text()?, &property.replace('.', "\\."))? {
+            None => property::get(whole.text()?, property)?,
+            found => found,
+        };
+        let found = found
+            .ok_or_else(|| config(format!("property {property} does not exist in key {}", remote.key)))?;
+        encoded_members(found.trim()).ok_or_else(|| config("failed to unmarshal secret: invalid JSON format"))
+    }
+
+    /// Go encodes an absent map as `null`.
+    fn metadata_json(&self) -> Json {
+        let part = |map: &Strings| if map.is_empty() { Json::Null } else { json!(map) };
+        json!({"annotations": part(&self.metadata.annotations), "labels": part(&self.metadata.labels)})
+    }
+}
+
+/// The resource version of an object, or "" if it has no numeric one.
+pub(super) fn resource_version(body: &SecretBytes) -> String {
+    let version = Secret::parse(body).unwrap_or_default().metadata.resource_version;
+    if version.bytes().all(|byte| byte.is_ascii_digit()) { version } else { String::new() }
+}
+
+fn encoded_members(object: &str) -> Option<SecretMap> {
+    let members = json::members(object)?.into_iter();
+    members
+        .map(|(key, value)| Some((key, json::canonical(value.get(), Numbers::Float, false)?.into())))
+        .collect()
+}
+
+fn decode(value: &str) -> Result<SecretBytes> {
+    BASE64_STANDARD.decode(value).map(SecretBytes::new).map_err(|_| malformed())
+}
+
+fn malformed() -> ProviderError {
+    ProviderError::Retryable("the response is not a Secret".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_has_a_version() {
+        let cases = [
+            (
+                r#"{"metadata":{"name":"s","resourceVersion":"4711"},"data":{"resourceVersion":"eA=="}}"#,
+                "4711",
+            ),
+            (r#"{"metadata":{"name":"s"}}"#, ""),
+            (r#"{"metadata":{"resourceVersion":"some text"}}"#, ""),
+            ("<html>", ""),
+        ];
+        for (object, expected) in cases {
+            assert_eq!(resource_version(&SecretBytes::from(object.to_owned())), expected, "{object}");
+        }
+    }
+
+    #[test]
+    fn metadata_is_read_by_path() {
+        let object: Secret = serde_json::from_value(json!({"metadata": {
+            "name": "s", "labels": {"app": "db"}, "annotations": {"json": "{\"k\":{\"v\":1}}"},
+        }}))
+        .unwrap();
+        let cases = [
+            ("labels", Some(r#"{"app":"db"}"#)),
+            ("labels.app", Some("db")),
+            ("labels.absent", None),
+            ("annotations.json.k", Some(r#"{"v":1}"#)),
+            ("annotations.json.k.v", None),
+            ("spec", None),
+        ];
+        for (property, expected) in cases {
+            let found = object.metadata_value(property).unwrap();
+            let found = found.map(|value| String::from_utf8(value.expose().to_vec()).unwrap());
+            assert_eq!(found.as_deref(), expected, "{property}");
+        }
+    }
+}

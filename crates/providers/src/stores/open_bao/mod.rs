@@ -1,0 +1,142 @@
+//! `openBao`: read-only access to OpenBao's KV engines.
+//!
+//! It uses the client of [`crate::vault`], with the rules of ESO's `openBao` provider: a missing secret
+//! is an error, a property is a top-level key, and a search covers one folder.
+
+mod spec;
+
+use async_trait::async_trait;
+use coffer_types::SecretBytes;
+use serde_json::Value as Json;
+pub use spec::Spec;
+
+use super::vault::{self, Api, Mount, Vault, kv};
+use crate::client::Method;
+use crate::contract::{
+    Capabilities, Clients, Document, Find, ProviderContext, ProviderError, Push, PushRef, RemoteKey,
+    RemoteRef, Result, Scope, SecretMap, SecretWriter, SecretsClient, StoreBackend, Validation, config,
+};
+use crate::strategies;
+
+/// The provider.
+#[derive(Debug)]
+pub struct OpenBao;
+
+#[async_trait]
+impl StoreBackend for OpenBao {
+    const KEY: &'static str = "openBao";
+    const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    type Spec = Spec;
+
+    fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
+        Vault::validate(&spec.to_vault()?, scope)
+    }
+
+    fn endpoint(spec: &Spec) -> Option<String> {
+        Some(spec.server.clone())
+    }
+
+    async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
+        let spec = spec.to_vault()?;
+        let (mount, server) = (Mount::of(&spec).with_literal_keys(), coffer_http::redact_url(&spec.server));
+        let engine = vault::Client::new(Api::connect("OpenBao", spec, context).await?, mount);
+        Ok(Clients::read_write(Client { engine, server }))
+    }
+}
+
+struct Client {
+    engine: vault::Client,
+    server: String,
+}
+
+#[async_trait]
+impl SecretsClient for Client {
+    async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
+        let version = &remote.version;
+        if !version.is_empty() && !self.engine.mount.versioned {
+            return Err(config("OpenBao KVv1 secrets do not support versioning (use KVv2)"));
+        }
+        if !version.is_empty() && version.parse::<i64>().is_err() {
+            return Err(config(format!("invalid Ref.Version: parsing {version:?}: invalid syntax")));
+        }
+        required(self.engine.fetch(&RemoteKey { metadata: false, ..remote.clone() }).await, &remote.key)
+    }
+
+    fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
+        if remote.property.is_empty() {
+            return kv::value(document.text()?, "");
+        }
+        kv::exact(document.text()?, &remote.property)?.ok_or_else(|| kv::missing(&remote.property))
+    }
+
+    fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
+        kv::map(self.value(document, remote)?)
+    }
+
+    async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
+        if !find.tags.is_empty() {
+            return Err(config("tag based search is not implemented"));
+        }
+        let Some(pattern) = &find.name else { return Err(config("find.name must be set")) };
+        let pattern = strategies::compile_name(pattern)?;
+        let folder = find.path.as_deref().unwrap_or_default();
+        let names = required(self.engine.list(folder).await, folder)?;
+        let names = names.into_iter().filter(|name| !name.ends_with('/') && pattern.is_match(name));
+        kv::all(&self.engine, names.map(|name| (name.clone(), format!("{folder}/{name}")))).await
+    }
+
+    async fn current_version(&self, key: &str) -> Result<Option<String>> {
+        self.engine.current_version(key).await
+    }
+
+    async fn validate(&self) -> Result<Validation> {
+        let vault::Client { api, mount, .. } = &self.engine;
+        let failed =
+            |error: ProviderError| error.context(&format!("error while validating {:?}", self.server));
+        let request = api.request(Method::GET, &format!("sys/internal/ui/mounts/{}", mount.path))?;
+        let body = api.read("ReadMount", request).await.map_err(failed)?;
+        let info: Json = body
+            .and_then(|body| serde_json::from_slice(body.expose()).ok())
+            .ok_or_else(|| failed(config("the mount does not exist")))?;
+        let kind = info["data"]["type"].as_str().unwrap_or_default();
+        if kind != "kv" {
+            return Err(config(format!("expected mount type \"kv\" found {kind:?}")));
+        }
+        let found = info["data"]["options"]["version"].as_str().unwrap_or("1");
+        let expected = if mount.versioned { "2" } else { "1" };
+        if found != expected {
+            return Err(config(format!("expected kv engine version {expected} found version {found}")));
+        }
+        Ok(Validation::Ready)
+    }
+
+    async fn close(&self) {
+        self.engine.close().await;
+    }
+}
+
+/// Rejects writes with ESO's messages.
+#[async_trait]
+impl SecretWriter for Client {
+    async fn push(&self, _: &Push<'_>) -> Result<()> {
+        Err(config("push secret is not supported (the OpenBao provider is currently read only)"))
+    }
+
+    async fn delete(&self, _: &PushRef) -> Result<()> {
+        Err(config("delete secret is not supported (the OpenBao provider is currently read only)"))
+    }
+
+    async fn exists(&self, _: &PushRef) -> Result<bool> {
+        Err(config("not implemented"))
+    }
+}
+
+/// Makes a missing secret an ordinary error, so that no deletion policy applies.
+fn required<T>(result: Result<T>, key: &str) -> Result<T> {
+    result.map_err(|error| match error {
+        ProviderError::NotFound => {
+            ProviderError::Retryable(format!("404 Not Found: there is no secret {key:?}"))
+        }
+        other => other,
+    })
+}

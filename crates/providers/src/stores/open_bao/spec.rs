@@ -1,0 +1,83 @@
+//! The `openBao` section of a store.
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+
+use crate::contract::{Result, config};
+use crate::credentials::Trust;
+use crate::references::SecretKeySelector;
+use crate::stores::vault;
+use crate::stores::vault::spec::{AppRole, UserPass};
+
+const ONE_CA: &str = "at most one of the fields in [caBundle caProvider] may be set";
+
+/// Reads secrets from a KV engine of OpenBao.
+#[derive(Deserialize, JsonSchema, Default, Clone)]
+#[serde(default)]
+#[schemars(extend("required" = ["server"]))]
+#[schemars(extend("x-kubernetes-validations" = count_rule(&["caBundle", "caProvider"], "<= 1", ONE_CA)))]
+pub struct Spec {
+    /// The server's URL, such as `https://openbao.example.com:8200`.
+    pub(super) server: String,
+    /// The mount path of the KV engine. Defaults to `kv`.
+    path: String,
+    /// The version of the KV engine.
+    #[schemars(extend("default" = "v2", "enum" = ["v1", "v2"]))]
+    version: String,
+    /// The OpenBao namespace that holds the secrets.
+    namespace: Option<String>,
+    #[serde(flatten)]
+    trust: Trust,
+    /// How to log in. Omit it when a proxy adds the token.
+    #[schemars(extend("x-kubernetes-validations" = exactly_one(&["appRole", "tokenSecretRef", "userPass"])))]
+    auth: Option<Auth>,
+}
+
+#[derive(Deserialize, JsonSchema, Clone)]
+#[serde(rename_all = "camelCase")]
+struct Auth {
+    /// The namespace to log in to. Defaults to the store's; an empty string is the root namespace.
+    namespace: Option<String>,
+    /// A token, used without a login.
+    token_secret_ref: Option<SecretKeySelector>,
+    /// Logs in with a role ID and a secret ID.
+    #[schemars(extend("x-kubernetes-validations" = exactly_one(&["roleId", "roleRef"])))]
+    app_role: Option<AppRole>,
+    /// Logs in with a user name and a password.
+    user_pass: Option<UserPass>,
+}
+
+impl Spec {
+    /// The equivalent `vault` spec.
+    pub(super) fn to_vault(&self) -> Result<vault::Spec> {
+        let Self { server, path, version, namespace, trust, auth } = self.clone();
+        if !trust.ca_bundle.is_empty() && trust.ca_provider.is_some() {
+            return Err(config(ONE_CA));
+        }
+        let path = if path.is_empty() { "kv".to_owned() } else { path };
+        let auth = auth.map(Auth::into_vault).transpose()?;
+        Ok(vault::Spec { server, path, version, namespace, trust, auth, ..vault::Spec::default() })
+    }
+}
+
+impl Auth {
+    fn into_vault(self) -> Result<vault::Auth> {
+        let Self { namespace, token_secret_ref, app_role, user_pass } = self;
+        let methods = [token_secret_ref.is_some(), app_role.is_some(), user_pass.is_some()];
+        if methods.into_iter().filter(|set| *set).count() != 1 {
+            return Err(config("unsupported auth method"));
+        }
+        Ok(vault::Auth { namespace, token_secret_ref, app_role, user_pass, ..vault::Auth::default() })
+    }
+}
+
+fn exactly_one(fields: &[&str]) -> Json {
+    count_rule(fields, "== 1", &format!("exactly one of the fields in [{}] must be set", fields.join(" ")))
+}
+
+/// A CEL rule on how many of `fields` are set.
+fn count_rule(fields: &[&str], condition: &str, message: &str) -> Json {
+    let tests: Vec<_> = fields.iter().map(|field| format!("has(self.{field})")).collect();
+    json!([{"message": message, "rule": format!("[{}].filter(x,x==true).size() {condition}", tests.join(","))}])
+}

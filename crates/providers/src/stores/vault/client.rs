@@ -1,0 +1,143 @@
+//! Reading and finding KV secrets.
+
+use async_trait::async_trait;
+use coffer_types::SecretBytes;
+use serde_json::json;
+
+use super::paths::Mount;
+use super::{Api, kv};
+use crate::client::Method;
+use crate::contract::{
+    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation,
+    config, fetched_version,
+};
+use crate::strategies;
+
+/// The most secrets and folders that one search may list.
+const MAX_NAMES: usize = 100_000;
+/// The deepest folder that a search enters.
+const MAX_DEPTH: usize = 64;
+const READ_FAILED: &str = "cannot read secret data from Vault";
+
+/// One KV engine.
+pub(crate) struct Client {
+    pub(crate) api: Api,
+    pub(crate) mount: Mount,
+    /// Held across a read-modify-write cycle. KV v1 has no check-and-set.
+    pub(super) writing: tokio::sync::Mutex<()>,
+}
+
+#[async_trait]
+impl SecretsClient for Client {
+    async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
+        if !remote.metadata {
+            let body = self.read(&self.mount.data(&remote.key)?, &remote.version).await?;
+            return kv::data_document(&body.ok_or(ProviderError::NotFound)?, self.mount.versioned);
+        }
+        if !self.mount.versioned {
+            return Err(config("cannot perform metadata fetch operations with kv version v1"));
+        }
+        let metadata = self.metadata(&remote.key).await?;
+        Ok(Document::new(kv::canonical(&json!(metadata).to_string())?.into()))
+    }
+
+    fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
+        kv::value(document.text()?, &remote.property)
+    }
+
+    fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
+        kv::map(self.value(document, remote)?)
+    }
+
+    async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
+        if !find.tags.is_empty() && !self.mount.versioned {
+            return Err(config("cannot perform find by tag operations with kv version v1"));
+        }
+        let pattern = find.name.as_deref().map(strategies::compile_name).transpose()?;
+        let mut wanted = Vec::new();
+        // The path is not cleaned: its spelling is part of the resulting keys.
+        for name in self.walk(find.path.as_ref().map(|path| format!("{path}/")).unwrap_or_default()).await? {
+            let matches = match &pattern {
+                Some(pattern) => pattern.is_match(&name),
+                None if find.tags.is_empty() => true,
+                None => {
+                    let metadata = self.metadata(&name).await?;
+                    find.tags.iter().all(|(tag, value)| metadata.get(tag) == Some(value))
+                }
+            };
+            if matches {
+                wanted.push((name.clone(), name));
+            }
+        }
+        kv::all(self, wanted).await
+    }
+
+    async fn current_version(&self, key: &str) -> Result<Option<String>> {
+        if !self.mount.versioned {
+            return Ok(None);
+        }
+        let Some(path) = self.mount.versions(key) else { return fetched_version(self, key).await };
+        match self.read(&path, "").await {
+            Ok(Some(body)) => kv::current_version(&body, self.api.context().clock().now()),
+            Ok(None) => Err(ProviderError::NotFound),
+            // Policies often allow only the data path.
+            Err(ProviderError::Auth(_)) => fetched_version(self, key).await,
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn validate(&self) -> Result<Validation> {
+        self.api.validate().await.map_err(|error| error.context("invalid vault credentials"))
+    }
+
+    async fn close(&self) {
+        self.api.close().await;
+    }
+}
+
+impl Client {
+    pub(crate) fn new(api: Api, mount: Mount) -> Self {
+        Self { api, mount, writing: tokio::sync::Mutex::default() }
+    }
+
+    /// The entries of one folder. Subfolders end with a slash.
+    pub(crate) async fn list(&self, folder: &str) -> Result<Vec<String>> {
+        let request = self.api.request(Method::GET, &self.mount.metadata(folder)?)?.query("list", "true");
+        let body = self.api.read("ListSecrets", request).await.map_err(|error| error.context(READ_FAILED))?;
+        kv::list_keys(&body.ok_or(ProviderError::NotFound)?)
+    }
+
+    pub(super) async fn read(&self, path: &str, version: &str) -> Result<Option<SecretBytes>> {
+        let request = self.api.request(Method::GET, path)?;
+        let request = if version.is_empty() { request } else { request.query("version", version) };
+        self.api.read("ReadSecretData", request).await.map_err(|error| error.context(READ_FAILED))
+    }
+
+    pub(super) async fn metadata(&self, key: &str) -> Result<kv::Metadata> {
+        let body = self.read(&self.mount.metadata(key)?, "").await?;
+        kv::metadata(&body.ok_or_else(|| config("secret not found"))?)
+    }
+
+    /// The names of all secrets below `root`.
+    async fn walk(&self, root: String) -> Result<Vec<String>> {
+        let (mut folders, mut names, mut listed) = (vec![(root, 0)], Vec::new(), 0);
+        while let Some((folder, depth)) = folders.pop() {
+            let entries = match self.list(&folder).await {
+                // Its last secret was deleted during the search.
+                Err(ProviderError::NotFound) if depth > 0 => continue,
+                entries => entries?,
+            };
+            listed += entries.len();
+            if listed > MAX_NAMES || depth > MAX_DEPTH {
+                return Err(config(format!(
+                    "more than {MAX_NAMES} secrets or {MAX_DEPTH} levels: narrow find.path"
+                )));
+            }
+            for entry in entries {
+                let name = format!("{folder}{entry}");
+                if entry.ends_with('/') { folders.push((name, depth + 1)) } else { names.push(name) }
+            }
+        }
+        Ok(names)
+    }
+}

@@ -1,0 +1,68 @@
+//! `vault`: the KV engines of HashiCorp Vault and OpenBao.
+//!
+//! A login is reused until shortly before its token expires.
+
+mod api;
+mod auth;
+mod client;
+pub(crate) mod kv;
+mod paths;
+mod push;
+pub(crate) mod spec;
+
+pub(crate) use api::Api;
+use async_trait::async_trait;
+pub(crate) use client::Client;
+pub(crate) use paths::Mount;
+pub use spec::{Auth, Spec};
+
+use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::references::SecretKeySelector;
+
+/// The `provider` label of call metrics.
+pub(crate) const METRIC_LABEL: &str = "HashiCorp/Vault";
+
+/// The provider.
+#[derive(Debug)]
+pub struct Vault;
+
+#[async_trait]
+impl StoreBackend for Vault {
+    const KEY: &'static str = "vault";
+    const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    type Spec = Spec;
+
+    fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
+        if let Some(auth) = &spec.auth {
+            auth.check(scope)?;
+        }
+        match (&spec.tls.cert_secret_ref, &spec.tls.key_secret_ref) {
+            (Some(cert), Some(key)) => {
+                let check = |selector: &SecretKeySelector, what: &str| {
+                    scope.check_namespace(selector.namespace.as_deref()).map_err(|error| error.context(what))
+                };
+                check(cert, "invalid ClientTLS.ClientCert")?;
+                check(key, "invalid ClientTLS.SecretRef")?;
+            }
+            (None, None) => {}
+            _ => {
+                return Err(config(
+                    "when provided, both ClientTLS.ClientCert and ClientTLS.SecretRef should be provided",
+                ));
+            }
+        }
+        if spec.check_and_set.required && !Mount::of(spec).versioned {
+            return Err(config("checkAndSet is not supported with Vault KV version v1"));
+        }
+        Ok(Vec::new())
+    }
+
+    fn endpoint(spec: &Spec) -> Option<String> {
+        Some(spec.server.clone())
+    }
+
+    async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
+        let mount = Mount::of(&spec);
+        Ok(Clients::read_write(Client::new(Api::connect(METRIC_LABEL, spec, context).await?, mount)))
+    }
+}

@@ -1,0 +1,166 @@
+//! The `kubernetes` store against kube-apiserver.
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use coffer_providers::contract::{Clients, Find, ProviderError, Push, RemoteRef, SourceSecret};
+use coffer_providers::registry;
+use coffer_sim::peers::{ApiserverOptions, Etcd, KubeApiserver};
+use serde_json::{Value as Json, json};
+
+use crate::subject::{Feature, Subject};
+use crate::suite;
+use crate::world::{NAMESPACE, World, push, push_ref, read, remote_ref, scope, shown, strings};
+
+/// One test, because starting the server takes longer than all the checks.
+#[tokio::test]
+async fn passes_the_suite_and_follows_esos_rules() {
+    let etcd = Etcd::start();
+    let remote = Remote { server: KubeApiserver::start(&etcd, &ApiserverOptions::default()), world: World::default() };
+    remote.kubectl("create namespace remote");
+    remote.kubectl("create role writer --verb=* --resource=secrets");
+    remote.kubectl("create rolebinding writer --role=writer --serviceaccount=remote:app");
+    remote.expire_tokens();
+    suite::run(&remote.world, &remote).await;
+
+    let clients = remote.world.open("kubernetes", &remote.spec()).await.unwrap();
+    assert_eq!(read(&clients, "binary", "").await.unwrap(), r#"{"value":"\u0000\ufffd\ufffd\n"}"#);
+    each_credential_works(&remote).await;
+    labels_are_merged_extracted_and_searched(&remote, &clients).await;
+    only_a_cluster_store_pushes_to_another_namespace(&remote, &clients).await;
+    find_pages_past_large_secrets(&remote, &clients).await;
+}
+
+async fn each_credential_works(remote: &Remote) {
+    let world = &remote.world;
+    let token = world.cluster.tokens.lock()["app"].clone();
+    let data = |file| BASE64_STANDARD.encode(remote.pem(file));
+    let kubeconfig = |name, user: Json| {
+        let cluster = json!({"server": remote.server.url(), "certificate-authority-data": data("ca.crt")});
+        let file = format!(
+            "current-context: c\ncontexts:\n- name: c\n  context: {{cluster: k, user: u}}\n\
+             clusters:\n- name: k\n  cluster: {cluster}\nusers:\n- name: u\n  user: {user}\n"
+        );
+        json!({"authRef": world.secret(name, "config", file), "remoteNamespace": "remote"})
+    };
+    for spec in [
+        remote.spec_with(json!({"token": {"bearerToken": world.secret("bearer", "token", &token)}})),
+        remote.admin_spec(),
+        kubeconfig("a", json!({"token": token})),
+        kubeconfig("b", json!({"client-certificate-data": data("admin.crt"), "client-key-data": data("admin.key")})),
+    ] {
+        let clients = world.open("kubernetes", &spec).await.unwrap();
+        assert_eq!(read(&clients, "empty", "value").await.unwrap(), "");
+    }
+    for user in [json!({"exec": {"command": "plugin"}}), json!({"tokenFile": "token"})] {
+        let error = world.open("kubernetes", &kubeconfig("c", user)).await.err().unwrap();
+        assert!(error.to_string().contains("is not supported"), "{error}");
+    }
+}
+
+async fn labels_are_merged_extracted_and_searched(remote: &Remote, clients: &Clients) {
+    for (options, labels) in [
+        (json!({"labels": {"a": "1"}}), json!({"a": "1", "source": "1"})),
+        (json!({"labels": {"b": "1"}, "targetMergePolicy": "Ignore"}), json!({"a": "1", "source": "1"})),
+        (json!({"targetMergePolicy": "Replace"}), json!({"source": "1"})),
+        (json!({"labels": {"c": "1"}, "sourceMergePolicy": "Replace", "targetMergePolicy": "Replace"}), json!({"c": "1"})),
+    ] {
+        push_whole(clients, options).await.unwrap();
+        assert_eq!(remote.get("whole")["metadata"]["labels"], labels);
+    }
+    let mut labels = remote_ref("whole", "labels");
+    labels.remote.metadata = true;
+    assert_eq!(shown(&clients.reader.get_secret_map(&labels).await.unwrap()), json!({"c": "\"1\""}));
+
+    push(clients, &push_ref("whole", "extra"), b"x").await.unwrap();
+    clients.writer.as_ref().unwrap().delete(&push_ref("whole", "k")).await.unwrap();
+    let find = async |value| clients.reader.get_all_secrets(&Find { tags: strings(&[("c", value)]), ..Find::default() }).await;
+    assert_eq!(shown(&find("1").await.unwrap()), json!({"whole": r#"{"extra":"x"}"#}));
+    assert!(matches!(find("1,d!=2").await, Err(ProviderError::Config(_))));
+}
+
+async fn only_a_cluster_store_pushes_to_another_namespace(remote: &Remote, clients: &Clients) {
+    let options = json!({"remoteNamespace": "default"});
+    let error = push_whole(clients, options.clone()).await.unwrap_err();
+    assert_eq!(error.to_string(), "remoteNamespace override is only supported with ClusterSecretStore");
+    let context = remote.world.context_for(scope(true, NAMESPACE));
+    let clients = registry::store("kubernetes").unwrap().open(&remote.admin_spec(), &context).await.unwrap();
+    push_whole(&clients, options).await.unwrap();
+    assert_eq!(remote.kubectl("get secret whole -n default -o name").trim(), "secret/whole");
+}
+
+async fn find_pages_past_large_secrets(remote: &Remote, clients: &Clients) {
+    for index in 0..50 {
+        let value = vec![b'x'; if index < 13 { 1_000_000 } else { 1 }];
+        push(clients, &push_ref(&format!("filler{index}"), "value"), &value).await.unwrap();
+    }
+    let found = clients.reader.get_all_secrets(&remote.find("^(binary|whole)$")).await.unwrap();
+    assert_eq!(Vec::from_iter(found.keys()), ["binary", "whole"]);
+}
+
+async fn push_whole(clients: &Clients, options: Json) -> Result<(), ProviderError> {
+    let data = [("k".to_owned(), b"v".to_vec().into())].into();
+    let secret = SourceSecret { labels: strings(&[("source", "1")]), data, ..SourceSecret::default() };
+    let metadata = json!({"apiVersion": "kubernetes.external-secrets.io/v1alpha1", "kind": "PushSecretMetadata", "spec": options});
+    let push = Push { secret: &secret, secret_key: "", remote: &push_ref("whole", ""), metadata: Some(&metadata) };
+    clients.writer.as_ref().unwrap().push(&push).await
+}
+
+struct Remote {
+    server: KubeApiserver,
+    world: World,
+}
+
+impl Remote {
+    fn kubectl(&self, arguments: &str) -> String {
+        self.server.kubectl().ok(&Vec::from_iter(["-n", "remote"].into_iter().chain(arguments.split(' '))))
+    }
+
+    fn get(&self, name: &str) -> Json {
+        serde_json::from_str(&self.kubectl(&format!("get secret {name} --ignore-not-found -o json"))).unwrap_or_default()
+    }
+
+    fn pem(&self, file: &str) -> String {
+        std::fs::read_to_string(self.server.pki().path(file)).unwrap()
+    }
+
+    fn spec_with(&self, auth: Json) -> Json {
+        self.world.cluster.config_maps.lock().insert("ca".to_owned(), strings(&[("ca.crt", &self.pem("ca.crt"))]));
+        let server = json!({"url": self.server.url(), "caBundle": BASE64_STANDARD.encode(self.pem("ca.crt"))});
+        json!({"server": server, "remoteNamespace": "remote", "auth": auth})
+    }
+
+    fn admin_spec(&self) -> Json {
+        let [certificate, key] = ["admin.crt", "admin.key"].map(|file| self.world.secret("admin", file, self.pem(file)));
+        self.spec_with(json!({"cert": {"clientCert": certificate, "clientKey": key}}))
+    }
+}
+
+impl Subject for Remote {
+    fn key(&self) -> &'static str {
+        "kubernetes"
+    }
+
+    fn features(&self) -> &'static [Feature] {
+        use Feature::{Binary, Delete, Empty, Exists, Find, Push, Read};
+        &[Read, Empty, Binary, Find, Push, Exists, Delete]
+    }
+
+    fn spec(&self) -> Json {
+        self.spec_with(json!({"serviceAccount": {"name": "app"}}))
+    }
+
+    fn seed(&self, name: &str, value: &[u8]) {
+        let (metadata, data) = (json!({"name": name, "namespace": "remote"}), json!({"value": BASE64_STANDARD.encode(value)}));
+        let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": data});
+        let arguments = ["apply", "--server-side", "--validate=false", "-f", "-"];
+        let output = self.server.kubectl().run_with_input(&arguments, &secret.to_string());
+        assert_eq!(output.code, 0, "{}", output.stderr);
+    }
+
+    fn stored(&self, name: &str) -> Option<Vec<u8>> {
+        self.get(name)["data"]["value"].as_str().map(|value| BASE64_STANDARD.decode(value).unwrap())
+    }
+
+    fn reference(&self, name: &str) -> RemoteRef {
+        remote_ref(name, "value")
+    }
+}

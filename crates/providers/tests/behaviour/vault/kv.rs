@@ -1,0 +1,102 @@
+//! Paths, searches and writes.
+
+use coffer_providers::contract::{Clients, Find, ProviderError};
+use coffer_sim::mocks::Response;
+use serde_json::json;
+
+use super::Server;
+use crate::world::{World, push, push_ref, read, remote_ref, shown, strings};
+
+async fn engine(world: &World, server: &Server, mount: &str, keys: &[&str]) -> Clients {
+    server.mount(mount, 2);
+    for key in keys {
+        server.put(&format!("{mount}/data/{key}"), json!({"data": {"at": key}}));
+    }
+    world.open("vault", &server.spec(world, mount, 2)).await.unwrap()
+}
+
+#[tokio::test]
+async fn paths_are_cleaned_and_escaped_once() {
+    let (world, server) = (World::default(), Server::shared());
+    engine(&world, &server, "paths", &["dev/config", "aA", "a%2541"]).await;
+    for provider in ["vault", "openBao"] {
+        for mount in ["paths", "paths/", "/paths"] {
+            let clients = world.open(provider, &server.spec(&world, mount, 2)).await.unwrap();
+            for key in ["/dev/config", "dev//config", "dev/config/", "./dev/x/../config"] {
+                assert_eq!(read(&clients, key, "at").await.unwrap(), "dev/config", "{mount} {key}");
+            }
+            assert_eq!(read(&clients, "a%41", "at").await.unwrap(), "a%2541");
+        }
+    }
+}
+
+#[tokio::test]
+async fn only_a_missing_or_deleted_secret_is_absent() {
+    let (world, server) = (World::default(), Server::shared());
+    let clients = engine(&world, &server, "absent", &["kept", "deleted"]).await;
+    server.call("DELETE", "absent/data/deleted", &json!({})).unwrap();
+    assert_eq!(read(&clients, "deleted", "").await, Err(ProviderError::NotFound));
+    for (provider, mount, version, key) in [("vault", "unmounted", 2, "kept"), ("vault", "absent", 1, "kept"), ("openBao", "absent", 2, "deleted")] {
+        let clients = world.open(provider, &server.spec(&world, mount, version)).await.unwrap();
+        let error = clients.reader.get_secret_map(&remote_ref(key, "")).await.unwrap_err();
+        assert!(error.to_string().contains("404"), "{provider} {mount}: {error}");
+    }
+    for (status, body) in [(200, "{}"), (200, r#"{"data":null}"#), (204, ""), (404, r#"{"data":{}}"#)] {
+        world.network.inject(0..usize::MAX, Ok(Response::new(status, body)));
+        assert_ne!(read(&clients, "kept", "").await.unwrap_err(), ProviderError::NotFound, "{body}");
+        assert_ne!(clients.reader.get_all_secrets(&Find::default()).await.unwrap_err(), ProviderError::NotFound);
+    }
+}
+
+#[tokio::test]
+async fn find_keeps_the_spelling_of_its_path_and_matches_tags() {
+    let (world, server) = (World::default(), Server::shared());
+    let clients = engine(&world, &server, "find", &["tree/one", "tree/sub/two", "other"]).await;
+    server.put("find/metadata/tree/one", json!({"custom_metadata": {"team": "a&b"}}));
+    let keys = async |find| Vec::from_iter(clients.reader.get_all_secrets(&find).await.unwrap().into_keys());
+    let below = |path: &str| Find { path: Some(path.to_owned()), name: Some(".".to_owned()), ..Find::default() };
+    assert_eq!(keys(below("tree")).await, ["tree/one", "tree/sub/two"]);
+    assert_eq!(keys(below("tree/")).await, ["tree//one", "tree//sub/two"]);
+    assert_eq!(keys(Find { tags: strings(&[("team", "a&b")]), ..Find::default() }).await, ["tree/one"]);
+    let mut metadata = remote_ref("tree/one", "");
+    metadata.remote.metadata = true;
+    assert_eq!(shown(&clients.reader.get_secret_map(&metadata).await.unwrap())["team"], "a&b");
+}
+
+#[tokio::test]
+async fn pushes_keep_other_properties_and_skip_unchanged_values() {
+    let (world, server) = (World::default(), Server::shared());
+    let clients = engine(&world, &server, "push", &[]).await;
+    server.put("push/config", json!({"cas_required": true}));
+    let original = r#"{"id":12345,"nested":{"a":1}}"#;
+    for (property, value) in [("", original), ("", original), ("extra", "<x>"), ("extra", "<x>")] {
+        push(&clients, &push_ref("app", property), value.as_bytes()).await.unwrap();
+    }
+    let metadata = server.get("push/metadata/app");
+    assert_eq!(metadata["current_version"], 2);
+    assert_eq!(metadata["custom_metadata"], json!({"managed-by": "external-secrets"}));
+    let error = push(&clients, &push_ref("app", "id"), b"x").await.unwrap_err();
+    assert_eq!(error.to_string(), "error converting id to string");
+    clients.writer.as_ref().unwrap().delete(&push_ref("app", "extra")).await.unwrap();
+    assert_eq!(server.get("push/data/app")["data"], json!({"id": 12345, "nested": {"a": 1}}));
+
+    server.call("DELETE", "push/data/app", &json!({})).unwrap();
+    push(&clients, &push_ref("app", "again"), b"x").await.unwrap();
+    assert_eq!(read(&clients, "app", "").await.unwrap(), r#"{"again":"x"}"#);
+}
+
+#[tokio::test]
+async fn one_redirect_is_followed_unless_it_drops_tls() {
+    let (world, server) = (World::default(), Server::shared());
+    for (host, target) in [("standby.test", server.url.clone()), ("far.test", "http://standby.test".to_owned())] {
+        world.network.route(host, move |request| Response::new(307, "").header("location", &format!("{target}{}", request.uri().path())));
+    }
+    let through = async |url: &str| {
+        let mut spec = server.spec(&world, "login", 1);
+        spec["server"] = url.into();
+        read(&world.open("vault", &spec).await.unwrap(), "proof", "value").await.map_err(|error| error.to_string())
+    };
+    assert_eq!(through("http://standby.test").await.unwrap(), "logged in");
+    assert!(through("https://standby.test").await.unwrap_err().contains("downgrade"));
+    assert!(through("http://far.test").await.unwrap_err().contains("307"));
+}

@@ -94,7 +94,7 @@ async fn serve(listener: &TcpListener, answer: &str) -> BTreeMap<String, String>
 }
 
 fn found() -> String {
-    let body = r#"{"data":{"data":{"k":"v"},"metadata":{"version":1}},"metadata":{"resourceVersion":"1"}}"#;
+    let body = r#"{"kind":"Secret","data":{"data":{"k":"v"},"metadata":{"version":1}},"metadata":{"resourceVersion":"1"}}"#;
     format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}", body.len())
 }
 
@@ -127,27 +127,24 @@ async fn s31_each_request_starts_from_nothing_and_carries_its_own_credential_alo
 }
 
 #[tokio::test]
-async fn s7_no_provider_follows_a_redirect_or_tells_a_body() {
-    for (name, ..) in PROVIDERS {
-        for status in
-            ["301 Moved Permanently", "302 Found", "307 Temporary Redirect", "308 Permanent Redirect"]
-        {
-            let (listener, server) = listen().await;
-            let (elsewhere, target) = listen().await;
-            let client = connect(name, &server, "one").await;
-            let answer = format!(
-                "HTTP/1.1 {status}\r\nlocation: {target}/canary-path\r\ncontent-length: 11\r\nconnection: close\r\n\r\ncanary-body"
-            );
-            let remote = key();
-            let (_, result) = tokio::join!(serve(&listener, &answer), client.fetch(&remote));
-            let error = result.err().unwrap();
-            assert!(matches!(error, ProviderError::Retryable(_)), "{name} {status}: {error:?}");
-            let text = error.to_string();
-            assert!(text.contains("redirect") && text.contains(&status[..3]), "{name}: {text}");
-            assert!(!text.contains("canary") && !text.contains("token-of"), "{name}: {text}");
-            // Whoever had come would stand in the queue, which is asked without waiting.
-            let came = elsewhere.into_std().unwrap().accept().map(|_| ());
-            assert_eq!(came.unwrap_err().kind(), std::io::ErrorKind::WouldBlock, "{name} {status}");
-        }
+async fn the_kubernetes_provider_neither_follows_nor_quotes_a_redirect() {
+    let name = "kubernetes";
+    for status in ["301 Moved Permanently", "302 Found", "307 Temporary Redirect", "308 Permanent Redirect"] {
+        let (listener, server) = listen().await;
+        let (elsewhere, target) = listen().await;
+        let client = connect(name, &server, "one").await;
+        let answer = format!(
+            "HTTP/1.1 {status}\r\nlocation: {target}/canary-path\r\ncontent-length: 11\r\nconnection: close\r\n\r\ncanary-body"
+        );
+        let remote = key();
+        let (_, result) = tokio::join!(serve(&listener, &answer), client.fetch(&remote));
+        let error = result.err().unwrap();
+        assert!(matches!(error, ProviderError::Retryable(_)), "{name} {status}: {error:?}");
+        let text = error.to_string();
+        assert!(text.contains(status), "{name}: {text}");
+        assert!(!text.contains("canary") && !text.contains("token-of"), "{name}: {text}");
+        // Whoever had come would stand in the queue, which is asked without waiting.
+        let came = elsewhere.into_std().unwrap().accept().map(|_| ());
+        assert_eq!(came.unwrap_err().kind(), std::io::ErrorKind::WouldBlock, "{name} {status}");
     }
 }

@@ -19,6 +19,8 @@ mod support;
 pub mod webhook;
 #[cfg(feature = "fake")]
 pub mod fake;
+#[cfg(feature = "gcpsm")]
+pub mod gcpsm;
 #[cfg(feature = "kubernetes")]
 pub mod kubernetes;
 #[cfg(feature = "openbao")]

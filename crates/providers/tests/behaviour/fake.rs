@@ -45,7 +45,10 @@ async fn passes_the_suite() {
 
 #[tokio::test]
 async fn null_is_extracted_as_an_empty_value() {
-    let clients = World::default().open("fake", &json!({"data": [{"key": "k", "value": r#"{"n":null}"#}]})).await.unwrap();
+    let clients = World::default()
+        .open("fake", &json!({"data": [{"key": "k", "value": r#"{"n":null}"#}]}))
+        .await
+        .unwrap();
     assert_eq!(shown(&clients.reader.get_secret_map(&remote_ref("k", "")).await.unwrap()), json!({"n": ""}));
 }
 

@@ -14,11 +14,13 @@ use crate::world::{NAMESPACE, World, push, push_ref, read, remote_ref, scope, sh
 #[tokio::test]
 async fn passes_the_suite_and_follows_esos_rules() {
     let etcd = Etcd::start();
-    let remote = Remote { server: KubeApiserver::start(&etcd, &ApiserverOptions::default()), world: World::default() };
+    let remote =
+        Remote { server: KubeApiserver::start(&etcd, &ApiserverOptions::default()), world: World::default() };
     remote.kubectl("create namespace remote");
     remote.kubectl("create role writer --verb=* --resource=secrets");
     remote.kubectl("create rolebinding writer --role=writer --serviceaccount=remote:app");
-    remote.expire_tokens();
+    remote.kubectl("create serviceaccount app");
+    remote.world.service_account("app", &[], remote.kubectl("create token app").trim());
     suite::run(&remote.world, &remote).await;
 
     let clients = remote.world.open("kubernetes", &remote.spec()).await.unwrap();
@@ -41,15 +43,27 @@ async fn each_credential_works(remote: &Remote) {
         );
         json!({"authRef": world.secret(name, "config", file), "remoteNamespace": "remote"})
     };
+    world.cluster.config_maps.lock().insert("ca".to_owned(), strings(&[("ca.crt", &remote.pem("ca.crt"))]));
+    let mut with_ca_provider = remote.spec();
+    let provider = json!({"type": "ConfigMap", "name": "ca", "key": "ca.crt"});
+    with_ca_provider["server"] = json!({"url": remote.server.url(), "caProvider": provider});
     for spec in [
+        with_ca_provider,
         remote.spec_with(json!({"token": {"bearerToken": world.secret("bearer", "token", &token)}})),
         remote.admin_spec(),
         kubeconfig("a", json!({"token": token})),
-        kubeconfig("b", json!({"client-certificate-data": data("admin.crt"), "client-key-data": data("admin.key")})),
+        kubeconfig(
+            "b",
+            json!({"client-certificate-data": data("admin.crt"), "client-key-data": data("admin.key")}),
+        ),
     ] {
         let clients = world.open("kubernetes", &spec).await.unwrap();
         assert_eq!(read(&clients, "empty", "value").await.unwrap(), "");
     }
+    world.service_account("app", &[], "expired");
+    let clients = world.open("kubernetes", &remote.spec()).await.unwrap();
+    world.service_account("app", &[], &token);
+    assert_eq!(read(&clients, "empty", "value").await.unwrap(), "", "a rejected token is replaced");
     for user in [json!({"exec": {"command": "plugin"}}), json!({"tokenFile": "token"})] {
         let error = world.open("kubernetes", &kubeconfig("c", user)).await.err().unwrap();
         assert!(error.to_string().contains("is not supported"), "{error}");
@@ -61,7 +75,10 @@ async fn labels_are_merged_extracted_and_searched(remote: &Remote, clients: &Cli
         (json!({"labels": {"a": "1"}}), json!({"a": "1", "source": "1"})),
         (json!({"labels": {"b": "1"}, "targetMergePolicy": "Ignore"}), json!({"a": "1", "source": "1"})),
         (json!({"targetMergePolicy": "Replace"}), json!({"source": "1"})),
-        (json!({"labels": {"c": "1"}, "sourceMergePolicy": "Replace", "targetMergePolicy": "Replace"}), json!({"c": "1"})),
+        (
+            json!({"labels": {"c": "1"}, "sourceMergePolicy": "Replace", "targetMergePolicy": "Replace"}),
+            json!({"c": "1"}),
+        ),
     ] {
         push_whole(clients, options).await.unwrap();
         assert_eq!(remote.get("whole")["metadata"]["labels"], labels);
@@ -72,7 +89,9 @@ async fn labels_are_merged_extracted_and_searched(remote: &Remote, clients: &Cli
 
     push(clients, &push_ref("whole", "extra"), b"x").await.unwrap();
     clients.writer.as_ref().unwrap().delete(&push_ref("whole", "k")).await.unwrap();
-    let find = async |value| clients.reader.get_all_secrets(&Find { tags: strings(&[("c", value)]), ..Find::default() }).await;
+    let find = async |value| {
+        clients.reader.get_all_secrets(&Find { tags: strings(&[("c", value)]), ..Find::default() }).await
+    };
     assert_eq!(shown(&find("1").await.unwrap()), json!({"whole": r#"{"extra":"x"}"#}));
     assert!(matches!(find("1,d!=2").await, Err(ProviderError::Config(_))));
 }
@@ -100,7 +119,8 @@ async fn push_whole(clients: &Clients, options: Json) -> Result<(), ProviderErro
     let data = [("k".to_owned(), b"v".to_vec().into())].into();
     let secret = SourceSecret { labels: strings(&[("source", "1")]), data, ..SourceSecret::default() };
     let metadata = json!({"apiVersion": "kubernetes.external-secrets.io/v1alpha1", "kind": "PushSecretMetadata", "spec": options});
-    let push = Push { secret: &secret, secret_key: "", remote: &push_ref("whole", ""), metadata: Some(&metadata) };
+    let push =
+        Push { secret: &secret, secret_key: "", remote: &push_ref("whole", ""), metadata: Some(&metadata) };
     clients.writer.as_ref().unwrap().push(&push).await
 }
 
@@ -115,7 +135,8 @@ impl Remote {
     }
 
     fn get(&self, name: &str) -> Json {
-        serde_json::from_str(&self.kubectl(&format!("get secret {name} --ignore-not-found -o json"))).unwrap_or_default()
+        serde_json::from_str(&self.kubectl(&format!("get secret {name} --ignore-not-found -o json")))
+            .unwrap_or_default()
     }
 
     fn pem(&self, file: &str) -> String {
@@ -123,13 +144,14 @@ impl Remote {
     }
 
     fn spec_with(&self, auth: Json) -> Json {
-        self.world.cluster.config_maps.lock().insert("ca".to_owned(), strings(&[("ca.crt", &self.pem("ca.crt"))]));
-        let server = json!({"url": self.server.url(), "caBundle": BASE64_STANDARD.encode(self.pem("ca.crt"))});
+        let server =
+            json!({"url": self.server.url(), "caBundle": BASE64_STANDARD.encode(self.pem("ca.crt"))});
         json!({"server": server, "remoteNamespace": "remote", "auth": auth})
     }
 
     fn admin_spec(&self) -> Json {
-        let [certificate, key] = ["admin.crt", "admin.key"].map(|file| self.world.secret("admin", file, self.pem(file)));
+        let [certificate, key] =
+            ["admin.crt", "admin.key"].map(|file| self.world.secret("admin", file, self.pem(file)));
         self.spec_with(json!({"cert": {"clientCert": certificate, "clientKey": key}}))
     }
 }
@@ -149,7 +171,8 @@ impl Subject for Remote {
     }
 
     fn seed(&self, name: &str, value: &[u8]) {
-        let (metadata, data) = (json!({"name": name, "namespace": "remote"}), json!({"value": BASE64_STANDARD.encode(value)}));
+        let (metadata, data) =
+            (json!({"name": name, "namespace": "remote"}), json!({"value": BASE64_STANDARD.encode(value)}));
         let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": data});
         let arguments = ["apply", "--server-side", "--validate=false", "-f", "-"];
         let output = self.server.kubectl().run_with_input(&arguments, &secret.to_string());

@@ -5,10 +5,21 @@
 mod bitwarden;
 mod doppler;
 mod github;
+mod contract;
+mod fake;
+#[cfg(feature = "peers")]
+mod kubernetes;
 mod local_generators;
 mod network;
 mod onepassword;
 mod subject;
 mod suite;
 mod webhook;
+#[cfg(feature = "peers")]
+mod vault;
+mod vault_requests;
 mod world;
+
+/// The server of the `vault` tests. The conformance binary runs them against Vault itself.
+#[cfg(feature = "peers")]
+const VAULT_PROGRAM: &str = "bao";

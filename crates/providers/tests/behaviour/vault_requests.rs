@@ -46,7 +46,8 @@ async fn a_store_without_auth_sends_no_token() {
 async fn consistency_headers_follow_the_login() {
     let world = World::default();
     let auth = json!({"ldap": {"username": "ann@corp", "secretRef": world.secret("ann", "password", "p")}});
-    let spec = json!({"auth": auth, "readYourWrites": true, "forwardInconsistent": true, "headers": {"x-own": "1"}});
+    let spec =
+        json!({"auth": auth, "readYourWrites": true, "forwardInconsistent": true, "headers": {"x-own": "1"}});
     let clients = world.open("vault", &server(&world, spec)).await.unwrap();
     assert_eq!(world.network.reset()[0].uri().path(), "/v1/auth/ldap/login/ann%40corp");
     world.network.inject(0..1, Ok(Response::new(412, "")));
@@ -61,7 +62,10 @@ async fn a_google_key_signs_the_login() {
     let (world, key) = (World::default(), SigningKey::shared());
     let file = json!({"type": "service_account", "client_email": "app@p.test", "private_key_id": "1", "private_key": key.private_pem});
     let secret = json!({"secretAccessKeySecretRef": world.secret("gcp", "key", file.to_string())});
-    world.open("vault", &server(&world, json!({"auth": {"gcp": {"role": "app", "secretRef": secret}}}))).await.unwrap();
+    world
+        .open("vault", &server(&world, json!({"auth": {"gcp": {"role": "app", "secretRef": secret}}})))
+        .await
+        .unwrap();
     let login = world.network.reset().remove(0);
     assert_eq!(login.uri().path(), "/v1/auth/gcp/login");
     let body: Json = serde_json::from_slice(login.body()).unwrap();
@@ -88,7 +92,9 @@ async fn tls_references_without_a_namespace_prevent_sharing() {
     let pki = coffer_sim::peers::Pki::create(directory.path());
     world.secret("tls", "tls.crt", std::fs::read(pki.path("admin.crt")).unwrap());
     world.secret("tls", "tls.key", std::fs::read(pki.path("admin.key")).unwrap());
-    for (selector, shared) in [(json!({"name": "tls"}), false), (json!({"name": "tls", "namespace": NAMESPACE}), true)] {
+    for (selector, shared) in
+        [(json!({"name": "tls"}), false), (json!({"name": "tls", "namespace": NAMESPACE}), true)]
+    {
         let spec = server(&world, json!({"tls": {"certSecretRef": selector, "keySecretRef": selector}}));
         let context = world.context_for(scope(true, NAMESPACE));
         registry::store("vault").unwrap().open(&spec, &context).await.unwrap();

@@ -25,7 +25,10 @@ const VAULT_PROGRAM: &str = "vault";
 #[tokio::test]
 async fn an_aws_identity_logs_in() {
     let (mut world, server, moto) = (World::default(), Server::shared(), Moto::start());
-    world.environment.variables.extend(moto.environment().into_iter().map(|(name, value)| (name.to_owned(), value)));
+    world
+        .environment
+        .variables
+        .extend(moto.environment().into_iter().map(|(name, value)| (name.to_owned(), value)));
     let (id, secret) = moto.require_signatures();
     server.enable("aws");
     let config = json!({
@@ -57,10 +60,12 @@ async fn an_ldap_user_logs_in() {
     std::fs::write(&config, format!("{database}\ndirectory {}\n", directory.path().display())).unwrap();
     let url = format!("ldap://{address}");
     let mut command = Command::new(program("slapd"));
-    let mut slapd = Process::start("slapd", command.args(["-d", "none", "-h", &url, "-f"]).arg(config), directory.path());
+    let mut slapd =
+        Process::start("slapd", command.args(["-d", "none", "-h", &url, "-f"]).arg(config), directory.path());
     slapd.wait_until(|| std::net::TcpStream::connect(&address).is_ok());
     server.enable("ldap");
-    let config = json!({"url": url, "userdn": "cn=people", "username_as_alias": true, "token_policies": "app"});
+    let config =
+        json!({"url": url, "userdn": "cn=people", "username_as_alias": true, "token_policies": "app"});
     server.put("auth/ldap/config", config);
     let auth = json!({"ldap": {"username": "ann", "secretRef": world.secret("ann", "password", "hunter2")}});
     server.assert_login(&world, auth.clone()).await;

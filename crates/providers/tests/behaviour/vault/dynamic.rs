@@ -9,7 +9,8 @@ use crate::world::{World, shown};
 
 async fn generate(world: &World, provider: &Json, mut spec: Json) -> Result<Json, String> {
     spec["provider"] = provider.clone();
-    let generated = registry::generator("VaultDynamicSecret").unwrap().generate(&spec, &world.context()).await;
+    let generated =
+        registry::generator("VaultDynamicSecret").unwrap().generate(&spec, &world.context()).await;
     generated.map(|generated| shown(&generated.data)).map_err(|error| error.to_string())
 }
 
@@ -45,7 +46,9 @@ async fn methods_and_result_types_select_the_values() {
     for (status, retries, requests) in [(404, 0, 1), (503, 0, 1), (503, 3, 4)] {
         world.network.inject(0..usize::MAX, Ok(Response::new(status, "<html>")));
         let retry = json!({"maxRetries": retries});
-        run(json!({"path": "login/proof", "allowEmptyResponse": true, "retrySettings": retry})).await.unwrap_err();
+        run(json!({"path": "login/proof", "allowEmptyResponse": true, "retrySettings": retry}))
+            .await
+            .unwrap_err();
         assert_eq!(world.network.reset().len(), requests);
     }
 }

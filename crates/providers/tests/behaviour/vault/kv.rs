@@ -36,7 +36,11 @@ async fn only_a_missing_or_deleted_secret_is_absent() {
     let clients = engine(&world, &server, "absent", &["kept", "deleted"]).await;
     server.call("DELETE", "absent/data/deleted", &json!({})).unwrap();
     assert_eq!(read(&clients, "deleted", "").await, Err(ProviderError::NotFound));
-    for (provider, mount, version, key) in [("vault", "unmounted", 2, "kept"), ("vault", "absent", 1, "kept"), ("openBao", "absent", 2, "deleted")] {
+    for (provider, mount, version, key) in [
+        ("vault", "unmounted", 2, "kept"),
+        ("vault", "absent", 1, "kept"),
+        ("openBao", "absent", 2, "deleted"),
+    ] {
         let clients = world.open(provider, &server.spec(&world, mount, version)).await.unwrap();
         let error = clients.reader.get_secret_map(&remote_ref(key, "")).await.unwrap_err();
         assert!(error.to_string().contains("404"), "{provider} {mount}: {error}");
@@ -44,7 +48,10 @@ async fn only_a_missing_or_deleted_secret_is_absent() {
     for (status, body) in [(200, "{}"), (200, r#"{"data":null}"#), (204, ""), (404, r#"{"data":{}}"#)] {
         world.network.inject(0..usize::MAX, Ok(Response::new(status, body)));
         assert_ne!(read(&clients, "kept", "").await.unwrap_err(), ProviderError::NotFound, "{body}");
-        assert_ne!(clients.reader.get_all_secrets(&Find::default()).await.unwrap_err(), ProviderError::NotFound);
+        assert_ne!(
+            clients.reader.get_all_secrets(&Find::default()).await.unwrap_err(),
+            ProviderError::NotFound
+        );
     }
 }
 
@@ -54,7 +61,8 @@ async fn find_keeps_the_spelling_of_its_path_and_matches_tags() {
     let clients = engine(&world, &server, "find", &["tree/one", "tree/sub/two", "other"]).await;
     server.put("find/metadata/tree/one", json!({"custom_metadata": {"team": "a&b"}}));
     let keys = async |find| Vec::from_iter(clients.reader.get_all_secrets(&find).await.unwrap().into_keys());
-    let below = |path: &str| Find { path: Some(path.to_owned()), name: Some(".".to_owned()), ..Find::default() };
+    let below =
+        |path: &str| Find { path: Some(path.to_owned()), name: Some(".".to_owned()), ..Find::default() };
     assert_eq!(keys(below("tree")).await, ["tree/one", "tree/sub/two"]);
     assert_eq!(keys(below("tree/")).await, ["tree//one", "tree//sub/two"]);
     assert_eq!(keys(Find { tags: strings(&[("team", "a&b")]), ..Find::default() }).await, ["tree/one"]);
@@ -88,13 +96,19 @@ async fn pushes_keep_other_properties_and_skip_unchanged_values() {
 #[tokio::test]
 async fn one_redirect_is_followed_unless_it_drops_tls() {
     let (world, server) = (World::default(), Server::shared());
-    for (host, target) in [("standby.test", server.url.clone()), ("far.test", "http://standby.test".to_owned())] {
-        world.network.route(host, move |request| Response::new(307, "").header("location", &format!("{target}{}", request.uri().path())));
+    for (host, target) in
+        [("standby.test", server.url.clone()), ("far.test", "http://standby.test".to_owned())]
+    {
+        world.network.route(host, move |request| {
+            Response::new(307, "").header("location", &format!("{target}{}", request.uri().path()))
+        });
     }
     let through = async |url: &str| {
         let mut spec = server.spec(&world, "login", 1);
         spec["server"] = url.into();
-        read(&world.open("vault", &spec).await.unwrap(), "proof", "value").await.map_err(|error| error.to_string())
+        read(&world.open("vault", &spec).await.unwrap(), "proof", "value")
+            .await
+            .map_err(|error| error.to_string())
     };
     assert_eq!(through("http://standby.test").await.unwrap(), "logged in");
     assert!(through("https://standby.test").await.unwrap_err().contains("downgrade"));

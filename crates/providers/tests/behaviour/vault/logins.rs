@@ -24,7 +24,10 @@ async fn role_id_wins_over_role_ref() {
     auth["appRole"]["roleRef"] = world.secret("role", "id", "wrong");
     server.assert_login(&world, auth.clone()).await;
     let role_id = auth["appRole"].as_object_mut().unwrap().remove("roleId").unwrap();
-    assert!(matches!(world.open("vault", &server.login_spec(auth.clone())).await, Err(ProviderError::Auth(_))));
+    assert!(matches!(
+        world.open("vault", &server.login_spec(auth.clone())).await,
+        Err(ProviderError::Auth(_))
+    ));
     world.secret("role", "id", role_id.as_str().unwrap());
     server.assert_login(&world, auth).await;
 }
@@ -39,9 +42,15 @@ async fn passwords_and_certificates_log_in() {
 
     server.enable("cert");
     server.put("auth/cert/certs/app", json!({"certificate": server.pem("ca.crt"), "token_policies": "app"}));
-    let [certificate, key] = ["admin.crt", "admin.key"].map(|file| world.secret("tls", file, server.pem(file)));
+    let [certificate, key] =
+        ["admin.crt", "admin.key"].map(|file| world.secret("tls", file, server.pem(file)));
     for role in ["", "app"] {
-        server.assert_login(&world, json!({"cert": {"vaultRole": role, "clientCert": certificate, "secretRef": key}})).await;
+        server
+            .assert_login(
+                &world,
+                json!({"cert": {"vaultRole": role, "clientCert": certificate, "secretRef": key}}),
+            )
+            .await;
     }
 }
 
@@ -50,12 +59,23 @@ async fn jwts_log_in() {
     let (world, server) = (World::default(), Server::shared());
     let token = service_account_token(&world, &server);
     server.enable("jwt");
-    server.put("auth/jwt/config", json!({"jwt_validation_pubkeys": [server.pem("sa.pub")], "jwt_supported_algs": ["ES256"]}));
-    let role = json!({"role_type": "jwt", "user_claim": "sub", "bound_audiences": "vault", "token_policies": "app"});
+    server.put(
+        "auth/jwt/config",
+        json!({"jwt_validation_pubkeys": [server.pem("sa.pub")], "jwt_supported_algs": ["ES256"]}),
+    );
+    let role =
+        json!({"role_type": "jwt", "user_claim": "sub", "bound_audiences": "vault", "token_policies": "app"});
     server.put("auth/jwt/role/app", role);
-    server.assert_login(&world, json!({"jwt": {"role": "app", "secretRef": world.secret("jwt", "token", &token)}})).await;
+    server
+        .assert_login(
+            &world,
+            json!({"jwt": {"role": "app", "secretRef": world.secret("jwt", "token", &token)}}),
+        )
+        .await;
     let source = json!({"serviceAccountRef": world.service_account("app", &[], &token)});
-    server.assert_login(&world, json!({"jwt": {"role": "app", "kubernetesServiceAccountToken": source}})).await;
+    server
+        .assert_login(&world, json!({"jwt": {"role": "app", "kubernetesServiceAccountToken": source}}))
+        .await;
     assert_eq!(*world.cluster.token_requests.lock(), [(vec!["vault".to_owned()], 600)]);
 }
 
@@ -64,7 +84,8 @@ async fn service_account_tokens_of_each_source_log_in() {
     let (world, server) = (World::default(), Server::shared());
     let token = service_account_token(&world, &server);
     let reviewer = MockServer::https(|request: &Request| {
-        let status = json!({"authenticated": true, "audiences": ["vault"], "user": {"username": SUBJECT, "uid": "1"}});
+        let status =
+            json!({"authenticated": true, "audiences": ["vault"], "user": {"username": SUBJECT, "uid": "1"}});
         request.path.ends_with("/tokenreviews").then(|| Response::json(201, &json!({"status": status})))
     });
     server.enable("kubernetes");
@@ -86,7 +107,9 @@ async fn service_account_tokens_of_each_source_log_in() {
     world.secret("legacy", "token", &token);
     world.cluster.accounts.lock().get_mut("app").unwrap().secrets.push("legacy".to_owned());
     server.assert_login(&world, json!({"kubernetes": by_account})).await;
-    server.assert_login(&world, json!({"kubernetes": {"role": "app", "secretRef": {"name": "legacy"}}})).await;
+    server
+        .assert_login(&world, json!({"kubernetes": {"role": "app", "secretRef": {"name": "legacy"}}}))
+        .await;
     world.service_account("operator", &[], &token);
     server.assert_login(&world, json!({"kubernetes": {"role": "app"}})).await;
 }
@@ -95,7 +118,8 @@ async fn service_account_tokens_of_each_source_log_in() {
 async fn forbidden_keys_do_not_multiply_logins() {
     let server = Server::shared();
     let world = World::default();
-    let clients = world.open("vault", &server.login_spec(server.app_role(&world, "denied", json!({})))).await.unwrap();
+    let clients =
+        world.open("vault", &server.login_spec(server.app_role(&world, "denied", json!({})))).await.unwrap();
     let logins_after_reads = async || {
         for _ in 0..5 {
             assert!(matches!(read(&clients, "forbidden", "").await, Err(ProviderError::Auth(_))));
@@ -132,8 +156,11 @@ async fn replaced_and_closed_tokens_are_revoked() {
 fn service_account_token(world: &World, server: &Server) -> String {
     let now = world.clock.now().as_second();
     let account = json!({"namespace": "team", "serviceaccount": {"name": "app", "uid": "1"}});
-    let claims = json!({"sub": SUBJECT, "aud": ["vault"], "iat": now, "exp": now + 600, "kubernetes.io": account});
-    let signed = [json!({"alg": "ES256"}), claims].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+    let claims =
+        json!({"sub": SUBJECT, "aud": ["vault"], "iat": now, "exp": now + 600, "kubernetes.io": account});
+    let signed = [json!({"alg": "ES256"}), claims]
+        .map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string()))
+        .join(".");
     let key = PrivatePkcs8KeyDer::from_pem_slice(server.pem("sa.key").as_bytes()).unwrap();
     let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, key.secret_pkcs8_der()).unwrap();
     let signature = key.sign(&SystemRandom::new(), signed.as_bytes()).unwrap();

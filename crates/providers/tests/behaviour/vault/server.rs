@@ -44,7 +44,16 @@ impl Server {
             // Bundled cloud SDKs must not look for an instance metadata service.
             .envs([("AWS_EC2_METADATA_DISABLED", "true"), ("SNOWFLAKE_DISABLE_PLATFORM_DETECTION", "true")])
             .env("GCE_METADATA_HOST", &plain)
-            .args(["server", "-dev", "-dev-no-store-token", "-dev-root-token-id", ROOT_TOKEN, "-dev-listen-address", &plain, "-config"])
+            .args([
+                "server",
+                "-dev",
+                "-dev-no-store-token",
+                "-dev-root-token-id",
+                ROOT_TOKEN,
+                "-dev-listen-address",
+                &plain,
+                "-config",
+            ])
             .arg(pki.path("config.json"));
         let mut process = Process::start(crate::VAULT_PROGRAM, &mut command, directory.path());
         let url = format!("http://{plain}");
@@ -52,7 +61,8 @@ impl Server {
             let mounts = request(&url, "GET", "/v1/sys/mounts", &[("X-Vault-Token", ROOT_TOKEN)], "");
             mounts.is_some_and(|response| response.status == 200)
         });
-        let server = Self { url, tls_url: format!("https://{tls}"), pki, _process: process, _directory: directory };
+        let server =
+            Self { url, tls_url: format!("https://{tls}"), pki, _process: process, _directory: directory };
         let policy = json!({"path": {
             "*": {"capabilities": ["create", "read", "update", "delete", "list"]},
             "login/forbidden": {"capabilities": ["deny"]},
@@ -66,8 +76,13 @@ impl Server {
     /// Calls the API as root. The error is the response body.
     pub(crate) fn call(&self, method: &str, path: &str, body: &Json) -> Result<Json, String> {
         let headers = [("X-Vault-Token", ROOT_TOKEN)];
-        let response = request(&self.url, method, &format!("/v1/{path}"), &headers, &body.to_string()).unwrap();
-        if response.status < 300 { Ok(serde_json::from_str(&response.body).unwrap_or_default()) } else { Err(response.body) }
+        let response =
+            request(&self.url, method, &format!("/v1/{path}"), &headers, &body.to_string()).unwrap();
+        if response.status < 300 {
+            Ok(serde_json::from_str(&response.body).unwrap_or_default())
+        } else {
+            Err(response.body)
+        }
     }
 
     pub(crate) fn put(&self, path: &str, body: Json) -> Json {
@@ -80,7 +95,10 @@ impl Server {
     }
 
     pub(crate) fn mount(&self, path: &str, version: u8) {
-        self.put(&format!("sys/mounts/{path}"), json!({"type": "kv", "options": {"version": version.to_string()}}));
+        self.put(
+            &format!("sys/mounts/{path}"),
+            json!({"type": "kv", "options": {"version": version.to_string()}}),
+        );
         if version == 2 {
             until("the KV engine", || self.call("GET", &format!("{path}/config"), &json!({})).ok());
         }

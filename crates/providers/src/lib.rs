@@ -12,7 +12,7 @@ pub mod generators;
 mod go_json;
 pub mod https;
 pub mod json;
-mod property;
+pub mod property;
 pub mod references;
 pub mod registry;
 mod sjson;

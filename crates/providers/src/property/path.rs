@@ -1,0 +1,118 @@
+//! Splits the first step off a path. Its meaning depends on whether it meets an object or an array.
+
+use super::modifiers;
+use super::scan::enclosed_length;
+
+/// The part of a path after its first step.
+#[derive(Clone, Copy)]
+pub(super) enum Rest<'p> {
+    End,
+    /// Continues inside the selected value, or inside each of them.
+    Dot(&'p str),
+    /// Starts again on the whole result.
+    Pipe(&'p str),
+}
+
+impl<'p> Rest<'p> {
+    /// `text` starts with the separator. A dot before a modifier or a multipath acts as a pipe.
+    pub(super) fn new(text: &'p str) -> Self {
+        match Self::literal(text) {
+            Self::Dot(path) if path.starts_with(['[', '{']) || modifiers::find(path).is_some() => {
+                Self::Pipe(path)
+            }
+            rest => rest,
+        }
+    }
+
+    pub(super) fn literal(text: &'p str) -> Self {
+        match text.split_at_checked(1) {
+            Some((".", path)) => Self::Dot(path),
+            Some(("|", path)) => Self::Pipe(path),
+            _ => Self::End,
+        }
+    }
+}
+
+/// Splits before the first separator.
+pub(super) fn step(path: &str) -> (&str, &str) {
+    path.split_at(path.find(['.', '|']).unwrap_or(path.len()))
+}
+
+/// The name of a member without its escapes, and whether it has a wildcard.
+pub(super) fn name(path: &str) -> (String, bool, Rest<'_>) {
+    let (mut name, mut wild) = (String::new(), false);
+    let mut characters = path.char_indices();
+    while let Some((at, character)) = characters.next() {
+        wild |= matches!(character, '*' | '?');
+        match character {
+            '.' | '|' => return (name, wild, Rest::new(&path[at..])),
+            '\\' => name.extend(characters.next().map(|(_, escaped)| escaped)),
+            _ => name.push(character),
+        }
+    }
+    (name, wild, Rest::End)
+}
+
+/// The bytes outside strings and escapes, with their offsets.
+pub(super) fn syntax(path: &str) -> impl Iterator<Item = (usize, u8)> {
+    let mut next = 0;
+    std::iter::from_fn(move || {
+        let (at, byte) = (next, *path.as_bytes().get(next)?);
+        next += match byte {
+            b'\\' => 2,
+            b'"' => enclosed_length(&path.as_bytes()[at..]),
+            _ => 1,
+        };
+        Some((at, byte))
+    })
+}
+
+/// The offset of the pipe that ends the part applied to each item.
+pub(super) fn pipe_offset(path: &str) -> Option<usize> {
+    let bytes = path.as_bytes();
+    if let [b'{', inner @ ..] = bytes {
+        return Some(1 + enclosed_length(inner)).filter(|end| bytes.get(*end) == Some(&b'|'));
+    }
+    let mut at = 0;
+    loop {
+        at += match bytes.get(at..)? {
+            [b'|', ..] => return Some(at),
+            [b'\\', ..] => 2,
+            [b'.', b'#', b'(' | b'[', ..] => 2 + enclosed_length(&bytes[at + 2..]),
+            [b'.', b'#', ..] => 3,
+            _ => 1,
+        };
+    }
+}
+
+/// The names and paths of `[a,b]` or `{"name":a,b}`, and the text after it.
+pub(super) fn selectors(path: &str) -> Option<(Vec<(&str, &str)>, &str)> {
+    let mut selectors = Vec::new();
+    let (mut depth, mut start, mut name, mut in_modifier) = (1, 1, None, false);
+    for (at, byte) in syntax(path).skip(1) {
+        match byte {
+            b'@' => in_modifier |= path[..at].ends_with(['.', '|']),
+            b':' if depth == 1 && !in_modifier && name.is_none() => {
+                (name, start) = (Some(&path[start..at]), at + 1)
+            }
+            b',' | b']' | b')' | b'}' if depth == 1 => {
+                selectors.push((name.take().unwrap_or_default(), &path[start..at]));
+                (start, in_modifier) = (at + 1, false);
+                if byte != b',' {
+                    return Some((selectors, &path[start..]));
+                }
+            }
+            b'[' | b'(' | b'{' => depth += 1,
+            b']' | b')' | b'}' => depth -= 1,
+            _ => {}
+        }
+    }
+    None
+}
+
+/// The key of an unnamed member of a multipath: the last step, if it is a plain name.
+pub(super) fn implied_key(path: &str) -> &str {
+    let separator = path.rmatch_indices(['.', '|']).find(|(at, _)| !path[..*at].ends_with('\\'));
+    let last = separator.map_or(path, |(at, _)| &path[at + 1..]);
+    if last.contains(|c| c < ' ' || "[]{}()#|!".contains(c)) { "_" } else { last }
+}

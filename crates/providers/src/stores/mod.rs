@@ -8,8 +8,6 @@ pub mod bitwarden;
 pub(crate) mod cloud;
 #[cfg(feature = "doppler")]
 pub mod doppler;
-#[cfg(feature = "gcpsm")]
-pub mod gcpsm;
 #[cfg(feature = "github")]
 pub mod github;
 #[cfg(feature = "onepassword")]

@@ -1,5 +1,6 @@
 //! Looks for a secret in every form that a program may print it in.
 
+use std::io::BufRead as _;
 use std::path::Path;
 
 use base64::Engine as _;
@@ -119,14 +120,14 @@ pub fn on_tmpfs(path: &Path) -> bool {
 
 /// Where `part` begins in `bytes`.
 pub fn position(bytes: &[u8], part: &[u8]) -> Option<usize> {
-    let first = *part.first()?;
-    let mut at = 0;
-    while let Some(next) = bytes.get(at..)?.iter().position(|byte| *byte == first) {
-        at += next;
-        if bytes[at..].starts_with(part) {
+    let (first, tail) = part.split_first()?;
+    let mut rest = bytes;
+    // `skip_until` calls the standard library's optimized search, even in a debug build.
+    while 0 < rest.skip_until(*first).ok()? {
+        let at = bytes.len() - rest.len() - 1;
+        if bytes[at] == *first && rest.starts_with(tail) {
             return Some(at);
         }
-        at += 1;
     }
     None
 }

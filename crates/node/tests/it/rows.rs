@@ -7,7 +7,7 @@ use coffer_node::report::{ConsumerKind, ConsumerState};
 use coffer_node::volume::tmpfs::Place;
 
 use crate::api::Fault;
-use crate::world::World;
+use crate::world::{World, in_order};
 
 pub(crate) fn with_volume(secret: &str) -> Value {
     json!({
@@ -156,63 +156,73 @@ async fn s15_a_sub_path_swapped_for_a_link_100_000_times_leads_to_nothing_outsid
 
 /// The first answer is waited for without a word, then the pod says which request is slow, and only at the
 /// mount's own deadline it counts as failed. The answer moves the pod by itself.
-#[tokio::test]
-async fn n7_a_slow_first_answer_is_waited_for_quietly_and_named() {
-    let world = World::new();
-    world.secret("db", &[("password", "one")]);
-    world.pod("web", with_volume("db"));
-    world.pod("other", json!({"containers": [{"name": "c"}]}));
-    world.api.fail("/namespaces/ns/secrets", Fault::Hang);
-    let node = world.start();
-    world.until("another pod is served", || !world.message("other").is_empty()).await;
-    world.until("the request", || !world.api.requests("GET /api/v1/namespaces/ns/secrets").is_empty()).await;
-    world.pass(8).await;
-    assert_eq!((world.message("web").as_str(), world.events().as_slice()), ("", &[][..]));
+#[test]
+fn n7_a_slow_first_answer_is_waited_for_quietly_and_named() {
+    in_order(async {
+        let world = World::new();
+        world.secret("db", &[("password", "one")]);
+        world.pod("web", with_volume("db"));
+        world.pod("other", json!({"containers": [{"name": "c"}]}));
+        world.api.fail("/namespaces/ns/secrets", Fault::Hang);
+        let node = world.start();
+        world.until("another pod is served", || !world.message("other").is_empty()).await;
+        world
+            .until("the request", || !world.api.requests("GET /api/v1/namespaces/ns/secrets").is_empty())
+            .await;
+        world.pass(8).await;
+        assert_eq!((world.message("web").as_str(), world.events().as_slice()), ("", &[][..]));
 
-    world.pass(4).await;
-    let slow = "failed to sync secret cache: timed out waiting for the condition: GET /api/v1/namespaces/ns/secrets?fieldSelector=metadata.name=db has had no successful response since 2026-01-02T03:04:05Z";
-    world.until("the slow request is named", || world.message("web").contains(slow)).await;
-    let writes = world.api.requests("PATCH /api/v1/namespaces/ns/pods/web/status").len();
-    world.pass(100).await;
-    assert_eq!(world.events(), Vec::<String>::new());
-    // The text stays the same: it is not written over and over.
-    assert_eq!(world.api.requests("PATCH /api/v1/namespaces/ns/pods/web/status").len(), writes);
+        world.pass(4).await;
+        let slow = "failed to sync secret cache: timed out waiting for the condition: GET /api/v1/namespaces/ns/secrets?fieldSelector=metadata.name=db has had no successful response since 2026-01-02T03:04:05Z";
+        world.until("the slow request is named", || world.message("web").contains(slow)).await;
+        let writes = world.api.requests("PATCH /api/v1/namespaces/ns/pods/web/status").len();
+        world.pass(100).await;
+        assert_eq!(world.events(), Vec::<String>::new());
+        // The text stays the same: it is not written over and over.
+        assert_eq!(world.api.requests("PATCH /api/v1/namespaces/ns/pods/web/status").len(), writes);
 
-    world.pass(20).await;
-    let failed = format!("FailedMount: MountVolume.SetUp failed for volume \"v\" : {slow}");
-    world.until("the event", || world.events() == [failed.clone()]).await;
-    assert_eq!(world.file("web", "v", "password"), None);
-    node.kill().await;
+        world.pass(20).await;
+        let failed = format!("FailedMount: MountVolume.SetUp failed for volume \"v\" : {slow}");
+        world.until("the event", || world.events() == [failed.clone()]).await;
+        assert_eq!(world.file("web", "v", "password"), None);
+        node.kill().await;
 
-    // The server answers again: no time has to pass.
-    world.api.heal();
-    let node = world.start();
-    world.until("the file", || world.file("web", "v", "password").as_deref() == Some("one")).await;
-    world.until("the condition", || !world.message("web").contains("has had no successful response")).await;
-    node.end().await;
+        // The server answers again: no time has to pass.
+        world.api.heal();
+        let node = world.start();
+        world.until("the file", || world.file("web", "v", "password").as_deref() == Some("one")).await;
+        world
+            .until("the condition", || !world.message("web").contains("has had no successful response"))
+            .await;
+        node.end().await;
+    });
 }
 
 /// A refusal is named in the server's words; the wait goes on, and the first good answer ends it.
-#[tokio::test]
-async fn n7_a_refused_first_request_is_told_in_the_servers_words() {
-    let world = World::new();
-    world.secret("db", &[("password", "one")]);
-    world.pod("web", with_volume("db"));
-    world.api.fail("/namespaces/ns/secrets", Fault::Refuse(403));
-    let node = world.start();
-    world.until("the request", || !world.api.requests("GET /api/v1/namespaces/ns/secrets").is_empty()).await;
-    world.settle().await;
-    world.pass(11).await;
-    world
-        .until("the refusal is told", || {
-            world
-                .message("web")
-                .contains("has had no successful response since 2026-01-02T03:04:05Z: refused by the test")
-        })
-        .await;
-    world.api.heal();
-    world.until("the file", || world.file("web", "v", "password").as_deref() == Some("one")).await;
-    node.end().await;
+#[test]
+fn n7_a_refused_first_request_is_told_in_the_servers_words() {
+    in_order(async {
+        let world = World::new();
+        world.secret("db", &[("password", "one")]);
+        world.pod("web", with_volume("db"));
+        world.api.fail("/namespaces/ns/secrets", Fault::Refuse(403));
+        let node = world.start();
+        world
+            .until("the request", || !world.api.requests("GET /api/v1/namespaces/ns/secrets").is_empty())
+            .await;
+        world.settle().await;
+        world.pass(11).await;
+        world
+            .until("the refusal is told", || {
+                world.message("web").contains(
+                    "has had no successful response since 2026-01-02T03:04:05Z: refused by the test",
+                )
+            })
+            .await;
+        world.api.heal();
+        world.until("the file", || world.file("web", "v", "password").as_deref() == Some("one")).await;
+        node.end().await;
+    });
 }
 
 /// The Secret is deleted while the node is down; the pod ends all the same, and its volume goes.
@@ -269,84 +279,93 @@ async fn n13_a_pod_ends_while_secrets_cannot_be_read() {
 }
 
 /// Whatever of the desired state is missing after a restart, volumes stay until all of it is known.
-#[tokio::test]
-async fn n25_nothing_is_unmounted_on_an_incomplete_desired_state() {
-    let pods = "GET /api/v1/pods";
-    let faults: [&[(&str, Fault)]; 6] = [
-        &[("", Fault::Break)],
-        &[("/api/v1/nodes", Fault::Break)],
-        &[("/api/v1/nodes", Fault::Refuse(500))],
-        &[(pods, Fault::Refuse(500))],
-        &[(pods, Fault::Hang)],
-        // The first page comes, the second does not.
-        &[("continue=1", Fault::Refuse(500))],
-    ];
-    for faults in faults {
-        let world = World::new();
-        world.secret("db", &[("password", "one")]);
-        for pod in ["a", "b", "gone"] {
-            world.pod(pod, with_volume("db"));
-        }
-        let node = world.start();
-        for pod in ["a", "b", "gone"] {
-            world.until("the file", || world.file(pod, "v", "password").is_some()).await;
-            world.until("the checkpoint", || world.pod_directory(pod).join("secrets.json").exists()).await;
-        }
-        node.kill().await;
-        // It went for good while the node was down.
-        world.api.remove("pods", "ns", "gone");
-        world.api.page(1);
-        for (text, fault) in faults {
-            world.api.fail(text, *fault);
-        }
-        let before = world.api.requests("").len();
-        let node = world.start();
-        world.until("the node asks", || world.api.requests("").len() > before).await;
-        world.settle().await;
-        world.pass(30).await;
-        for pod in ["a", "b", "gone"] {
-            assert_eq!(world.file(pod, "v", "password").as_deref(), Some("one"), "{faults:?}: {pod}");
-        }
-        world.api.heal();
-        world.pass(10).await;
-        if faults[0].1 == Fault::Hang {
-            // A request without an answer is given up by the connection, which this server has none of.
+#[test]
+fn n25_nothing_is_unmounted_on_an_incomplete_desired_state() {
+    in_order(async {
+        let pods = "GET /api/v1/pods";
+        let faults: [&[(&str, Fault)]; 6] = [
+            &[("", Fault::Break)],
+            &[("/api/v1/nodes", Fault::Break)],
+            &[("/api/v1/nodes", Fault::Refuse(500))],
+            &[(pods, Fault::Refuse(500))],
+            &[(pods, Fault::Hang)],
+            // The first page comes, the second does not.
+            &[("continue=1", Fault::Refuse(500))],
+        ];
+        for faults in faults {
+            let world = World::new();
+            world.secret("db", &[("password", "one")]);
+            for pod in ["a", "b", "gone"] {
+                world.pod(pod, with_volume("db"));
+            }
+            let node = world.start();
+            for pod in ["a", "b", "gone"] {
+                world.until("the file", || world.file(pod, "v", "password").is_some()).await;
+                world
+                    .until("the checkpoint", || world.pod_directory(pod).join("secrets.json").exists())
+                    .await;
+            }
             node.kill().await;
-            continue;
+            // It went for good while the node was down.
+            world.api.remove("pods", "ns", "gone");
+            world.api.page(1);
+            for (text, fault) in faults {
+                world.api.fail(text, *fault);
+            }
+            let before = world.api.requests("").len();
+            let node = world.start();
+            world.until("the node asks", || world.api.requests("").len() > before).await;
+            world.settle().await;
+            world.pass(30).await;
+            for pod in ["a", "b", "gone"] {
+                assert_eq!(world.file(pod, "v", "password").as_deref(), Some("one"), "{faults:?}: {pod}");
+            }
+            world.api.heal();
+            world.pass(10).await;
+            if faults[0].1 == Fault::Hang {
+                // A request without an answer is given up by the connection, which this server has none of.
+                node.kill().await;
+                continue;
+            }
+            world.until("what is gone for sure is removed", || !world.pod_directory("gone").exists()).await;
+            for pod in ["a", "b"] {
+                assert_eq!(world.file(pod, "v", "password").as_deref(), Some("one"), "{faults:?}: {pod}");
+            }
+            node.end().await;
         }
-        world.until("what is gone for sure is removed", || !world.pod_directory("gone").exists()).await;
-        for pod in ["a", "b"] {
-            assert_eq!(world.file(pod, "v", "password").as_deref(), Some("one"), "{faults:?}: {pod}");
-        }
-        node.end().await;
-    }
+    });
 }
 
 /// What the volumes hold is known again after a restart, before any Secret is.
-#[tokio::test]
-async fn n25_the_checkpoint_tells_what_is_held() {
-    let world = World::new();
-    world.secret("db", &[("password", "one")]);
-    world.pod("web", with_volume("db"));
-    let node = world.start();
-    world
-        .until("the report", || only(&world, "web").is_some_and(|(state, _)| state == ConsumerState::Current))
-        .await;
-    let held = version(&world, "db");
-    node.kill().await;
-    let checkpoint = std::fs::read_to_string(world.pod_directory("web").join("secrets.json")).expect("there");
-    let expected = json!({"namespace": "ns", "pod": "web", "volumes": {"v": {"db": held}}});
-    assert_eq!(serde_json::from_str::<Value>(&checkpoint).expect("JSON"), expected);
+#[test]
+fn n25_the_checkpoint_tells_what_is_held() {
+    in_order(async {
+        let world = World::new();
+        world.secret("db", &[("password", "one")]);
+        world.pod("web", with_volume("db"));
+        let node = world.start();
+        world
+            .until("the report", || {
+                only(&world, "web").is_some_and(|(state, _)| state == ConsumerState::Current)
+            })
+            .await;
+        let held = version(&world, "db");
+        node.kill().await;
+        let checkpoint =
+            std::fs::read_to_string(world.pod_directory("web").join("secrets.json")).expect("there");
+        let expected = json!({"namespace": "ns", "pod": "web", "volumes": {"v": {"db": held}}});
+        assert_eq!(serde_json::from_str::<Value>(&checkpoint).expect("JSON"), expected);
 
-    world.secret("db", &[("password", "two")]);
-    world.api.fail("/namespaces/ns/secrets", Fault::Hang);
-    let node = world.start();
-    world.until("the request", || world.api.requests("/namespaces/ns/secrets?").len() > 1).await;
-    world.settle().await;
-    world.pass(12).await;
-    world.until("the report", || only(&world, "web") == Some((ConsumerState::Stale, held.clone()))).await;
-    assert_eq!(world.file("web", "v", "password").as_deref(), Some("one"));
-    node.kill().await;
+        world.secret("db", &[("password", "two")]);
+        world.api.fail("/namespaces/ns/secrets", Fault::Hang);
+        let node = world.start();
+        world.until("the request", || world.api.requests("/namespaces/ns/secrets?").len() > 1).await;
+        world.settle().await;
+        world.pass(12).await;
+        world.until("the report", || only(&world, "web") == Some((ConsumerState::Stale, held.clone()))).await;
+        assert_eq!(world.file("web", "v", "password").as_deref(), Some("one"));
+        node.kill().await;
+    });
 }
 
 /// A node that has nothing to keep says at once why it cannot start; one that has does so only when the
@@ -370,82 +389,91 @@ async fn n25_a_refused_node_leaves_volumes_as_they_are() {
 
 /// The projected volume that admission gives every pod, with the modes of the kubelet's table; the token is
 /// replaced in time.
-#[tokio::test]
-async fn n19_a_projected_token_has_the_tables_mode_and_is_replaced_in_time() {
-    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
-    let world = World::new();
-    let map = json!({"metadata": {"namespace": "ns", "name": "kube-root-ca.crt", "uid": "u"}, "data": {"ca.crt": "PEM"}});
-    world.api.put("configmaps", map);
-    let spec = |context: Value| {
-        json!({
-            "securityContext": context,
-            "containers": [{"name": "c", "volumeMounts": [{"name": "v", "mountPath": "/v"}]}],
-            "volumes": [{"name": "v", "projected": {"defaultMode": 420, "sources": [
-                {"serviceAccountToken": {"path": "token", "expirationSeconds": 3600}},
-                {"configMap": {"name": "kube-root-ca.crt"}},
-                {"downwardAPI": {"items": [{"path": "namespace", "fieldRef": {"fieldPath": "metadata.namespace"}}]}},
-            ]}}],
-        })
-    };
-    // Who runs the tests may give files only to itself and its group, unless it is root.
-    let probe = tempfile::tempdir().expect("a directory");
-    let me = std::fs::metadata(probe.path()).expect("there");
-    let (user, group) = if me.uid() == 0 { (1000, 2000) } else { (me.uid(), me.gid()) };
-    let rows = [
-        ("nothing", json!({}), 0o644, me.uid(), me.gid()),
-        ("user", json!({"runAsUser": user}), 0o600, user, me.gid()),
-        ("group", json!({"fsGroup": group}), 0o640, me.uid(), group),
-        ("both", json!({"runAsUser": user, "fsGroup": group}), 0o640, user, group),
-    ];
-    for (pod, context, ..) in &rows {
-        world.pod(pod, spec(context.clone()));
-    }
-    let node = world.start();
-    for (pod, _, mode, owner, group) in &rows {
-        let file = world.pod_directory(pod).join("volumes/kubernetes.io~projected/v/token");
-        world.until("the token", || file.exists()).await;
-        let metadata = std::fs::metadata(&file).expect("there");
-        let found = (metadata.permissions().mode() & 0o7777, metadata.uid(), metadata.gid());
-        assert_eq!(found, (*mode, *owner, *group), "{pod}");
-        assert!(std::fs::read_to_string(&file).expect("text").ends_with("-of-default"));
-        let read = |name: &str| std::fs::read_to_string(file.with_file_name(name)).expect("text");
-        assert_eq!((read("ca.crt"), read("namespace")), ("PEM".to_owned(), "ns".to_owned()));
-    }
-    let asked =
-        |world: &World| world.api.requests("POST /api/v1/namespaces/ns/serviceaccounts/default/token").len();
-    assert_eq!(asked(&world), rows.len());
-    // Four fifths of an hour: not before.
-    world.clock.advance(std::time::Duration::from_secs(2800));
-    world.settle().await;
-    assert_eq!(asked(&world), rows.len());
-    world.clock.advance(std::time::Duration::from_secs(90));
-    world.until("new tokens", || asked(&world) == 2 * rows.len()).await;
-    node.end().await;
+#[test]
+fn n19_a_projected_token_has_the_tables_mode_and_is_replaced_in_time() {
+    in_order(async {
+        use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+        let world = World::new();
+        let map = json!({"metadata": {"namespace": "ns", "name": "kube-root-ca.crt", "uid": "u"}, "data": {"ca.crt": "PEM"}});
+        world.api.put("configmaps", map);
+        let spec = |context: Value| {
+            json!({
+                "securityContext": context,
+                "containers": [{"name": "c", "volumeMounts": [{"name": "v", "mountPath": "/v"}]}],
+                "volumes": [{"name": "v", "projected": {"defaultMode": 420, "sources": [
+                    {"serviceAccountToken": {"path": "token", "expirationSeconds": 3600}},
+                    {"configMap": {"name": "kube-root-ca.crt"}},
+                    {"downwardAPI": {"items": [{"path": "namespace", "fieldRef": {"fieldPath": "metadata.namespace"}}]}},
+                ]}}],
+            })
+        };
+        // Who runs the tests may give files only to itself and its group, unless it is root.
+        let probe = tempfile::tempdir().expect("a directory");
+        let me = std::fs::metadata(probe.path()).expect("there");
+        let (user, group) = if me.uid() == 0 { (1000, 2000) } else { (me.uid(), me.gid()) };
+        let rows = [
+            ("nothing", json!({}), 0o644, me.uid(), me.gid()),
+            ("user", json!({"runAsUser": user}), 0o600, user, me.gid()),
+            ("group", json!({"fsGroup": group}), 0o640, me.uid(), group),
+            ("both", json!({"runAsUser": user, "fsGroup": group}), 0o640, user, group),
+        ];
+        for (pod, context, ..) in &rows {
+            world.pod(pod, spec(context.clone()));
+        }
+        let node = world.start();
+        for (pod, _, mode, owner, group) in &rows {
+            let file = world.pod_directory(pod).join("volumes/kubernetes.io~projected/v/token");
+            world.until("the token", || file.exists()).await;
+            let metadata = std::fs::metadata(&file).expect("there");
+            let found = (metadata.permissions().mode() & 0o7777, metadata.uid(), metadata.gid());
+            assert_eq!(found, (*mode, *owner, *group), "{pod}");
+            assert!(std::fs::read_to_string(&file).expect("text").ends_with("-of-default"));
+            let read = |name: &str| std::fs::read_to_string(file.with_file_name(name)).expect("text");
+            assert_eq!((read("ca.crt"), read("namespace")), ("PEM".to_owned(), "ns".to_owned()));
+        }
+        let asked = |world: &World| {
+            world.api.requests("POST /api/v1/namespaces/ns/serviceaccounts/default/token").len()
+        };
+        assert_eq!(asked(&world), rows.len());
+        // Four fifths of an hour: not before.
+        world.clock.advance(std::time::Duration::from_secs(2800));
+        world.settle().await;
+        assert_eq!(asked(&world), rows.len());
+        world.clock.advance(std::time::Duration::from_secs(90));
+        world.until("new tokens", || asked(&world) == 2 * rows.len()).await;
+        node.end().await;
+    });
 }
 
 /// Readers that were on their way to the old version have two seconds, and it does not stay for longer.
-#[tokio::test]
-async fn n17_an_old_version_of_a_volume_stays_for_two_seconds() {
-    let world = World::new();
-    world.secret("db", &[("password", "one")]);
-    world.pod("web", with_volume("db"));
-    let node = world.start();
-    world.until("the file", || world.file("web", "v", "password").as_deref() == Some("one")).await;
-    let volume = world.pod_directory("web").join("volumes/kubernetes.io~secret/v");
-    let versions = || {
-        let names = std::fs::read_dir(&volume).expect("there").map(|entry| entry.expect("there").file_name());
-        names.filter(|name| name.to_string_lossy().starts_with("..") && name != "..data").count()
-    };
-    let old = volume.join(std::fs::read_link(volume.join("..data")).expect("there"));
-    world.secret("db", &[("password", "two")]);
-    world.until("the new file", || world.file("web", "v", "password").as_deref() == Some("two")).await;
-    world.settle().await;
-    world.clock.advance(std::time::Duration::from_millis(1999));
-    world.settle().await;
-    assert_eq!((versions(), std::fs::read_to_string(old.join("password")).ok().as_deref()), (2, Some("one")));
-    world.clock.advance(std::time::Duration::from_millis(1));
-    world.until("the old version goes", || versions() == 1 && !old.exists()).await;
-    node.end().await;
+#[test]
+fn n17_an_old_version_of_a_volume_stays_for_two_seconds() {
+    in_order(async {
+        let world = World::new();
+        world.secret("db", &[("password", "one")]);
+        world.pod("web", with_volume("db"));
+        let node = world.start();
+        world.until("the file", || world.file("web", "v", "password").as_deref() == Some("one")).await;
+        let volume = world.pod_directory("web").join("volumes/kubernetes.io~secret/v");
+        let versions = || {
+            let names =
+                std::fs::read_dir(&volume).expect("there").map(|entry| entry.expect("there").file_name());
+            names.filter(|name| name.to_string_lossy().starts_with("..") && name != "..data").count()
+        };
+        let old = volume.join(std::fs::read_link(volume.join("..data")).expect("there"));
+        world.secret("db", &[("password", "two")]);
+        world.until("the new file", || world.file("web", "v", "password").as_deref() == Some("two")).await;
+        world.settle().await;
+        world.clock.advance(std::time::Duration::from_millis(1999));
+        world.settle().await;
+        assert_eq!(
+            (versions(), std::fs::read_to_string(old.join("password")).ok().as_deref()),
+            (2, Some("one"))
+        );
+        world.clock.advance(std::time::Duration::from_millis(1));
+        world.until("the old version goes", || versions() == 1 && !old.exists()).await;
+        node.end().await;
+    });
 }
 
 /// The volumes of one pod that want a token for the same audience and time have the same one.
@@ -488,33 +516,35 @@ async fn n19_volumes_of_a_pod_share_the_token_of_an_audience_and_lifetime() {
 }
 
 /// A node that was lost sight of says again that it is ready, and what its pods hold.
-#[tokio::test]
-async fn a_node_that_is_heard_again_takes_back_what_the_server_said() {
-    let world = World::new();
-    world.secret("db", &[("password", "one")]);
-    world.pod("web", with_volume("db"));
-    let node = world.start();
-    world.until("the report", || !world.message("web").is_empty()).await;
-    let said = world.message("web");
-    let ready = |world: &World| {
-        let node = world.api.get("nodes", "", crate::world::NODE).unwrap_or_default();
-        node["status"]["conditions"][0]["status"] == "True"
-    };
-    assert!(ready(&world));
-    let mut lost = world.api.get("nodes", "", crate::world::NODE).expect("a node");
-    lost["status"]["conditions"][0]["status"] = json!("Unknown");
-    world.api.put("nodes", lost);
-    let mut pod = world.api.get("pods", "ns", "web").expect("a pod");
-    let unknown =
-        json!([{"type": coffer_node::report::CONDITION, "status": "Unknown", "message": "stopped"}]);
-    pod["status"]["conditions"] = unknown;
-    world.api.put("pods", pod);
-    world.until("the pod is told anew", || world.message("web") == said).await;
-    world.pass(11).await;
-    world.until("the node is ready", || ready(&world)).await;
-    // Somebody removed it.
-    world.api.remove("nodes", "", crate::world::NODE);
-    world.pass(11).await;
-    world.until("the node is registered", || ready(&world)).await;
-    node.end().await;
+#[test]
+fn a_node_that_is_heard_again_takes_back_what_the_server_said() {
+    in_order(async {
+        let world = World::new();
+        world.secret("db", &[("password", "one")]);
+        world.pod("web", with_volume("db"));
+        let node = world.start();
+        world.until("the report", || !world.message("web").is_empty()).await;
+        let said = world.message("web");
+        let ready = |world: &World| {
+            let node = world.api.get("nodes", "", crate::world::NODE).unwrap_or_default();
+            node["status"]["conditions"][0]["status"] == "True"
+        };
+        assert!(ready(&world));
+        let mut lost = world.api.get("nodes", "", crate::world::NODE).expect("a node");
+        lost["status"]["conditions"][0]["status"] = json!("Unknown");
+        world.api.put("nodes", lost);
+        let mut pod = world.api.get("pods", "ns", "web").expect("a pod");
+        let unknown =
+            json!([{"type": coffer_node::report::CONDITION, "status": "Unknown", "message": "stopped"}]);
+        pod["status"]["conditions"] = unknown;
+        world.api.put("pods", pod);
+        world.until("the pod is told anew", || world.message("web") == said).await;
+        world.pass(11).await;
+        world.until("the node is ready", || ready(&world)).await;
+        // Somebody removed it.
+        world.api.remove("nodes", "", crate::world::NODE);
+        world.pass(11).await;
+        world.until("the node is registered", || ready(&world)).await;
+        node.end().await;
+    });
 }

@@ -6,7 +6,7 @@ use coffer_node::volume::tmpfs::Place;
 use serde_json::{Value, json};
 
 use crate::rows::with_volume;
-use crate::world::World;
+use crate::world::{World, in_order};
 
 /// The status differs in the place of the volumes only.
 #[tokio::test]
@@ -69,49 +69,60 @@ async fn the_status_says_where_the_volumes_are_and_that_nothing_runs() {
 }
 
 /// Told once, as events of the pod, also when the pod changes later; and the file is as it was asked for.
-#[tokio::test]
-async fn n5_n21_surprising_modes_and_writable_mounts_are_told_as_events() {
-    use std::os::unix::fs::PermissionsExt as _;
-    let world = World::new();
-    world.secret("db", &[("password", "one")]);
-    let mut pod = with_volume("db");
-    pod["volumes"][0]["secret"]["defaultMode"] = json!(440);
-    pod["containers"][0]["volumeMounts"][0]["readOnly"] = json!(false);
-    world.pod("web", pod);
-    world.pod("plain", with_volume("db"));
-    let node = world.start();
-    for pod in ["web", "plain"] {
-        world.until("the report", || !world.consumers(pod).is_empty()).await;
-    }
-    let mut changed = world.api.get("pods", "ns", "web").expect("a pod");
-    changed["metadata"]["labels"] = json!({"a": "b"});
-    changed["spec"]["containers"][0]["image"] = json!("another");
-    world.api.put("pods", changed);
-    world.settle().await;
-    let mut told = world.events();
-    told.sort();
-    assert_eq!(
-        told,
-        [
-            "SecretVolumeIsReadOnly: container \"c\" requests a writable volume \"v\": Secret volumes are read-only",
-            "SuspiciousFileMode: volume \"v\": mode 440 is decimal and means octal 670; write 0440 in YAML or 288 in JSON if octal 440 is meant",
-        ]
-    );
-    for event in world.api.all("events") {
-        let about = &event["regarding"];
+#[test]
+fn n5_n21_surprising_modes_and_writable_mounts_are_told_as_events() {
+    in_order(async {
+        use std::os::unix::fs::PermissionsExt as _;
+        let world = World::new();
+        world.secret("db", &[("password", "one")]);
+        let mut pod = with_volume("db");
+        pod["volumes"][0]["secret"]["defaultMode"] = json!(440);
+        pod["containers"][0]["volumeMounts"][0]["readOnly"] = json!(false);
+        world.pod("web", pod);
+        world.pod("plain", with_volume("db"));
+        let node = world.start();
+        for pod in ["web", "plain"] {
+            world.until("the report", || !world.consumers(pod).is_empty()).await;
+        }
+        let mut changed = world.api.get("pods", "ns", "web").expect("a pod");
+        changed["metadata"]["labels"] = json!({"a": "b"});
+        changed["spec"]["containers"][0]["image"] = json!("another");
+        world.api.put("pods", changed);
+        world.settle().await;
+        let mut told = world.events();
+        told.sort();
         assert_eq!(
-            (&event["type"], &event["reportingController"], &about["kind"], &about["name"], &about["uid"]),
-            (&json!("Warning"), &json!("coffer-node"), &json!("Pod"), &json!("web"), &json!("web-uid")),
-            "{event}"
+            told,
+            [
+                "SecretVolumeIsReadOnly: container \"c\" requests a writable volume \"v\": Secret volumes are read-only",
+                "SuspiciousFileMode: volume \"v\": mode 440 is decimal and means octal 670; write 0440 in YAML or 288 in JSON if octal 440 is meant",
+            ]
         );
-    }
-    let text = world.metrics.render();
-    for reason in ["SuspiciousFileMode", "SecretVolumeIsReadOnly"] {
-        assert!(text.contains(&format!("coffer_node_pod_warnings_total{{reason=\"{reason}\"}} 1")), "{text}");
-    }
-    let file = world.pod_directory("web").join("volumes/kubernetes.io~secret/v/password");
-    assert_eq!(std::fs::metadata(file).expect("there").permissions().mode() & 0o7777, 0o670);
-    node.end().await;
+        for event in world.api.all("events") {
+            let about = &event["regarding"];
+            assert_eq!(
+                (
+                    &event["type"],
+                    &event["reportingController"],
+                    &about["kind"],
+                    &about["name"],
+                    &about["uid"]
+                ),
+                (&json!("Warning"), &json!("coffer-node"), &json!("Pod"), &json!("web"), &json!("web-uid")),
+                "{event}"
+            );
+        }
+        let text = world.metrics.render();
+        for reason in ["SuspiciousFileMode", "SecretVolumeIsReadOnly"] {
+            assert!(
+                text.contains(&format!("coffer_node_pod_warnings_total{{reason=\"{reason}\"}} 1")),
+                "{text}"
+            );
+        }
+        let file = world.pod_directory("web").join("volumes/kubernetes.io~secret/v/password");
+        assert_eq!(std::fs::metadata(file).expect("there").permissions().mode() & 0o7777, 0o670);
+        node.end().await;
+    });
 }
 
 struct Lines(Arc<Mutex<Vec<u8>>>);

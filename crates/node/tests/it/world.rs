@@ -191,15 +191,29 @@ impl World {
 
     /// Lets the node do all that it does without time passing: a request of its own goes all the way.
     pub(crate) async fn settle(&self) {
-        tokio::time::sleep(Duration::from_millis(150)).await;
+        take_turns(100).await;
     }
 
     /// Lets time pass second by second.
     pub(crate) async fn pass(&self, seconds: u64) {
         for _ in 0..seconds {
             self.clock.advance(Duration::from_secs(1));
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            take_turns(10).await;
         }
+    }
+}
+
+/// Runs a test that uses [`World::settle`] or [`World::pass`], with one thread for tasks and one for files.
+pub(crate) fn in_order(test: impl Future<Output = ()>) {
+    let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).enable_all().build();
+    runtime.expect("a runtime").block_on(test);
+}
+
+/// Each turn runs the ready tasks, then queues behind their file operations, however long those take.
+async fn take_turns(turns: usize) {
+    for _ in 0..turns {
+        tokio::task::yield_now().await;
+        tokio::task::spawn_blocking(|| ()).await.expect("no panic");
     }
 }
 

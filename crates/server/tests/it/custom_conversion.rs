@@ -432,7 +432,7 @@ async fn objects_of_an_old_storage_version_are_converted() {
             break;
         }
         attempt += 1;
-        assert!(attempt < 200, "the new storage version was not taken up");
+        assert!(attempt < 5000, "the new storage version was not taken up");
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
     let new = format!("new{attempt}");

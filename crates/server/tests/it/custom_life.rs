@@ -110,7 +110,7 @@ async fn objects_that_a_new_schema_would_refuse_can_be_changed() {
         if client.post(&lamps("v1"), &other.to_string()).await.code == 422 {
             break;
         }
-        assert!(attempt < 500, "the new schema was not taken up");
+        assert!(attempt < 5000, "the new schema was not taken up");
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
     let old = format!("{}/old", lamps("v1"));

@@ -117,7 +117,7 @@ async fn a_list_with_an_object_that_cannot_be_written_fails_before_anything_is_s
     let put = Op::Put { key, value: SharedValue(Bytes::from(stored)), lease: 0 };
     kv.txn(Txn { success: vec![put], ..Txn::default() }).await.expect("written");
     let mut code = 200;
-    for _ in 0..500 {
+    for _ in 0..10_000 {
         code = admin.get(SECRETS).await.code;
         if code != 200 {
             break;

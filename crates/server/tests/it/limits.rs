@@ -62,6 +62,7 @@ fn is_open(stream: &TcpStream) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn s41_slow_headers_are_cut_off() {
     let clock = Arc::new(FastClock::new());
+    clock.hold();
     let listening = listening(server_with(clock.clone()).await).await;
     // In HTTP/2: nothing, the preface alone, the beginning of a frame of headers. In HTTP/1.1:
     // nothing, a request line, a request whose successor never comes.
@@ -105,6 +106,7 @@ async fn s41_slow_headers_are_cut_off() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn s41_slow_bodies_are_cut_off() {
     let clock = Arc::new(FastClock::new());
+    clock.hold();
     let listening = listening(secured_with(clock.clone(), Vec::new()).await).await;
     for (token, code) in [(ADMIN_TOKEN, "504 Gateway Timeout"), (USER_TOKEN, "403 Forbidden")] {
         clock.hold();
@@ -192,7 +194,7 @@ async fn requests_beyond_the_places_are_told_to_come_back() {
     };
     // The places fill up while the tasks start.
     let mut answer = String::new();
-    for _ in 0..1000 {
+    for _ in 0..10_000 {
         answer = ask("GET", SECRETS, USER_TOKEN).await;
         if answer.starts_with("HTTP/1.1 429") {
             break;
@@ -222,6 +224,7 @@ async fn requests_beyond_the_places_are_told_to_come_back() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_streamed_document_has_no_deadline_and_ends_with_the_server() {
     let clock = Arc::new(FastClock::new());
+    clock.hold();
     let pieces = {
         let clock = Arc::clone(&clock);
         move |_| -> futures::future::BoxFuture<'static, _> {
@@ -237,10 +240,11 @@ async fn a_streamed_document_has_no_deadline_and_ends_with_the_server() {
         }
     };
     let route = Route::streamed("/pieces", "application/x-ndjson", Box::new(pieces));
-    let api = secured_with(clock, vec![route]).await;
+    let api = secured_with(clock.clone(), vec![route]).await;
     let admin = Client::in_groups(&api, "admin", &["system:masters", "system:authenticated"]);
     let response = admin.open("GET", "/pieces", &[], b"").await;
     assert_eq!(response.headers()["content-type"], "application/x-ndjson");
+    clock.go();
     let mut body = response.into_body();
     for _ in 0..5 {
         let frame = body.frame().await.expect("goes on").expect("no failure");

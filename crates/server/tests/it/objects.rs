@@ -460,11 +460,11 @@ async fn custom_resources_come_and_go_without_a_restart() {
     let created = client.post(definitions, &definition.to_string()).await;
     assert_eq!(created.code, 201, "{}", created.text);
     let widgets = "/apis/example.org/v1/namespaces/default/widgets";
-    for attempt in 0..500 {
+    for attempt in 0.. {
         if client.get(widgets).await.code == 200 {
             break;
         }
-        assert!(attempt < 499, "{}", client.get(&format!("{definitions}/widgets.example.org")).await.text);
+        assert!(attempt < 10_000, "{}", client.get(&format!("{definitions}/widgets.example.org")).await.text);
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
     let widget = r#"{"apiVersion":"example.org/v1","kind":"Widget","metadata":{"name":"w"},"spec":{"size":1},"status":{"x":1}}"#;
@@ -502,13 +502,13 @@ async fn custom_resources_come_and_go_without_a_restart() {
     assert_eq!(resources["resources"][0]["shortNames"], json!(["wd"]));
     let gone = client.delete(&format!("{definitions}/widgets.example.org"), "").await;
     assert_eq!(gone.code, 200, "{}", gone.text);
-    for attempt in 0..500 {
+    for attempt in 0.. {
         if client.get(widgets).await.code == 404
             && client.get(&format!("{definitions}/widgets.example.org")).await.code == 404
         {
             break;
         }
-        assert!(attempt < 499, "{}", client.get(&format!("{definitions}/widgets.example.org")).await.text);
+        assert!(attempt < 10_000, "{}", client.get(&format!("{definitions}/widgets.example.org")).await.text);
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
 }

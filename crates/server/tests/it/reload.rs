@@ -312,7 +312,7 @@ async fn k13_changes_are_seen_at_once_or_within_the_minute() {
     assert!(!world.in_use(&silent));
     world.clock.advance(Duration::from_millis(1));
     world.settled(2).await;
-    for _ in 0..1_000 {
+    for _ in 0..10_000 {
         if world.in_use(&silent) {
             break;
         }

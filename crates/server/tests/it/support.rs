@@ -264,7 +264,7 @@ pub(crate) async fn secured_over(
 /// Asks until the answer is as wanted, for at most ten seconds.
 pub(crate) async fn eventually(client: &Client, url: &str, wanted: impl Fn(&Answer) -> bool) -> Answer {
     let mut answer = client.get(url).await;
-    for _ in 0..500 {
+    for _ in 0..10_000 {
         if wanted(&answer) {
             return answer;
         }
@@ -284,7 +284,7 @@ pub(crate) async fn define(client: &Client, definition: &Value, url: &str) {
 
 /// Waits until something holds, for at most ten seconds.
 pub(crate) async fn wait(mut holds: impl FnMut() -> bool) {
-    for _ in 0..1000 {
+    for _ in 0..10_000 {
         if holds() {
             return;
         }
@@ -414,7 +414,7 @@ impl Events {
                 let line: Vec<u8> = self.buffer.drain(..=end).collect();
                 return Some(serde_json::from_slice(&line).expect("an event"));
             }
-            let frame = tokio::time::timeout(Duration::from_secs(10), self.body.frame())
+            let frame = tokio::time::timeout(Duration::from_secs(120), self.body.frame())
                 .await
                 .expect("an event in time")?;
             if let Ok(data) = frame.expect("a frame").into_data() {

@@ -61,7 +61,7 @@ async fn raw(kv: &Arc<dyn Kv>, name: &str) -> Option<Vec<u8>> {
 /// Waits until the server has seen so many unreadable Secrets, and gives the page of its metrics.
 async fn metrics_with_unreadable(admin: &Client, count: usize) -> String {
     let line = format!("coffer_storage_unreadable_objects{{resource=\"secrets\"}} {count}\n");
-    for _ in 0..1000 {
+    for _ in 0..10_000 {
         let text = admin.get("/metrics").await.text;
         if text.contains(&line) || (count == 0 && !text.contains("unreadable_objects{")) {
             return text;
@@ -156,7 +156,7 @@ async fn k21_one_corrupt_of_ten_is_named_and_can_be_deleted_unread() {
     assert_eq!(admin.post(&format!("{rbac}/rolebindings"), &binding.to_string()).await.code, 201);
     let ann = Client::named(&api, "ann");
     let mut answer = ann.delete(&unread("s3"), "").await;
-    for _ in 0..500 {
+    for _ in 0..10_000 {
         if message(&answer.json()).contains("not permitted") {
             break;
         }

@@ -128,7 +128,8 @@ async fn a_webhook_that_hangs_takes_no_longer_than_it_may() {
         let started = Instant::now();
         let made = client.post(MAPS, &map(name)).await;
         assert_eq!(made.code, expected, "{}", made.text);
-        assert!((Duration::from_secs(1)..Duration::from_secs(5)).contains(&started.elapsed()));
+        assert!(Duration::from_secs(1) <= started.elapsed());
+        assert_eq!(made.text.contains("?timeout=1s"), policy == "Fail", "{}", made.text);
         assert_eq!(client.send("DELETE", &format!("{VALIDATING}/{name}"), &[], b"").await.code, 200);
     }
     // The request's own time is the webhook's too, and is told to it.

@@ -1,12 +1,12 @@
 //! A real etcd of one member, on free ports and in a directory of its own.
 
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coffer_runtime::clock::SystemClock;
+use coffer_sim::peers::{free_port, program};
 use coffer_store::etcd::{EtcdConfig, EtcdKv};
 use tempfile::TempDir;
 
@@ -25,17 +25,8 @@ pub(crate) struct Etcd {
 }
 
 fn binary() -> PathBuf {
-    let peers = std::env::var_os("COFFER_PEERS")
-        .expect("COFFER_PEERS must name the directory of the peers; `cargo xtask test` installs them");
     // Another version; `cargo xtask conformance etcd` names each in turn.
-    let name = std::env::var("COFFER_ETCD").unwrap_or_else(|_| "etcd".to_owned());
-    let binary = PathBuf::from(peers).join("bin").join(&name);
-    assert!(binary.is_file(), "{} is missing; `cargo xtask peers {name}` installs it", binary.display());
-    binary
-}
-
-pub(crate) fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").expect("a free port").local_addr().expect("bound").port()
+    program(&std::env::var("COFFER_ETCD").unwrap_or_else(|_| "etcd".to_owned()))
 }
 
 impl Etcd {

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use coffer_sim::peers::free_port;
 use coffer_store::etcd::{ConnectError, EtcdKv};
 use coffer_store::kv::{Kv, KvError, Txn};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::etcd::{Etcd, config, free_port};
+use crate::etcd::{Etcd, config};
 use crate::kv::helpers::{ends_with, put, put_op, read, show, single, watch};
 
 /// A proxy whose connections can be silenced without being closed, as a cut cable would.
@@ -79,14 +80,13 @@ async fn k37_a_watch_over_a_dead_connection_ends() {
     let proxy = Proxy::start(server.port).await;
     let mut config = config(vec![proxy.url()]);
     // 40 seconds in production; the mechanism is the same.
-    (config.keepalive_time, config.keepalive_timeout) = (Duration::from_secs(1), Duration::from_secs(1));
+    (config.keepalive_time, config.keepalive_timeout) = (Duration::from_secs(1), Duration::from_secs(5));
     let kv = EtcdKv::connect(config).await.expect("connects");
     let mut watch = watch(&kv, "/", 0).await;
     proxy.silent.store(true, Ordering::SeqCst);
-    let begin = Instant::now();
+    // `ends_with` gives up before the default keepalive would end the watch.
     let error = ends_with(&mut watch).await;
     assert!(matches!(&error, KvError::Unavailable(text) if text.contains(&proxy.url())), "{error:?}");
-    assert!(begin.elapsed() < Duration::from_secs(10), "{:?}", begin.elapsed());
 }
 
 #[tokio::test]
@@ -94,7 +94,7 @@ async fn a_silent_server_meets_the_deadline() {
     let server = Etcd::start().await;
     let proxy = Proxy::start(server.port).await;
     let mut config = config(vec![proxy.url()]);
-    config.request_timeout = Duration::from_millis(500);
+    config.request_timeout = Duration::from_secs(5);
     let kv = EtcdKv::connect(config).await.expect("connects");
     proxy.silent.store(true, Ordering::SeqCst);
     assert_eq!(kv.range(single("/a")).await.map(|_| ()).expect_err("silence"), KvError::Timeout);

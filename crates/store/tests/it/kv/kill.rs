@@ -34,11 +34,9 @@ async fn open(directory: &Path) -> Embedded {
     Embedded::open(directory, options).await.expect("opens")
 }
 
-/// Not a test of its own: what the test below starts and kills. Without its variable it has nothing to do.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn child() {
-    let Some(directory) = std::env::var_os(CHILD) else { return };
-    let kv = open(Path::new(&directory)).await;
+/// Writes until it is killed. The test runs itself again as this process.
+async fn child(directory: &Path) {
+    let kv = open(directory).await;
     let say = |line: String| {
         // Whole lines, so that the parent never reads a torn one unless it is the last.
         std::io::stdout().lock().write_all(line.as_bytes()).expect("the parent listens");
@@ -68,7 +66,12 @@ type Acknowledged = BTreeMap<(usize, usize), i64>;
 
 fn run_and_kill(directory: &Path, after: Duration) -> Acknowledged {
     let mut child = Command::new(std::env::current_exe().expect("this test"))
-        .args(["--exact", "kv::kill::child", "--nocapture", "--test-threads=1"])
+        .args([
+            "--exact",
+            "kv::kill::a_killed_process_loses_nothing_that_was_acknowledged",
+            "--nocapture",
+            "--test-threads=1",
+        ])
         .env(CHILD, directory)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -104,10 +107,17 @@ fn run_and_kill(directory: &Path, after: Duration) -> Acknowledged {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_process_loses_nothing_that_was_acknowledged() {
+    if let Some(directory) = std::env::var_os(CHILD) {
+        return child(Path::new(&directory)).await;
+    }
     let directory = tempfile::tempdir().expect("a directory");
     let random = SeededRandom::new(u64::from(std::process::id()));
     let (mut revision, mut total) = (1, 0);
-    for round in 0..rounds() {
+    // A slow machine needs more rounds for the same number of writes.
+    for round in 0..rounds() * 100 {
+        if rounds() <= round && rounds() as usize * 10 < total {
+            return;
+        }
         let after = Duration::from_micros(random.below(120_000));
         let acknowledged = run_and_kill(directory.path(), after);
         total += acknowledged.len();
@@ -144,5 +154,5 @@ async fn a_killed_process_loses_nothing_that_was_acknowledged() {
         let clean = Op::DeleteRange { start: bytes("/"), end: bytes("0") };
         revision = kv.txn(Txn { success: vec![clean], ..Txn::default() }).await.expect("cleaned").revision;
     }
-    assert!(rounds() as usize * 10 < total, "only {total} writes were acknowledged");
+    panic!("only {total} writes were acknowledged");
 }

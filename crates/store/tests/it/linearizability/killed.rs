@@ -23,6 +23,8 @@ const CHILD: &str = "COFFER_HISTORY_TEST_CHILD";
 
 /// Clients that are killed at once, at the end of a round.
 const ROUNDS: usize = 12;
+const MAX_ROUNDS: u64 = 1000;
+const MIN_CALLS: usize = 20 * ROUNDS;
 
 async fn open(directory: &Path) -> Arc<dyn Kv> {
     let options = EmbeddedOptions::new(Arc::new(SystemClock::new()));
@@ -33,12 +35,10 @@ fn load(seed: u64) -> Load {
     Load { prefix: "/h/".into(), clients: CLIENTS, seed, ..Load::default() }
 }
 
-/// Not a test of its own: what the test below starts and kills. Without its variable it has nothing to do.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// Runs clients until it is killed. The test runs itself again as this process.
 #[allow(clippy::print_stdout, reason = "it speaks to the test that started it")]
-async fn child() {
-    let Ok(text) = std::env::var(CHILD) else { return };
-    let (seed, from, directory): (u64, Revision, String) = serde_json::from_str(&text).expect("three parts");
+async fn child(text: &str) {
+    let (seed, from, directory): (u64, Revision, String) = serde_json::from_str(text).expect("three parts");
     let kv = open(Path::new(&directory)).await;
     // The test harness has begun a line.
     println!();
@@ -53,7 +53,12 @@ async fn child() {
 /// The lines of a child that was killed.
 fn run_and_kill(directory: &Path, seed: u64, from: Revision, after: Duration) -> Vec<String> {
     let mut child = Command::new(std::env::current_exe().expect("this test"))
-        .args(["--exact", "linearizability::killed::child", "--nocapture", "--test-threads=1"])
+        .args([
+            "--exact",
+            "linearizability::killed::embedded_process_killed_under_load",
+            "--nocapture",
+            "--test-threads=1",
+        ])
         .env(CHILD, serde_json::json!([seed, from, directory]).to_string())
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -81,13 +86,19 @@ fn run_and_kill(directory: &Path, seed: u64, from: Revision, after: Duration) ->
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn embedded_process_killed_under_load() {
+    if let Ok(text) = std::env::var(CHILD) {
+        return child(&text).await;
+    }
     let (seed, length) = (seed(), Length::new(ROUNDS));
     let random = SeededRandom::new(seed);
     let directory = tempfile::tempdir().expect("a directory");
     let start = open(directory.path()).await.range(load(0).range()).await.expect("readable").revision;
     let (mut calls, mut time, mut rounds): (Vec<Call>, u64, u64) = (Vec::new(), 0, 0);
     let (mut killed, mut from) = (Vec::new(), start + 1);
-    while length.goes_on(rounds as usize) {
+    // A slow machine needs more rounds for the same amount of history.
+    while length.goes_on(rounds as usize)
+        || (rounds < MAX_ROUNDS && (calls.len() < MIN_CALLS || from == start + 1))
+    {
         let after = Duration::from_micros(random.below(150_000));
         // Each round has other values.
         let lines = run_and_kill(directory.path(), seed * 1_000 + rounds, from, after);
@@ -124,6 +135,6 @@ async fn embedded_process_killed_under_load() {
     for from in [start + 1, start + 1 + random.below((last - start).max(1) as u64) as i64] {
         watches.push(follow(recorder.clone(), kv.clone(), load.clone(), from, seed).await);
     }
-    assert!(rounds < calls.len() as u64 / 10, "only {} calls in {rounds} rounds", calls.len());
+    assert!(MIN_CALLS <= calls.len(), "only {} calls in {rounds} rounds", calls.len());
     verify(&format!("embedded, its process killed {rounds} times"), seed, start, &calls, &watches);
 }

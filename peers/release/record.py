@@ -117,7 +117,7 @@ class Recorder:
                 recorded = {
                     "objects": self.objects(),
                     "online": self.outputs(ONLINE, KUBECONFIG),
-                    "routes": {route: self.get(route) for route in ROUTES},
+                    "routes": {route: self.retry(*self.kubectl, "get", "--raw", route) for route in ROUTES},
                 }
             finally:
                 server.terminate()

@@ -29,7 +29,7 @@ struct Recorded {
     /// The exit code and output of each command, without and with a running server.
     offline: BTreeMap<String, (i32, Value)>,
     online: BTreeMap<String, (i32, Value)>,
-    routes: BTreeMap<String, Value>,
+    routes: BTreeMap<String, String>,
 }
 
 #[test]
@@ -38,7 +38,7 @@ fn every_object_of_the_released_data_directory_is_read() {
     let _server = release.start();
     let mut count = 0;
     for (path, objects) in &recorded.objects {
-        let list = release.get(path);
+        let list = last_document(&release.get(path));
         for old in objects {
             let name = format!("{path} {}", old["metadata"]["name"]);
             let mut items = list["items"].as_array().expect("items").iter();
@@ -127,8 +127,17 @@ fn released_json_fields_and_exit_codes_still_exist() {
     until("the node's heartbeat", || (release.run("trace secret/db").code == 0).then_some(()));
     recorded.online.iter().for_each(|(command, old)| check(command, old));
     for (route, old) in &recorded.routes {
-        assert_kept(route, &fields("", old), &fields("", &release.get(route)));
+        assert_kept(
+            route,
+            &fields("", &last_document(old)),
+            &fields("", &last_document(&release.get(route))),
+        );
     }
+}
+
+/// The result in a response body. An audit streams its progress first.
+fn last_document(body: &str) -> Value {
+    serde_json::Deserializer::from_str(body).into_iter().last().expect("a document").expect("JSON")
 }
 
 /// The path of every field, and its type unless it is null.
@@ -204,11 +213,11 @@ impl Release {
         server
     }
 
-    fn get(&self, path: &str) -> Value {
+    fn get(&self, path: &str) -> String {
         let kubeconfig = self.0.path().join("data/kubeconfig");
         until(path, || {
             let request = http::Request::get(path).body(Vec::new()).expect("a request");
-            match block_on(async { client(&kubeconfig).await.request(request).await }) {
+            match block_on(async { client(&kubeconfig).await.request_text(request).await }) {
                 // The resource's cache is still being filled.
                 Err(kube::Error::Api(status)) if status.code == 429 => None,
                 response => Some(response.expect(path)),

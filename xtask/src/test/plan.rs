@@ -26,6 +26,19 @@ const LONG: Selection = &[
     ("store/peers", "kv::crash::"),
     ("store/peers", "kv::kill::"),
     ("store/peers", "linearizability::"),
+    // The gate has aesgcm, and crypto/peers checks every cipher against upstream's code.
+    ("coffer/peers", "interchange::each_reads_what_the_other_wrote_identity"),
+    ("coffer/peers", "interchange::each_reads_what_the_other_wrote_aescbc"),
+    ("coffer/peers", "interchange::each_reads_what_the_other_wrote_secretbox"),
+    // The gate has every kind in protobuf, and a migration from other encodings.
+    ("coffer/peers", "stored_forms::every_kind_is_stored_as_upstream_stores_it_in_json"),
+    ("coffer/peers", "stored_forms::every_kind_is_stored_as_upstream_stores_it_in_yaml"),
+    // The gate has this scenario on Coffer, and migrates through kube-apiserver in reload::k7.
+    ("coffer/peers", "migrate::through_a_stock_server"),
+    // The gate audits another snapshot of kube-apiserver's data.
+    ("coffer/peers", "audit::k41_"),
+    // operator/field checks what the operator requests and keeps of other Secrets.
+    ("coffer/peers", "memory::"),
 ];
 
 /// Tests at a time in each binary. Many wait for a server, so this exceeds a worker's one core.

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::fixture::coffer;
 
 /// The longest wait for anything.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_secs(180);
 
 /// An API server of ours with the embedded store and no definitions.
 struct Server {

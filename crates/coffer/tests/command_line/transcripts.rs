@@ -1,7 +1,7 @@
 //! Runs every command of `transcripts/` again and compares exit code and each line.
 //!
 //! A file holds `$ COMMAND`, then `[exit N]`, then lines of standard output after `> ` and of
-//! standard error after `! `. With `COFFER_WRITE_TRANSCRIPTS=1` the files are written instead.
+//! standard error after `! `. With `COFFER_UPDATE=1` the files are written instead.
 
 use std::path::PathBuf;
 
@@ -37,7 +37,7 @@ fn check(name: &str) {
         }
     }
     assert!(commands > 0, "{name} holds no command");
-    if std::env::var_os("COFFER_WRITE_TRANSCRIPTS").is_some() {
+    if coffer_sim::golden::updating() {
         std::fs::write(&path, actual).expect("written");
         return;
     }

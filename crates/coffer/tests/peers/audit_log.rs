@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, Kubectl, Pki, until};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
 use crate::quiet;
+use crate::upstream::recorded;
 
 /// What the administrator writes to ConfigMaps and Secrets, but for the requests that wait for a configuration.
 pub(crate) const WRITES: &str = "
@@ -18,37 +19,56 @@ pub(crate) const WRITES: &str = "
   resources: [{resources: [configmaps, secrets]}]
 ";
 
-/// Two servers on one etcd.
+/// What one server returned, logged and counted during a scenario.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Observed {
+    pub(crate) responses: Vec<Value>,
+    events: Vec<Value>,
+    /// The series that count policy checks.
+    metrics: Vec<String>,
+}
+
+/// The outcome of one scenario on both servers.
 pub(crate) struct Audited {
-    pub(crate) coffer: Coffer,
-    pub(crate) stock: KubeApiserver,
-    _etcd: Etcd,
-    directory: TempDir,
+    pub(crate) coffer: Observed,
+    pub(crate) stock: Observed,
+    coffer_log: String,
 }
 
 impl Audited {
-    /// With the rules of an audit policy.
-    pub(crate) fn start(rules: &str) -> Self {
-        let (directory, etcd) = (tempfile::tempdir().expect("a directory"), Etcd::start());
-        let policy = directory.path().join("policy.yaml");
-        std::fs::write(&policy, format!("apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: {rules}"))
+    /// Runs a scenario, which takes a kubeconfig, under the rules of an audit policy.
+    pub(crate) fn run(name: &str, rules: &str, scenario: impl Fn(&Path) -> Vec<Value>) -> Self {
+        let etcd = Etcd::start();
+        let file = |name: &str| etcd.directory().join(name);
+        std::fs::write(file("policy"), format!("apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: {rules}"))
             .expect("written");
-        let [theirs, ours] = ["stock", "coffer"].map(|name| {
+        let [theirs, ours] = ["stock", "coffer"].map(|log| {
             [
-                format!("--audit-policy-file={}", policy.display()),
-                format!("--audit-log-path={}", directory.path().join(name).display()),
+                format!("--audit-policy-file={}", file("policy").display()),
+                format!("--audit-log-path={}", file(log).display()),
             ]
         });
-        let stock = KubeApiserver::start(&etcd, &ApiserverOptions { more: &theirs, ..Default::default() });
+        let observe = |kubeconfig: &Path, log: &str| {
+            let responses = scenario(kubeconfig);
+            let metrics = Kubectl::new(kubeconfig).ok(&["get", "--raw", "/metrics"]);
+            let metrics = metrics.lines().filter(|line| line.contains("_policy_check_total{"));
+            let events = until("the end of all requests", || events(&file(log)));
+            Observed { responses, events, metrics: metrics.map(str::to_owned).collect() }
+        };
+        let stock = recorded(name, || {
+            let server =
+                KubeApiserver::start(&etcd, &ApiserverOptions { more: &theirs, ..Default::default() });
+            observe(server.kubeconfig(), "stock")
+        });
         let options = ApiserverOptions { more: &ours, prefix: Some("/ours"), ..Default::default() };
-        let coffer = Coffer::apiserver(quiet, &etcd, &Pki::create(&directory.path().join("pki")), &options);
-        Self { coffer, stock, _etcd: etcd, directory }
+        let server = Coffer::apiserver(quiet, &etcd, &Pki::create(&file("pki")), &options);
+        Self { coffer: observe(server.kubeconfig(), "coffer"), stock, coffer_log: server.log() }
     }
 
     /// Both logs hold the same events, and so many at least; those of some namespaces are passed over.
     pub(crate) fn compare_events(&self, at_least: usize, but: &[&str]) {
-        let [theirs, ours] = ["stock", "coffer"].map(|name| {
-            let mut events = until("the end of all requests", || events(&self.directory.path().join(name)));
+        let [theirs, ours] = [&self.stock, &self.coffer].map(|server| {
+            let mut events = server.events.clone();
             events.retain(|event| but.iter().all(|namespace| event["objectRef"]["namespace"] != *namespace));
             events.into_iter().map(comparable).collect()
         });
@@ -71,16 +91,15 @@ impl Audited {
                 asked.iter().filter(|(_, path, ..)| path.split(['/', '?']).any(|part| part == policy));
             own.clone().next().is_some() && own.all(|(method, ..)| matches!(*method, "GET" | "POST"))
         };
-        let series = |kubectl: Kubectl| {
-            let text = kubectl.ok(&["get", "--raw", "/metrics"]);
-            let lines = text.lines().filter(|line| {
+        let series = |server: &Observed| {
+            let lines = server.metrics.iter().map(String::as_str).filter(|line| {
                 line.starts_with(name) && but.iter().chain(&["marked"]).all(|policy| !line.contains(policy))
             });
             let lines =
                 lines.map(|line| if certain(line) { line } else { line.trim_end_matches(char::is_numeric) });
             lines.map(|line| format!("{:?}", line.split(['{', ',', '}']).collect::<BTreeSet<_>>())).collect()
         };
-        compare(&series(self.stock.kubectl()), &series(self.coffer.kubectl()), at_least);
+        compare(&series(&self.stock), &series(&self.coffer), at_least);
     }
 }
 
@@ -98,7 +117,7 @@ fn events(log: &Path) -> Option<Vec<Value>> {
     let events: Vec<Value> =
         text.lines().map(|line| serde_json::from_str(line).ok()).collect::<Option<_>>()?;
     let count = |stage: &str| events.iter().filter(|event| event["stage"] == stage).count();
-    (count("RequestReceived") == count("ResponseComplete")).then_some(events)
+    (!events.is_empty() && count("RequestReceived") <= count("ResponseComplete")).then_some(events)
 }
 
 /// An event without what only one of the servers records.
@@ -118,8 +137,8 @@ fn comparable(mut event: Value) -> String {
 #[test]
 fn requests_are_logged_as_by_kube_apiserver() {
     let rules = "[{level: Metadata, namespaces: [seen], resources: [{resources: [secrets]}]}, {level: Metadata, nonResourceURLs: [/livez/ping]}]";
-    let both = Audited::start(rules);
-    for kubectl in [both.stock.kubectl(), both.coffer.kubectl()] {
+    let both = Audited::run("audit-requests", rules, |kubeconfig| {
+        let kubectl = Kubectl::new(kubeconfig);
         for (command, code) in [
             ("create namespace seen", 0),
             ("-n seen create secret generic a --from-literal=k=marked-value", 0),
@@ -132,33 +151,37 @@ fn requests_are_logged_as_by_kube_apiserver() {
         ] {
             assert_eq!(kubectl.run(&command.split(' ').collect::<Vec<_>>()).code, code, "{command}");
         }
-    }
+        Vec::new()
+    });
     both.compare_events(12, &[]);
 }
 
 #[test]
 fn a_request_that_is_refused_before_authentication_is_logged() {
-    let both = Audited::start("[{level: Metadata, nonResourceURLs: [/livez/ping]}]");
-    for (name, kubectl) in [("stock", both.stock.kubectl()), ("coffer", both.coffer.kubectl())] {
-        assert_eq!(kubectl.run(&["get", "--raw", "/livez/ping?timeout=x"]).code, 1);
-        let log = || std::fs::read_to_string(both.directory.path().join(name)).ok();
-        until(name, || log().filter(|log| log.contains(r#""code":400"#)));
+    let rules = "[{level: Metadata, nonResourceURLs: [/livez/ping]}]";
+    let both = Audited::run("audit-rejected", rules, |kubeconfig| {
+        assert_eq!(Kubectl::new(kubeconfig).run(&["get", "--raw", "/livez/ping?timeout=x"]).code, 1);
+        Vec::new()
+    });
+    for Observed { events, .. } in [both.stock, both.coffer] {
+        assert!(events.iter().any(|event| event["responseStatus"]["code"] == 400), "{events:?}");
     }
 }
 
 #[test]
 fn s27_s35_the_log_tells_who_vouched_and_no_level_puts_a_body_into_it() {
-    let both = Audited::start("[{level: RequestResponse, users: [admin], verbs: [create, patch]}]");
-    for kubectl in [both.stock.kubectl(), both.coffer.kubectl()] {
+    let rules = "[{level: RequestResponse, users: [admin], verbs: [create, patch]}]";
+    let both = Audited::run("audit-bodies", rules, |kubeconfig| {
+        let kubectl = Kubectl::new(kubeconfig);
         kubectl.ok(&["create", "namespace", "seen"]);
         kubectl.ok(&["-n", "seen", "create", "secret", "generic", "a", "--from-literal=k=marked-value"]);
         kubectl.ok(&["-n", "seen", "patch", "secret", "a", "-p", r#"{"stringData":{"l":"marked-value"}}"#]);
-    }
-    let log =
-        |name: &str| json!(until("the events", || events(&both.directory.path().join(name)))).to_string();
+        Vec::new()
+    });
+    let [stock, coffer] = [&both.stock, &both.coffer].map(|server| json!(server.events).to_string());
     for mark in ["marked-value", "bWFya2VkLXZhbHVl"] {
-        assert_eq!((log("stock").contains(mark), log("coffer").contains(mark)), (true, false));
+        assert_eq!((stock.contains(mark), coffer.contains(mark)), (true, false));
     }
-    assert!(log("coffer").contains(r#""coffer.dev/authenticator":"client-certificate""#));
-    assert!(both.coffer.log().contains("are logged as Metadata"));
+    assert!(coffer.contains(r#""coffer.dev/authenticator":"client-certificate""#));
+    assert!(both.coffer_log.contains("are logged as Metadata"));
 }

@@ -2,22 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, Kubectl};
+use coffer_sim::peers::Kubectl;
 use serde_json::Value;
 
-use crate::quiet;
+use crate::upstream::both;
 
 /// What coffer adds for its own operator and node.
 const OURS: &str = "coffer:";
 
 #[test]
 fn the_policy_is_the_originals() {
-    let etcd = Etcd::start();
-    let server = KubeApiserver::start(&etcd, &ApiserverOptions::default());
-    let ours = Coffer::up(quiet, &[]);
-    for kind in ["clusterroles", "clusterrolebindings", "roles", "rolebindings"] {
-        let expected = policy(&server.kubectl(), kind);
-        let mut found = policy(&ours.kubectl(), kind);
+    let kinds = ["clusterroles", "clusterrolebindings", "roles", "rolebindings"];
+    let (theirs, ours) =
+        both("bootstrap", |kubeconfig| kinds.map(|kind| policy(&Kubectl::new(kubeconfig), kind)));
+    for ((kind, expected), mut found) in kinds.into_iter().zip(theirs).zip(ours) {
         found.retain(|name, _| !name.contains(OURS) && !is_of_a_custom_resource(name));
         assert!(expected.len() > 5, "{kind}: the original has only {}", expected.len());
         for (name, object) in &expected {

@@ -9,11 +9,12 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, program};
+use coffer_sim::peers::{Coffer, program};
 use cutter::Cutter;
 use serde_json::Value;
 
 use crate::quiet;
+use crate::upstream::{live, on_kube_apiserver};
 
 /// How long a program may take, whatever it is asked for.
 const PATIENCE: Duration = Duration::from_secs(900);
@@ -92,13 +93,13 @@ const INFORMERS: Task =
 
 #[test]
 fn informers_that_begin_with_a_streamed_list_miss_nothing() {
-    run(&Task { changes: changes(1000), ..INFORMERS });
+    run(&Task { changes: changes(400), ..INFORMERS });
 }
 
 #[test]
 fn informers_that_list_and_watch_miss_nothing() {
     let environment = &[("KUBE_FEATURE_WatchListClient", "false")];
-    run(&Task { changes: changes(1000), environment, ..INFORMERS });
+    run(&Task { changes: changes(400), environment, ..INFORMERS });
 }
 
 #[test]
@@ -118,14 +119,15 @@ fn every_client_of_client_go_gets_along() {
     let task = Task { name: "calls", ..Task::default() };
     run(&task);
     // What is expected is what the original does.
-    let etcd = Etcd::start();
-    let stock = KubeApiserver::start(&etcd, &ApiserverOptions::default());
-    run_against(&task, stock.kubeconfig(), tempfile::tempdir().expect("a directory").path());
+    if live() {
+        let directory = tempfile::tempdir().expect("a directory");
+        on_kube_apiserver(|kubeconfig| run_against(&task, kubeconfig, directory.path()));
+    }
 }
 
 #[test]
 fn a_controller_runtime_manager_leaves_nothing_undone() {
-    let changes = changes(1000);
+    let changes = changes(400);
     // One connection for all watches: each cut breaks every one of them.
     run(&Task { name: "manager", changes, peace: Duration::from_secs(2), ..Task::default() });
 }

@@ -16,7 +16,8 @@ use std::time::Duration;
 use kube::Client;
 use serde_json::Value;
 
-use crate::requests::{Request, ask, both, client, compare, masks};
+use crate::requests::{Request, ask, client, compare, masks};
+use crate::upstream::{block_on, both};
 
 const JSON: &str = "application/json";
 const YAML: &str = "application/yaml";
@@ -42,14 +43,12 @@ fn requests() -> impl Iterator<Item = &'static Request> {
     scale::REQUESTS.iter().chain(selectors::REQUESTS).chain(values::REQUESTS)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_about_custom_resources_get_the_answers_of_kube_apiserver() {
-    let (coffer, stock, etcd) = both().await;
-    let (from_stock, from_coffer) = tokio::join!(ask_all(stock.kubeconfig()), ask_all(coffer.kubeconfig()));
+#[test]
+fn requests_about_custom_resources_get_the_answers_of_kube_apiserver() {
+    let (from_stock, from_coffer) = both("custom", |kubeconfig| block_on(ask_all(kubeconfig)));
     let (requests, differences): (Vec<Request>, Vec<_>) =
         (requests().copied().collect(), DIFFERENCES.iter().copied().flatten().copied().collect());
     compare("custom.json", &requests, &differences, &from_stock, &from_coffer);
-    drop((stock, etcd));
 }
 
 async fn ask_all(kubeconfig: &Path) -> Vec<Value> {
@@ -94,7 +93,7 @@ fn in_order(mut answer: Value) -> Value {
 
 /// Waits until objects of a definition are served, with a cache that is filled.
 async fn served(client: &Client, path: &'static str) {
-    for _ in 0..300 {
+    for _ in 0..1800 {
         let answer = ask(client, &("GET", path, "", ""), &masks()).await;
         if answer["code"] == 200 {
             return;

@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::process::Command;
 
-use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, Kubectl, program};
+use coffer_sim::peers::{Kubectl, program};
 use serde_json::Value;
 
-use crate::quiet;
+use crate::upstream::{STALE, both};
 
 const CHART: &str = "apiVersion: v2\nname: lamp\nversion: 0.1.0\n";
 const VALUES: &str = "token: first\nwide: false\n";
@@ -122,12 +122,10 @@ fn run(kubeconfig: &Path, kubectl: &Kubectl, directory: &Path) -> Vec<String> {
 
 #[test]
 fn helm_is_told_the_same_as_by_kube_apiserver() {
-    let directories = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
-    let etcd = Etcd::start();
-    let stock = KubeApiserver::start(&etcd, &ApiserverOptions::default());
-    let expected = run(stock.kubeconfig(), &Kubectl::new(stock.kubeconfig()), directories[0].path());
-    let coffer = Coffer::up(quiet, &[]);
-    let found = run(coffer.kubeconfig(), &Kubectl::new(coffer.kubeconfig()), directories[1].path());
+    let (expected, found) = both("helm", |kubeconfig| {
+        run(kubeconfig, &Kubectl::new(kubeconfig), tempfile::tempdir().expect("a directory").path())
+    });
+    assert_eq!(expected.len(), found.len(), "{STALE}");
     for ((found, expected), command) in found.iter().zip(&expected).zip(COMMANDS) {
         assert_eq!(found, expected, "{command}");
     }

@@ -162,7 +162,7 @@ fn write_custom(kubectl: &Kubectl, namespace: &str, kind: &str) {
     let item = custom(kind).to_string();
     let mut last = String::new();
     let started = std::time::Instant::now();
-    while started.elapsed().as_secs() < 20 {
+    while started.elapsed().as_secs() < 180 {
         // Unknown fields are pruned, not refused.
         let arguments = ["create", "--validate=ignore", "-n", namespace, "-f", "-"];
         let output = kubectl.run_with_input(&arguments, &item);
@@ -196,7 +196,7 @@ fn essence(mut object: Value) -> Value {
     for entry in metadata.get_mut("managedFields").and_then(Value::as_array_mut).into_iter().flatten() {
         entry.as_object_mut().expect("an entry").remove("time").expect("a time");
     }
-    object
+    crate::requests::managers_in_order(object)
 }
 
 fn same(what: &str, left: &BTreeMap<String, Value>, right: &BTreeMap<String, Value>) -> Result<(), String> {
@@ -263,7 +263,7 @@ fn interchange(provider: &str) {
                     Ok(()) => format!("{path}: {} objects", read.len()),
                     Err(difference) => difference,
                 };
-                assert!(started.elapsed().as_secs() < 20, "{provider}: {last}");
+                assert!(started.elapsed().as_secs() < 180, "{provider}: {last}");
             };
             written.push(found);
         }

@@ -50,18 +50,13 @@ fn stored(etcd: &Etcd, name: &str) -> String {
 /// the plugin when they ask it, which health checks make them do once the last answer is 20 s old.
 fn rotated(kubectl: &Kubectl, etcd: &Etcd, is_new: impl Fn(&str) -> bool) -> String {
     let mut number = 0;
-    let started = std::time::Instant::now();
-    loop {
+    until("the rotation to be noticed", || {
         kubectl.run(&["get", "--raw", "/readyz"]);
         number += 1;
         let name = format!("rotated-{number}");
         create(kubectl, &name);
-        if is_new(&stored(etcd, &name)) {
-            return name;
-        }
-        assert!(started.elapsed().as_secs() < 120, "the rotation was not noticed: {}", stored(etcd, &name));
-        std::thread::sleep(std::time::Duration::from_millis(500));
-    }
+        is_new(&stored(etcd, &name)).then_some(name)
+    })
 }
 
 /// `coffer kms-plugin`, serving.

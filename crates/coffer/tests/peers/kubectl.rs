@@ -1,7 +1,7 @@
 //! kubectl's whole conversation with a server, word by word.
 //!
 //! A transcript is a file of commands and of what the stock kube-apiserver made kubectl answer, with
-//! what differs from run to run masked. Both servers must reproduce it. With `COFFER_TRANSCRIPTS=write`
+//! what differs from run to run masked. Coffer must reproduce it, as must a live upstream. With `COFFER_UPDATE=1`
 //! the files are written anew, always from the stock server. Where Coffer differs ([`DIFFERENCES`]), its
 //! own answers are in a file of their own, written from Coffer, and must be the same too.
 //!
@@ -15,17 +15,22 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, Pki, program};
+use coffer_sim::golden::updating;
+use coffer_sim::peers::{Coffer, Pki, program};
 
 use crate::masks::Masks;
 use crate::quiet;
+use crate::upstream::{both, live, on_kube_apiserver};
 
 /// How long one command may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_secs(180);
 
 /// The kubectls that are meant to work, by their names among the peers.
 const NEWEST: &str = "kubectl";
 const OLDEST: &str = "kubectl-1.32";
+
+/// The transcripts that the oldest kubectl plays in every test run.
+const SAMPLE: [&str; 2] = ["create.txt", "strict.txt"];
 
 /// First lines of commands whose answers differ, each with the reason.
 const DIFFERENCES: &[(&str, &str)] = &[
@@ -39,16 +44,22 @@ const DIFFERENCES: &[(&str, &str)] = &[
 #[test]
 fn kubectl_says_the_same_as_with_kube_apiserver() {
     let files = transcripts();
-    let (from_stock, from_coffer) = both(&files, NEWEST);
+    let from_stock = live().then(|| on_kube_apiserver(|kubeconfig| play_all(&files, kubeconfig, NEWEST)));
+    let from_coffer = play_all(&files, Coffer::up(quiet, &[]).kubeconfig(), NEWEST);
     let mut differences = String::new();
     let mut own = String::new();
     for (index, file) in files.iter().enumerate() {
-        if writes() {
+        if let Some(from_stock) = &from_stock
+            && updating()
+        {
             std::fs::write(file, &from_stock[index]).expect("written");
         }
         let expected = std::fs::read_to_string(file).expect("a transcript");
         let name = file.file_name().unwrap_or_default().to_string_lossy();
-        differences += &difference(&format!("{name}, kube-apiserver"), &expected, &from_stock[index], &[]);
+        if let Some(from_stock) = &from_stock {
+            differences +=
+                &difference(&format!("{name}, kube-apiserver"), &expected, &from_stock[index], &[]);
+        }
         differences += &difference(&format!("{name}, coffer"), &expected, &from_coffer[index], DIFFERENCES);
         own += &own_answers(&name, &from_coffer[index]);
     }
@@ -58,7 +69,7 @@ fn kubectl_says_the_same_as_with_kube_apiserver() {
         }
     }
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/peers/differences/kubectl.txt");
-    if writes() {
+    if updating() {
         std::fs::write(&file, &own).expect("written");
     }
     let expected = std::fs::read_to_string(&file).expect("Coffer's own answers");
@@ -74,8 +85,13 @@ fn kubectl_1_32_says_the_same_as_with_kube_apiserver() {
     let version = Command::new(program(OLDEST)).args(["version", "--client"]).output().expect("kubectl runs");
     let version = String::from_utf8_lossy(&version.stdout).into_owned();
     assert!(version.contains("Client Version: v1.32."), "{version}");
-    let files = transcripts();
-    let (from_stock, from_coffer) = both(&files, OLDEST);
+    let mut files = transcripts();
+    // The recording covers a sample; a live comparison plays every transcript.
+    if !live() || updating() {
+        files.retain(|file| SAMPLE.iter().any(|name| file.ends_with(name)));
+        assert_eq!(files.len(), SAMPLE.len());
+    }
+    let (from_stock, from_coffer) = both(OLDEST, |kubeconfig| play_all(&files, kubeconfig, OLDEST));
     let mut differences = String::new();
     for (index, file) in files.iter().enumerate() {
         let name = file.file_name().unwrap_or_default().to_string_lossy();
@@ -132,26 +148,6 @@ fn another_exit_code_is_told() {
     let told =
         other_codes("t", newest, "$ one\n! unknown\n[exit 1]\n\n$ two\n! never\n[exit 1]\n\n$ three\n");
     assert!(told.contains("! unknown") && !told.contains("! never"), "{told}");
-}
-
-/// What a kubectl says with the stock server, and what with Coffer.
-fn both(files: &[PathBuf], kubectl: &str) -> (Vec<String>, Vec<String>) {
-    let etcd = Etcd::start();
-    let (stock, coffer) = std::thread::scope(|threads| {
-        let stock = threads.spawn(|| KubeApiserver::start(&etcd, &ApiserverOptions::default()));
-        let coffer = threads.spawn(|| Coffer::up(quiet, &[]));
-        (stock.join().expect("kube-apiserver"), coffer.join().expect("coffer"))
-    });
-    std::thread::scope(|threads| {
-        let stock = threads.spawn(|| play_all(files, stock.kubeconfig(), kubectl));
-        let coffer = threads.spawn(|| play_all(files, coffer.kubeconfig(), kubectl));
-        (stock.join().expect("played"), coffer.join().expect("played"))
-    })
-}
-
-/// Whether what is expected is to be written anew.
-fn writes() -> bool {
-    std::env::var("COFFER_TRANSCRIPTS").is_ok_and(|value| value == "write")
 }
 
 /// What a server answered to the commands of [`DIFFERENCES`].
@@ -283,7 +279,7 @@ fn masks() -> Masks {
     Masks::new(&[
         (r#"((resourceVersion|Resource Version)"?: +"?)\d+"#, "${1}VERSION"),
         (r"(Creation Timestamp: +)\S+", "${1}TIME"),
-        (r"(?m)(^| )\d+m?s( |$)", "${1}AGE${2}"),
+        (r"(?m)(^| )(?:\d+m?s|\d+m\d+s|[2-9]m)( |$)", "${1}AGE${2}"),
         (r"eyJ[\w-]+\.[\w-]+\.[\w-]+", "TOKEN"),
         (r"X509SHA256=[0-9a-f]+", "X509SHA256=HASH"),
         // Names that the server or kubectl makes up.

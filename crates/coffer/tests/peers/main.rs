@@ -23,12 +23,14 @@ mod openapi;
 mod policies;
 mod python;
 mod readiness;
+mod release;
 mod reload;
 mod requests;
 mod storage_flags;
 mod stored_forms;
 mod story;
 mod trip;
+mod upstream;
 mod webhook;
 mod webhooks;
 

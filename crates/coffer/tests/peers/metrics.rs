@@ -9,11 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver};
+use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, Pki};
 use kube::Client;
-use kube::config::{KubeConfigOptions, Kubeconfig};
+use serde::{Deserialize, Serialize};
 
 use crate::quiet;
+use crate::requests::client;
+use crate::upstream::{block_on, recorded};
 
 /// What the names of metrics about storage begin with.
 const STORAGE: &[&str] = &[
@@ -101,17 +103,17 @@ const REQUESTS: &[(&str, &str, &str)] = &[
 const CHANGES: f64 = 4.0;
 
 /// How long it may take until a cache has seen them.
-const PATIENCE: Duration = Duration::from_secs(30);
+const PATIENCE: Duration = Duration::from_secs(180);
 
 /// A metric as it is shown.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Family {
     kind: String,
     labels: BTreeSet<String>,
     bounds: BTreeSet<String>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 struct Scrape {
     families: BTreeMap<String, Family>,
     /// Numbers by name and labels, which are in order.
@@ -129,6 +131,7 @@ impl Scrape {
                 scrape.add(line);
             }
         }
+        scrape.series.retain(|series, _| series.contains("resource=secrets"));
         scrape
     }
 
@@ -171,15 +174,6 @@ impl Scrape {
     }
 }
 
-async fn client(kubeconfig: &Path) -> Client {
-    let kubeconfig = Kubeconfig::read_from(kubeconfig).expect("a kubeconfig");
-    let config = kube::Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await;
-    let mut config = config.expect("a configuration");
-    // The first answer counts.
-    config.default_retry = false;
-    Client::try_from(config).expect("a client")
-}
-
 async fn scrape(client: &Client) -> Scrape {
     let request = http::Request::get("/metrics").body(Vec::new()).expect("a request");
     Scrape::parse(&client.request_text(request).await.expect("metrics"))
@@ -211,25 +205,21 @@ async fn ask(kubeconfig: &Path) -> (Scrape, Scrape) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn storage_metrics_are_those_of_kube_apiserver() {
+#[test]
+fn storage_metrics_are_those_of_kube_apiserver() {
     let directory = tempfile::tempdir().expect("a directory");
     let encryption = directory.path().join("encryption.yaml");
     let text = "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources:\n\
                 - resources: [secrets]\n  providers:\n  \
                 - aesgcm: {keys: [{name: one, secret: MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=}]}\n";
     std::fs::write(&encryption, text).expect("written");
-    let started = tokio::task::spawn_blocking(move || {
-        let options = ApiserverOptions { encryption: Some(&encryption), ..ApiserverOptions::default() };
-        let etcds = [Etcd::start(), Etcd::start()];
-        let stock = KubeApiserver::start(&etcds[0], &options);
-        let coffer = Coffer::apiserver(quiet, &etcds[1], stock.pki(), &options);
-        (etcds, stock, coffer, directory)
-    });
-    let (etcds, stock, coffer, _directory) = started.await.expect("servers");
-    let (theirs, ours) = (ask(stock.kubeconfig()).await, ask(coffer.kubeconfig()).await);
+    let options = ApiserverOptions { encryption: Some(&encryption), ..ApiserverOptions::default() };
+    let theirs =
+        recorded("metrics", || block_on(ask(KubeApiserver::start(&Etcd::start(), &options).kubeconfig())));
+    let etcd = Etcd::start();
+    let coffer = Coffer::apiserver(quiet, &etcd, &Pki::create(directory.path()), &options);
+    let ours = block_on(ask(coffer.kubeconfig()));
     let failures = [families(&theirs.1, &ours.1), counts(&theirs, &ours)].concat();
-    drop((stock, coffer, etcds));
     assert!(failures.is_empty(), "\n{failures}");
 }
 

@@ -2,10 +2,14 @@
 //!
 //! Descriptions are upstream's prose and not served for built-in kinds; everything else is compared.
 
-use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, Kubectl};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use coffer_sim::peers::{Kubectl, until};
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::quiet;
+use crate::upstream::both;
 
 /// A definition with what a schema can hold.
 const DEFINITION: &str = r#"
@@ -107,68 +111,76 @@ const EXPLAINED: &[&str] = &[
     "gadget",
 ];
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn openapi_documents_are_those_of_kube_apiserver() {
-    let etcd = tokio::task::spawn_blocking(Etcd::start).await.expect("etcd");
-    let coffer = tokio::task::spawn_blocking(|| Coffer::up(quiet, &[]));
-    let stock = tokio::task::spawn_blocking(move || {
-        (KubeApiserver::start(&etcd, &ApiserverOptions::default()), etcd)
+#[test]
+fn openapi_documents_are_those_of_kube_apiserver() {
+    let (theirs, ours) = both("openapi", published);
+    let mut failures = documents(&theirs.version_3, &ours.version_3);
+    failures.extend(version_2(&theirs.version_2, &ours.version_2));
+    for (command, found) in &ours.explained {
+        let expected = &theirs.explained[command];
+        let line = expected.lines().zip(found.lines()).find(|(one, other)| one != other);
+        failures.extend((expected != found).then(|| format!("{command}: {line:?}")));
+    }
+    assert!(failures.is_empty(), "{} differences\n{}", failures.len(), failures.join("\n"));
+}
+
+/// A server's documents, normalized by [`plain`], and the fields that `kubectl explain` lists.
+#[derive(Serialize, Deserialize)]
+struct Published {
+    version_2: Value,
+    /// The paths and schemas of each group version.
+    version_3: BTreeMap<String, Map<String, Value>>,
+    explained: BTreeMap<String, String>,
+}
+
+fn published(kubeconfig: &Path) -> Published {
+    let kubectl = Kubectl::new(kubeconfig);
+    kubectl.apply(DEFINITION);
+    kubectl.ok(&["wait", "--for=condition=Established", "--timeout=180s", "crd/gadgets.parts.example.com"]);
+    let with_gadgets = |path, pointer| {
+        until(path, || Some(raw(&kubectl, path)).filter(|found| found.pointer(pointer).is_some()))
+    };
+    let mut version_2 = with_gadgets("/openapi/v2", "/definitions/com.example.parts.v1.Gadget");
+    for part in ["paths", "definitions"] {
+        version_2[part] = normalized(&dereferenced(&version_2[part], &version_2)).collect();
+    }
+    version_2["parameters"].take();
+    let index = with_gadgets("/openapi/v3", "/paths/apis~1parts.example.com~1v1");
+    let version_3 = index["paths"].as_object().expect("paths").keys().map(|path| {
+        let document = raw(&kubectl, &format!("/openapi/v3/{path}"));
+        let members = normalized(&document["paths"]).chain(normalized(&document["components"]["schemas"]));
+        (path.clone(), members.collect())
     });
-    let (coffer, (stock, _etcd)) = (coffer.await.expect("coffer"), stock.await.expect("kube-apiserver"));
-    tokio::task::spawn_blocking(move || {
-        let (theirs, ours) = (stock.kubectl(), Kubectl::new(coffer.kubeconfig()));
-        for kubectl in [&theirs, &ours] {
-            let made = kubectl.run_with_input(&["create", "-f", "-"], DEFINITION);
-            assert_eq!(made.code, 0, "{}", made.stderr);
-            let wait = ["wait", "--for=condition=Established", "crd/gadgets.parts.example.com"];
-            assert_eq!(kubectl.run(&wait).code, 0);
-        }
-        let mut failures = documents(&theirs, &ours);
-        failures.extend(version_2(&theirs, &ours));
-        for output in ["plaintext", VERSION_2] {
-            failures.extend(EXPLAINED.iter().filter_map(|kind| explained(kind, output, &theirs, &ours)));
-        }
-        assert!(failures.is_empty(), "{} differences\n{}", failures.len(), failures.join("\n"));
-    })
-    .await
-    .expect("compared");
+    let explained = EXPLAINED
+        .iter()
+        .flat_map(|kind| ["plaintext", VERSION_2].map(|output| explain(&kubectl, kind, output)));
+    Published { version_2, version_3: version_3.collect(), explained: explained.collect() }
+}
+
+/// The members of a map of paths or schemas. The operator's kinds are not installed on kube-apiserver.
+fn normalized(members: &Value) -> impl Iterator<Item = (String, Value)> {
+    let members = members.as_object().into_iter().flatten().filter(|(name, _)| !name.contains("external"));
+    members.map(|(name, value)| (name.clone(), plain(value, name.starts_with("com.example."))))
 }
 
 /// Every document that coffer has.
-fn documents(theirs: &Kubectl, ours: &Kubectl) -> Vec<String> {
+fn documents(
+    theirs: &BTreeMap<String, Map<String, Value>>,
+    ours: &BTreeMap<String, Map<String, Value>>,
+) -> Vec<String> {
     let mut found_all = Vec::new();
-    let index = raw(ours, "/openapi/v3");
-    let known = raw(theirs, "/openapi/v3");
-    let paths = index["paths"].as_object().expect("paths");
-    assert!(paths.contains_key("apis/parts.example.com/v1"));
-    // The operator's kinds are not installed on the other.
-    for path in paths.keys().filter(|path| known["paths"].get(path.as_str()).is_some()) {
-        let (expected, found) =
-            (raw(theirs, &format!("/openapi/v3/{path}")), raw(ours, &format!("/openapi/v3/{path}")));
-        let part = |document: &Value, pointer: &str| -> Map<String, Value> {
-            document.pointer(pointer).and_then(Value::as_object).cloned().unwrap_or_default()
-        };
-        assert!(!part(&found, "/paths").is_empty(), "{path}");
-        for pointer in ["/paths", "/components/schemas"] {
-            let expected = part(&expected, pointer);
-            for (name, value) in part(&found, pointer) {
-                let custom = name.starts_with("com.example.");
-                let wanted = expected.get(&name).map(|wanted| plain(wanted, custom));
-                compare(
-                    &format!("{path} {name}"),
-                    wanted.as_ref(),
-                    Some(&plain(&value, custom)),
-                    &mut found_all,
-                );
-            }
+    for (path, found) in ours {
+        let Some(expected) = theirs.get(path) else { continue };
+        assert!(found.keys().any(|name| name.starts_with('/')), "{path}");
+        for (name, value) in found {
+            compare(&format!("{path} {name}"), expected.get(name), Some(value), &mut found_all);
         }
     }
     unexpected(found_all, DIFFERENCES_OF_VERSION_3)
 }
 
 /// The one document of version 2.
-fn version_2(theirs: &Kubectl, ours: &Kubectl) -> Vec<String> {
-    let (expected, found) = (raw(theirs, "/openapi/v2"), raw(ours, "/openapi/v2"));
+fn version_2(expected: &Value, found: &Value) -> Vec<String> {
     let mut all = Vec::new();
     for part in ["swagger", "info", "security", "securityDefinitions"] {
         compare(part, expected.get(part), found.get(part), &mut all);
@@ -176,12 +188,8 @@ fn version_2(theirs: &Kubectl, ours: &Kubectl) -> Vec<String> {
     for part in ["paths", "definitions"] {
         let members = found[part].as_object().expect("an object");
         assert!(50 < members.len(), "{part}: {}", members.len());
-        // The operator's kinds are not installed on the other.
-        for (name, value) in members.iter().filter(|(name, _)| !name.contains("external")) {
-            let custom = name.starts_with("com.example.");
-            let wanted =
-                expected[part].get(name).map(|wanted| plain(&dereferenced(wanted, &expected), custom));
-            compare(name, wanted.as_ref(), Some(&plain(value, custom)), &mut all);
+        for (name, value) in members {
+            compare(name, expected[part].get(name), Some(value), &mut all);
         }
     }
     unexpected(all, &[])
@@ -287,13 +295,12 @@ fn raw(kubectl: &Kubectl, path: &str) -> Value {
     serde_json::from_str(&answer.stdout).expect("JSON")
 }
 
-fn explained(kind: &str, output: &str, theirs: &Kubectl, ours: &Kubectl) -> Option<String> {
-    let ask = |kubectl: &Kubectl| {
-        let answer = kubectl.run(&["explain", kind, "--recursive", "--output", output]);
-        let fields = answer.stdout.split_once("FIELDS:").map(|(_, fields)| fields.to_owned());
-        fields.unwrap_or_else(|| format!("{} {}", answer.code, answer.stderr))
-    };
-    let (expected, found) = (ask(theirs), ask(ours));
-    let line = expected.lines().zip(found.lines()).find(|(one, other)| one != other);
-    (expected != found).then(|| format!("explain {kind} --output {output}: {line:?}"))
+/// The command, and the fields that it lists.
+fn explain(kubectl: &Kubectl, kind: &str, output: &str) -> (String, String) {
+    let answer = kubectl.run(&["explain", kind, "--recursive", "--output", output]);
+    let fields = answer.stdout.split_once("FIELDS:").map(|(_, fields)| fields.to_owned());
+    (
+        format!("explain {kind} --output {output}"),
+        fields.unwrap_or_else(|| format!("{} {}", answer.code, answer.stderr)),
+    )
 }

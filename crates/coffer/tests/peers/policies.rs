@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use self::situations::{DEFINITIONS, DIFFERENCES, PARAMS, SERVED, SITUATIONS, Situation};
 use crate::audit_log::{Audited, WRITES};
 use crate::requests::{Request, ask, client, compare};
+use crate::upstream::block_on;
 use crate::webhooks::{make, masks, until};
 
 /// How many policies there must be.
@@ -25,14 +26,12 @@ const JSON: &str = "application/json";
 const REGISTRATION: &str = "/apis/admissionregistration.k8s.io/v1";
 const CUSTOM: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn policies_are_evaluated_as_by_kube_apiserver() {
+#[test]
+fn policies_are_evaluated_as_by_kube_apiserver() {
     assert!(SITUATIONS.len() >= AT_LEAST, "only {} policies", SITUATIONS.len());
-    let both = Audited::start(WRITES);
-    let Audited { coffer, stock, .. } = &both;
-    let (from_stock, from_coffer) = tokio::join!(ask_all(stock.kubeconfig()), ask_all(coffer.kubeconfig()));
+    let both = Audited::run("policies", WRITES, |kubeconfig| block_on(ask_all(kubeconfig)));
     let requests: Vec<Request> = SITUATIONS.iter().flat_map(Situation::requests).collect();
-    compare("policies.json", &requests, DIFFERENCES, &from_stock, &from_coffer);
+    compare("policies.json", &requests, DIFFERENCES, &both.stock.responses, &both.coffer.responses);
     both.compare_events(100, &[]);
     both.compare_metric("apiserver_validating_admission_policy_check_total", &requests, 30, &[]);
 }
@@ -50,7 +49,7 @@ async fn ask_all(kubeconfig: &Path) -> Vec<Value> {
     let answers = SITUATIONS.iter().map(async |situation| {
         let mut answers = Vec::new();
         for request in situation.requests() {
-            answers.push(ask(&client, &request, &masks).await);
+            answers.push(ask(&client, &request, masks).await);
         }
         answers
     });

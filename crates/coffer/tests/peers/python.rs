@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::process::Command;
 
-use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, program};
+use coffer_sim::peers::program;
 
-use crate::quiet;
+use crate::upstream::both;
 
 /// What the program prints.
 fn run(kubeconfig: &Path) -> String {
@@ -26,11 +26,7 @@ fn run(kubeconfig: &Path) -> String {
 
 #[test]
 fn pythons_client_is_told_the_same_as_by_kube_apiserver() {
-    let etcd = Etcd::start();
-    let stock = KubeApiserver::start(&etcd, &ApiserverOptions::default());
-    let expected = run(stock.kubeconfig());
-    let coffer = Coffer::up(quiet, &[]);
-    let found = run(coffer.kubeconfig());
+    let (expected, found) = both("python", run);
     for (found, expected) in found.lines().zip(expected.lines()) {
         assert_eq!(found, expected);
     }

@@ -1,16 +1,27 @@
 //! The checks of etcd at the endpoints of health.
 
-use crate::audit_log::Audited;
+use std::path::Path;
+
+use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, Kubectl, Pki};
+
+use crate::quiet;
+use crate::upstream::{live, on_kube_apiserver};
 
 /// Upstream's TestReadinessCheck.
 #[test]
 fn etcd_is_checked_everywhere_and_its_readiness_at_readyz_alone() {
-    let both = Audited::start("[{level: None}]");
-    for kubectl in [both.stock.kubectl(), both.coffer.kubectl()] {
+    let check = |kubeconfig: &Path| {
+        let kubectl = Kubectl::new(kubeconfig);
         for endpoint in ["healthz", "livez", "readyz"] {
             let told = kubectl.ok(&["get", "--raw", &format!("/{endpoint}?verbose")]);
             let found = (told.contains("[+]etcd ok"), told.contains("[+]etcd-readiness ok"));
             assert_eq!(found, (true, endpoint == "readyz"), "{endpoint}");
         }
+    };
+    if live() {
+        on_kube_apiserver(check);
     }
+    let etcd = Etcd::start();
+    let pki = Pki::create(&etcd.directory().join("pki"));
+    check(Coffer::apiserver(quiet, &etcd, &pki, &ApiserverOptions::default()).kubeconfig());
 }

@@ -3,18 +3,14 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use coffer_sim::marks::Mark;
-use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, Kubectl, Output, Pki, run};
+use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, Kubectl, Output, Pki, run, until};
 use serde_json::Value;
 
 use super::{loud, quiet};
-
-/// A stock server looks at its file once a minute.
-const PATIENCE: Duration = Duration::from_secs(180);
 
 fn key(number: u8) -> String {
     STANDARD.encode([b'A' + number; 32])
@@ -84,11 +80,7 @@ impl ConfigFile {
 type Change = fn(&ConfigFile, &str);
 
 fn wait(what: &str, mut reached: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !reached() {
-        assert!(started.elapsed() < PATIENCE, "waited too long for {what}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    until(what, || reached().then_some(()));
 }
 
 fn config(rules: &[(&str, &[String])]) -> String {

@@ -4,7 +4,7 @@
 //! warnings and body, with what differs from run to run masked. What differs on purpose or is not
 //! there yet is in [`DIFFERENCES`] with its reason; a row of it that no longer differs fails too, and so does
 //! one whose answer is another than the one in `differences/requests.json` (written from Coffer with
-//! `COFFER_TRANSCRIPTS=write`).
+//! `COFFER_UPDATE=1`).
 
 mod apply;
 mod table;
@@ -12,7 +12,7 @@ mod table;
 use std::path::Path;
 use std::time::Duration;
 
-use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver};
+use coffer_sim::golden::updating;
 use kube::Client;
 use kube::client::Body;
 use kube::config::{KubeConfigOptions, Kubeconfig};
@@ -21,29 +21,15 @@ use serde_json::{Value, json};
 use self::table::DIFFERENCES;
 pub(crate) use self::table::Request;
 use crate::masks::Masks;
-use crate::quiet;
+use crate::upstream::{STALE, block_on, both};
 
 /// How long one answer may take.
-const PATIENCE: Duration = Duration::from_secs(30);
-
-/// Coffer, and kube-apiserver on its etcd.
-pub(crate) async fn both() -> (Coffer, KubeApiserver, Etcd) {
-    let etcd = tokio::task::spawn_blocking(Etcd::start).await.expect("etcd");
-    let coffer = tokio::task::spawn_blocking(|| Coffer::up(quiet, &[]));
-    let (stock, etcd) = tokio::task::spawn_blocking(move || {
-        (KubeApiserver::start(&etcd, &ApiserverOptions::default()), etcd)
-    })
-    .await
-    .expect("kube-apiserver");
-    (coffer.await.expect("coffer"), stock, etcd)
-}
+const PATIENCE: Duration = Duration::from_secs(180);
 
 /// Every table of a kind that both serve: the same columns, explained in each server's own words.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tables_differ_in_the_words_about_their_columns_alone() {
-    let (coffer, stock, _etcd) = both().await;
-    let mut failures = String::new();
-    for path in [
+#[test]
+fn tables_differ_in_the_words_about_their_columns_alone() {
+    let paths = [
         "/api/v1/secrets",
         "/api/v1/configmaps",
         "/api/v1/serviceaccounts",
@@ -58,14 +44,21 @@ async fn tables_differ_in_the_words_about_their_columns_alone() {
         "/apis/rbac.authorization.k8s.io/v1/clusterroles",
         "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings",
         "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
-    ] {
-        let request: Request = ("GET", path, table::TABLE, "");
-        let mut columns = Vec::new();
-        for kubeconfig in [stock.kubeconfig(), coffer.kubeconfig()] {
-            let answer = ask(&client(kubeconfig).await, &request, &Masks::new(&[])).await;
+    ];
+    let ask_all = async |kubeconfig: &Path| {
+        let (client, masks, mut tables) = (client(kubeconfig).await, Masks::new(&[]), Vec::new());
+        for path in paths {
+            let answer = ask(&client, &("GET", path, table::TABLE, ""), &masks).await;
             let found = answer["body"][0]["columnDefinitions"].as_array().cloned();
-            columns.push(found.unwrap_or_else(|| panic!("{path}: {answer}")));
+            tables.push(found.unwrap_or_else(|| panic!("{path}: {answer}")));
         }
+        tables
+    };
+    let (theirs, ours) = both("tables", |kubeconfig| block_on(ask_all(kubeconfig)));
+    assert_eq!(theirs.len(), ours.len(), "{STALE}");
+    let mut failures = String::new();
+    for ((path, theirs), ours) in paths.iter().zip(theirs).zip(ours) {
+        let columns = [theirs, ours];
         let plain = |columns: &[Value]| -> Vec<Value> {
             let mut columns = columns.to_vec();
             columns.iter_mut().for_each(|column| column["description"] = Value::Null);
@@ -84,15 +77,11 @@ async fn tables_differ_in_the_words_about_their_columns_alone() {
     assert!(failures.is_empty(), "\n{failures}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn raw_requests_get_the_answers_of_kube_apiserver() {
-    let (coffer, stock, etcd) = both().await;
-    let config = coffer.kubeconfig();
-    let (from_stock, from_coffer) = tokio::join!(ask_all(stock.kubeconfig()), ask_all(config));
+#[test]
+fn raw_requests_get_the_answers_of_kube_apiserver() {
+    let (from_stock, from_coffer) = both("requests", |kubeconfig| block_on(ask_all(kubeconfig)));
     let requests: Vec<Request> = requests().copied().collect();
     compare("requests.json", &requests, DIFFERENCES, &from_stock, &from_coffer);
-    drop(stock);
-    drop(etcd);
 }
 
 /// Holds the answers of both against each other, and ours that differ on purpose against a file.
@@ -103,6 +92,7 @@ pub(crate) fn compare(
     from_stock: &[Value],
     from_coffer: &[Value],
 ) {
+    assert_eq!(from_stock.len(), requests.len(), "{STALE}");
     let mut failures = String::new();
     let mut own = serde_json::Map::new();
     let ordered = |answers: &[Value]| answers.iter().cloned().map(managers_in_order).collect::<Vec<_>>();
@@ -135,7 +125,7 @@ pub(crate) fn compare(
 }
 
 /// Managers stand in the order of time, then of names; which writes share a second is luck.
-fn managers_in_order(mut answer: Value) -> Value {
+pub(crate) fn managers_in_order(mut answer: Value) -> Value {
     match &mut answer {
         Value::Object(members) => {
             for (name, member) in members.iter_mut() {
@@ -164,7 +154,7 @@ fn requests() -> impl Iterator<Item = &'static Request> {
 /// The answers of Coffer's own that are not the expected ones, which are in a file.
 pub(crate) fn changed(file: &str, own: &serde_json::Map<String, Value>) -> String {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/peers/differences").join(file);
-    if std::env::var("COFFER_TRANSCRIPTS").is_ok_and(|value| value == "write") {
+    if updating() {
         let text = serde_json::to_string_pretty(own).expect("JSON");
         std::fs::write(&file, text + "\n").expect("written");
     }

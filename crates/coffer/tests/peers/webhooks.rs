@@ -9,7 +9,7 @@ mod situations;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -20,12 +20,13 @@ use self::situations::{DIFFERENCES, SITUATIONS, Situation};
 use crate::audit_log::{Audited, WRITES};
 use crate::masks::Masks;
 use crate::requests::{Request, ask, client, compare};
+use crate::upstream::block_on;
 use crate::webhook::Webhook;
 
 /// How many situations there must be.
 const AT_LEAST: usize = 40;
 /// How long a server may take to see a configuration.
-const PATIENCE: Duration = Duration::from_secs(30);
+const PATIENCE: Duration = Duration::from_secs(180);
 
 const JSON: &str = "application/json";
 const CONFIGURATIONS: &str = "/apis/admissionregistration.k8s.io/v1";
@@ -34,14 +35,12 @@ const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitio
 /// What a webhook was told, by namespace.
 type Reviews = Arc<Mutex<BTreeMap<String, Vec<Value>>>>;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn webhooks_are_asked_and_heard_as_by_kube_apiserver() {
+#[test]
+fn webhooks_are_asked_and_heard_as_by_kube_apiserver() {
     assert!(SITUATIONS.len() >= AT_LEAST, "only {} situations", SITUATIONS.len());
-    let both = Audited::start(WRITES);
-    let Audited { coffer, stock, .. } = &both;
-    let (from_stock, from_coffer) = tokio::join!(ask_all(stock.kubeconfig()), ask_all(coffer.kubeconfig()));
+    let both = Audited::run("webhooks", WRITES, |kubeconfig| block_on(ask_all(kubeconfig)));
     let requests: Vec<Request> = requests().collect();
-    compare("webhooks.json", &requests, DIFFERENCES, &from_stock, &from_coffer);
+    compare("webhooks.json", &requests, DIFFERENCES, &both.stock.responses, &both.coffer.responses);
     // There upstream calls an object mutated of which only the kind or the encoding is another.
     both.compare_events(150, &["m-kind", "m-no-kind", "secrets"]);
 }
@@ -89,7 +88,7 @@ async fn ask_all(kubeconfig: &Path) -> Vec<Value> {
         let mut answers = Vec::new();
         for (method, path, kind, body) in situation.requests {
             let path: &'static str = Box::leak(situation.path(path).into_boxed_str());
-            answers.push(ask(&client, &(*method, path, *kind, *body), &masks).await);
+            answers.push(ask(&client, &(*method, path, *kind, *body), masks).await);
         }
         let told = reviews.lock().expect("unharmed").remove(situation.name).unwrap_or_default();
         let text = masks.apply(&Value::from(told).to_string());
@@ -142,7 +141,7 @@ async fn configuration(
                 "name": format!("hook{index}.{name}.example.com"),
                 "rules": [{"apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"], "operations": ["*"]}],
                 "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": namespace}},
-                "sideEffects": "None", "admissionReviewVersions": ["v1"], "timeoutSeconds": 5,
+                "sideEffects": "None", "admissionReviewVersions": ["v1"], "timeoutSeconds": 30,
             });
             for (field, value) in hook.as_object().expect("a webhook") {
                 match field.as_str() {
@@ -175,7 +174,7 @@ async fn configuration(
 pub(crate) async fn make(client: &Client, path: &str, body: &str) {
     let path: &'static str = Box::leak(path.to_owned().into_boxed_str());
     let body: &'static str = Box::leak(body.to_owned().into_boxed_str());
-    let made = ask(client, &("POST", path, JSON, body), &masks()).await;
+    let made = ask(client, &("POST", path, JSON, body), masks()).await;
     assert_eq!(made["code"], 201, "{path} {body}: {made}");
 }
 
@@ -183,7 +182,7 @@ pub(crate) async fn make(client: &Client, path: &str, body: &str) {
 pub(crate) async fn until(client: &Client, request: Request, code: u16) {
     let started = Instant::now();
     loop {
-        let answer = ask(client, &request, &masks()).await;
+        let answer = ask(client, &request, masks()).await;
         if answer["code"] == code {
             return;
         }
@@ -193,11 +192,14 @@ pub(crate) async fn until(client: &Client, request: Request, code: u16) {
 }
 
 /// What differs from run to run.
-pub(crate) fn masks() -> Masks {
-    Masks::new(&[
-        (r#"("resourceVersion":) ?"[^"]+""#, "${1}\"MASKED\""),
-        (r#"("gen-)[a-z0-9]{5}""#, "${1}RANDOM\""),
-        (r#""username":"(coffer-)?admin""#, "\"username\":\"ADMIN\""),
-        (r"X509SHA256=[0-9a-f]+", "X509SHA256=HASH"),
-    ])
+pub(crate) fn masks() -> &'static Masks {
+    static MASKS: LazyLock<Masks> = LazyLock::new(|| {
+        Masks::new(&[
+            (r#"("resourceVersion":) ?"[^"]+""#, "${1}\"MASKED\""),
+            (r#"("gen-)[a-z0-9]{5}""#, "${1}RANDOM\""),
+            (r#""username":"(coffer-)?admin""#, "\"username\":\"ADMIN\""),
+            (r"X509SHA256=[0-9a-f]+", "X509SHA256=HASH"),
+        ])
+    });
+    &MASKS
 }

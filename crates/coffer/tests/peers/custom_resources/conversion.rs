@@ -5,7 +5,8 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::{APPLY, JSON, MERGE, PATCH, Request, TABLE, in_order, served};
-use crate::requests::{ask, both, client, compare, masks};
+use crate::requests::{ask, client, compare, masks};
+use crate::upstream::{block_on, both};
 use crate::webhook::Webhook;
 
 const DIFFERENCES: &[(&str, &str)] = &[];
@@ -117,15 +118,13 @@ const REQUESTS: &[Request] = &[
     ("GET", hosts!("v1", ""), "", ""),
 ];
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn converted_resources_get_the_answers_of_kube_apiserver() {
+#[test]
+fn converted_resources_get_the_answers_of_kube_apiserver() {
     let webhook = Webhook::converting(convert);
     let definition = definition(&webhook).to_string();
-    let (coffer, stock, etcd) = both().await;
     let (from_stock, from_coffer) =
-        tokio::join!(ask_all(stock.kubeconfig(), &definition), ask_all(coffer.kubeconfig(), &definition));
+        both("conversion", |kubeconfig| block_on(ask_all(kubeconfig, &definition)));
     compare("conversion.json", REQUESTS, DIFFERENCES, &from_stock, &from_coffer);
-    drop((stock, etcd));
 }
 
 async fn ask_all(kubeconfig: &Path, definition: &str) -> Vec<Value> {

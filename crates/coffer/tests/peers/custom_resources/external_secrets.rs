@@ -3,12 +3,12 @@
 use coffer_sim::peers::{Kubectl, Output, program, until};
 use serde_json::{Value, json};
 
-use crate::requests::both;
+use crate::upstream::both;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_operators_own_definitions_are_accepted_and_their_rules_enforced() {
-    let (coffer, stock, _etcd) = both().await;
-    assert_eq!(answers(&coffer.kubectl()), answers(&stock.kubectl()));
+#[test]
+fn the_operators_own_definitions_are_accepted_and_their_rules_enforced() {
+    let (theirs, ours) = both("external-secrets", |kubeconfig| answers(&Kubectl::new(kubeconfig)));
+    assert_eq!(ours, theirs);
 }
 
 fn answers(kubectl: &Kubectl) -> Vec<String> {

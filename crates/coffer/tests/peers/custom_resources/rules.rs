@@ -4,8 +4,9 @@ use std::sync::LazyLock;
 
 use serde_json::{Value, json};
 
-use super::{APPLY, DEFINITIONS, JSON, MERGE, Request, ask, both, client, compare, in_order, served};
+use super::{APPLY, DEFINITIONS, JSON, MERGE, Request, ask, client, compare, in_order, served};
 use crate::requests::masks;
+use crate::upstream::{block_on, both};
 
 const DRY_RUN: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions?dryRun=All";
 
@@ -384,9 +385,8 @@ static REQUESTS: LazyLock<Vec<Request>> = LazyLock::new(|| {
 
 const DIFFERENCES: &[(&str, &str)] = &[];
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rules_of_custom_resources_get_the_answers_of_kube_apiserver() {
-    let (coffer, stock, etcd) = both().await;
+#[test]
+fn rules_of_custom_resources_get_the_answers_of_kube_apiserver() {
     let ask_all = async |kubeconfig: &std::path::Path| {
         let client = client(kubeconfig).await;
         let masks = masks();
@@ -400,7 +400,6 @@ async fn rules_of_custom_resources_get_the_answers_of_kube_apiserver() {
         }
         answers
     };
-    let (from_stock, from_coffer) = tokio::join!(ask_all(stock.kubeconfig()), ask_all(coffer.kubeconfig()));
+    let (from_stock, from_coffer) = both("rules", |kubeconfig| block_on(ask_all(kubeconfig)));
     compare("rules.json", &REQUESTS, DIFFERENCES, &from_stock, &from_coffer);
-    drop((stock, etcd));
 }

@@ -3,7 +3,8 @@
 //! Of a UID it stays whether the theme has seen it before, and of an object's resource version whether it is a
 //! new one, the last one or an older one: a write that should have been none, or an object made anew, still shows.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -14,10 +15,10 @@ use regex::{Captures, Regex};
 use serde_json::{Map, Value, json};
 
 use super::protobuf;
-use super::request::{Request, Who};
+use super::request::{Compared, Request, Who};
 
 /// How long one answer may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_secs(180);
 
 /// Headers whose values are compared.
 const COMPARED: [&str; 11] = [
@@ -84,11 +85,14 @@ impl Raw {
 }
 
 /// Masks the answers of one theme.
+#[derive(Clone)]
 pub(super) struct Masker {
     uids: HashSet<String>,
     /// Of each object its versions.
     versions: HashMap<String, Vec<String>>,
     patterns: Vec<(Regex, &'static str)>,
+    /// The results of `patterns` so far. Most strings repeat, and unoptimized regular expressions are slow.
+    masked: HashMap<String, String>,
     uid: Regex,
     token: Regex,
     /// The words that explain a column, in YAML.
@@ -99,6 +103,11 @@ pub(super) struct Masker {
 
 impl Masker {
     pub(super) fn new(steady: bool) -> Self {
+        static COMPILED: LazyLock<Masker> = LazyLock::new(Masker::compile);
+        Self { steady, ..COMPILED.clone() }
+    }
+
+    fn compile() -> Self {
         let patterns = [
             // Times of today; those of the requests are older.
             (r"20(2[6-9]|[3-9]\d)-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{6})Z", "MICROTIME"),
@@ -115,7 +124,9 @@ impl Masker {
             (r"(ResourceVersion in object meta: )\d+", "${1}VERSION"),
             // A resource version in protobuf.
             (r#"^(\s*[26]: )"\d{1,10}"$"#, "${1}VERSION"),
-            (r#"^([\s\-]*"?)\d+(m\d+)?s("?)$"#, "${1}AGE${3}"),
+            (r#"^([\s\-]*"?)(\d+(?:m\d+)?s|[2-9]m)("?)$"#, "${1}AGE${3}"),
+            // The age of a fixed date grows after a response is recorded.
+            (r"^([\s\-]*)\d\dy$", "${1}YEARS"),
             (r"hash=[0-9A-F]{128}", "hash=HASH"),
         ];
         let regex = |pattern: &str| Regex::new(pattern).expect("a pattern");
@@ -124,14 +135,15 @@ impl Masker {
             versions: HashMap::new(),
             patterns: patterns.map(|(pattern, instead)| (regex(pattern), instead)).to_vec(),
             uid: regex("[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}"),
-            steady,
+            steady: true,
+            masked: HashMap::new(),
             column: regex(r"(?s)- description: .*?\n  format:"),
             token: regex(r"^ey[\w-]+\.ey[\w-]+\.[\w-]+$"),
         }
     }
 
     /// What is compared of an answer.
-    pub(super) fn masked(&mut self, raw: &Raw) -> Value {
+    pub(super) fn masked(&mut self, raw: &Raw, compared: Compared) -> Value {
         let mut headers = Map::new();
         for name in COMPARED {
             let values = raw.headers.get_all(name).iter();
@@ -146,7 +158,7 @@ impl Masker {
                 headers.insert(name.to_owned(), "present".into());
             }
         }
-        let (form, body) = self.body(raw);
+        let (form, body) = if compared == Compared::Head { (form(raw), Value::Null) } else { self.body(raw) };
         json!({ "code": raw.code, "headers": headers, "form": form, "body": body })
     }
 
@@ -178,21 +190,16 @@ impl Masker {
         }
         if let Ok(mut value) = serde_json::from_str::<Value>(&text) {
             self.value(&mut value);
-            let form = match (text.contains("\n  \""), text.ends_with('\n')) {
-                (false, false) => "compact",
-                (false, true) => "line",
-                (true, false) => "indented",
-                (true, true) => "indented line",
-            };
-            return (form, value);
+            return (json_form(&text), value);
         }
         ("text", self.lines(&self.column.replace_all(&text, "- description: TEXT\n  format:")))
     }
 
     /// A text line by line.
     fn lines(&mut self, text: &str) -> Value {
-        let lines = text.split('\n').map(|line| Value::from(self.text(line)));
-        lines.collect::<Vec<_>>().into()
+        let mut lines: Vec<String> = text.split('\n').map(|line| self.text(line)).collect();
+        sort_managers(&mut lines);
+        lines.into()
     }
 
     fn value(&mut self, value: &mut Value) {
@@ -274,9 +281,12 @@ impl Masker {
         let text = self.uid.replace_all(text, |found: &Captures<'_>| {
             if uids.insert(found[0].to_owned()) { "NEW UID" } else { "KNOWN UID" }
         });
-        self.patterns.iter().fold(text.into_owned(), |text, (pattern, instead)| {
-            pattern.replace_all(&text, *instead).into_owned()
-        })
+        let masked = self.masked.entry(text.into_owned()).or_insert_with_key(|text| {
+            self.patterns.iter().fold(text.clone(), |text, (pattern, instead)| {
+                pattern.replace_all(&text, *instead).into_owned()
+            })
+        });
+        masked.clone()
     }
 
     /// A token's header and claims without its times and signature.
@@ -295,39 +305,98 @@ impl Masker {
     }
 }
 
+/// How a body is written, when its content is not compared.
+fn form(raw: &Raw) -> &'static str {
+    if raw.header("content-type").starts_with("application/vnd.kubernetes.protobuf") {
+        "protobuf"
+    } else if raw.body.is_empty() {
+        "empty"
+    } else if serde_json::from_slice::<serde::de::IgnoredAny>(&raw.body).is_ok() {
+        json_form(&String::from_utf8_lossy(&raw.body))
+    } else {
+        "text"
+    }
+}
+
+fn json_form(text: &str) -> &'static str {
+    match (text.contains("\n  \""), text.ends_with('\n')) {
+        (false, false) => "compact",
+        (false, true) => "line",
+        (true, false) => "indented",
+        (true, true) => "indented line",
+    }
+}
+
+/// Sorts managedFields in YAML and in dumped protobuf. Servers order them by time, in whole seconds.
+fn sort_managers(lines: &mut [String]) {
+    let indent = |line: &str| line.len() - line.trim_start().len();
+    let mut at = 0;
+    while at < lines.len() {
+        let (start, marker) = match lines[at].trim_start() {
+            "managedFields:" => (at + 1, "- "),
+            // The field's number in ObjectMeta.
+            "17 {" => (at, "17 {"),
+            _ => {
+                at += 1;
+                continue;
+            }
+        };
+        let depth = indent(&lines[at]);
+        let begins_entry = |line: &str| indent(line) == depth && line[depth..].starts_with(marker);
+        at = start
+            + lines[start..].iter().take_while(|line| depth < indent(line) || begins_entry(line)).count();
+        let mut entries: Vec<&[String]> = lines[start..at].chunk_by(|_, next| !begins_entry(next)).collect();
+        entries.sort();
+        let sorted = entries.concat();
+        lines[start..at].clone_from_slice(&sorted);
+    }
+}
+
+#[test]
+fn only_managers_are_sorted() {
+    for (input, expected) in [
+        ("managedFields:|- b|  1|- a|  2|other:|- d|- c", "managedFields:|- a|  2|- b|  1|other:|- d|- c"),
+        ("1 {| 17 {|  b| 17 {|  a|2 {| d|2 {| c", "1 {| 17 {|  a| 17 {|  b|2 {| d|2 {| c"),
+    ] {
+        let mut lines: Vec<String> = input.split('|').map(str::to_owned).collect();
+        sort_managers(&mut lines);
+        assert_eq!(lines.join("|"), expected);
+    }
+}
+
 /// Whether a bookmark ends the initial events; the others come when they come.
 fn is_end(text: &str) -> bool {
     text.contains("k8s.io/initial-events-end")
 }
 
-/// Leaves of the entries of named lists those that `ours` has too.
-pub(super) fn common(theirs: &mut Value, ours: &Value) {
+/// Removes the entries of named lists that `ours` lacks, and adds their names, prefixed by `at`, to `omitted`.
+pub(super) fn common(theirs: &mut Value, ours: &Value, at: &str, omitted: &mut BTreeSet<String>) {
     match (theirs, ours) {
         (Value::Object(theirs), Value::Object(ours)) => {
             for (key, value) in theirs {
                 if let Some(ours) = ours.get(key) {
-                    common(value, ours);
+                    common(value, ours, at, omitted);
                 }
             }
         }
-        (Value::Array(theirs), Value::Array(ours)) => {
-            let Some(key) = ["resource", "subresource", "version", "name"]
-                .into_iter()
-                .find(|key| ours.first().is_some_and(|first| first.get(key).is_some_and(Value::is_string)))
-            else {
-                // Groups are named within their metadata.
-                let name = |entry: &Value| entry.pointer("/metadata/name").cloned();
-                if ours.iter().any(|entry| name(entry).is_some()) {
-                    theirs.retain(|entry| ours.iter().any(|other| name(other) == name(entry)));
-                    theirs.iter_mut().zip(ours).for_each(|(theirs, ours)| common(theirs, ours));
-                }
-                return;
+        (Value::Array(theirs), Value::Array(ours)) => theirs.retain_mut(|entry| {
+            let Some(name) = entry_name(entry) else { return true };
+            let at = format!("{at} {name}");
+            let Some(ours) = ours.iter().find(|other| entry_name(other) == Some(name)) else {
+                omitted.insert(at);
+                return false;
             };
-            theirs.retain(|entry| ours.iter().any(|other| other[key] == entry[key]));
-            theirs.iter_mut().zip(ours).for_each(|(theirs, ours)| common(theirs, ours));
-        }
+            common(entry, ours, &at, omitted);
+            true
+        }),
         _ => {}
     }
+}
+
+fn entry_name(entry: &Value) -> Option<&str> {
+    ["/resource", "/subresource", "/name", "/version", "/metadata/name"]
+        .iter()
+        .find_map(|key| entry.pointer(key)?.as_str())
 }
 
 /// JSON pointers of what is not equal.
@@ -340,7 +409,7 @@ pub(super) fn differing(theirs: &Value, ours: &Value) -> Vec<String> {
 fn walk(theirs: &Value, ours: &Value, pointer: String, found: &mut Vec<String>) {
     match (theirs, ours) {
         (Value::Object(a), Value::Object(b)) => {
-            let keys: std::collections::BTreeSet<&String> = a.keys().chain(b.keys()).collect();
+            let keys: BTreeSet<&String> = a.keys().chain(b.keys()).collect();
             for key in keys {
                 let escaped = key.replace('~', "~0").replace('/', "~1");
                 let pointer = format!("{pointer}/{escaped}");

@@ -1,9 +1,9 @@
-//! The differential run: one set of requests to kube-apiserver and to Coffer, both on one etcd with one set of
+//! The differential run: one set of requests to kube-apiserver and to Coffer, both with one set of
 //! certificates, and the answers compared in status, headers and bodies.
 //!
 //! The set is stated in [`themes`]. What differs on purpose is in [`known`], a row of docs/reference/api-server.md each; a
 //! row whose answers no longer differ fails the test, and so does a request that differs and is not named in
-//! `differences/differential.txt` with the same codes and fields (written with `COFFER_TRANSCRIPTS=write`).
+//! `differences/differential.txt` with the same codes and fields (written with `COFFER_UPDATE=1`).
 //! Both transcripts are left below the target directory, in
 //! `tmp/differential`.
 
@@ -13,94 +13,133 @@ mod protobuf;
 mod request;
 mod themes;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver};
+use coffer_sim::golden::updating;
+use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, Pki};
 use futures::future::join_all;
 use kube::Client;
 use kube::config::{AuthInfo, KubeConfigOptions, Kubeconfig};
 use regex::Regex;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use self::answer::{Clients, Masker, Raw, common, differing};
 use self::known::{AT_MOST, KNOWN, Known, NOT_IN_EVERY_RUN};
 use self::request::{Compared, Request, Theme};
 use crate::quiet;
+use crate::upstream::{STALE, block_on, recorded};
 
 /// How many requests the set must hold.
-const AT_LEAST: usize = 1500;
+const AT_LEAST: usize = 5600;
 
 /// How long controllers may take to fill a namespace, on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_secs(180);
 
-/// What differs in one run and not in the next is the luck of the clock: which writes share a second.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn fifteen_hundred_requests_get_the_answers_of_kube_apiserver() {
-    let mut failures = failures_of_a_run().await;
-    if !failures.is_empty() {
-        let title = |failure: &String| failure.lines().next().unwrap_or_default().to_owned();
-        let again: Vec<String> = failures_of_a_run().await.iter().map(title).collect();
-        failures.retain(|failure| again.contains(&title(failure)));
-    }
-    assert!(failures.is_empty(), "\n{}\n{} differences", failures.join("\n"), failures.len());
+/// The masked responses to each theme's requests, by the theme's name.
+type Responses = BTreeMap<String, Vec<Result<Value, String>>>;
+
+/// What controllers create in every namespace.
+const NAMESPACE_CONTENT: [(&str, &str); 2] =
+    [("serviceaccounts", "default"), ("configmaps", "kube-root-ca.crt")];
+
+/// The throwaway certificates and keys. Responses contain their fingerprints, so a recording includes them.
+const PKI_FILES: [&str; 7] =
+    ["ca.crt", "apiserver.crt", "apiserver.key", "admin.crt", "admin.key", "sa.key", "sa.pub"];
+
+#[derive(Serialize, Deserialize)]
+struct Upstream {
+    pki: [String; PKI_FILES.len()],
+    responses: Responses,
 }
 
-/// Sends all requests to two new servers, and gives the differences that are not known.
-async fn failures_of_a_run() -> Vec<String> {
-    let (stock, coffer, etcd) = tokio::task::spawn_blocking(|| {
-        let etcd = Etcd::start();
-        let stock = KubeApiserver::start(&etcd, &ApiserverOptions::default());
-        let options = ApiserverOptions { prefix: Some("/coffer"), ..ApiserverOptions::default() };
-        let coffer = Coffer::apiserver(quiet, &etcd, stock.pki(), &options);
-        (stock, coffer, etcd)
-    })
-    .await
-    .expect("the servers");
-    let theirs = clients(stock.kubeconfig()).await;
-    let ours = clients(coffer.kubeconfig()).await;
+#[test]
+fn fifteen_hundred_requests_get_the_answers_of_kube_apiserver() {
     let themes = themes::all();
     let count: usize = themes.iter().map(|theme| theme.requests.len()).sum();
     assert!(count >= AT_LEAST, "only {count} requests");
-    join_all(themes.iter().map(|theme| settle(&theirs, &ours, theme))).await;
-    let both = async |theme: &Theme| tokio::join!(tell(&theirs, theme), tell(&ours, theme));
-    // Nodes before the others, lest a controller of Coffer miss their heartbeats; and what lists all groups
-    // before others define more.
-    let (early, late): (Vec<Theme>, Vec<Theme>) = themes
-        .into_iter()
-        .partition(|theme| matches!(theme.name.as_str(), "nodes" | "subresources" | "transport"));
-    let mut answers = join_all(early.iter().map(&both)).await;
-    answers.extend(join_all(late.iter().map(&both)).await);
-    drop((coffer, stock, etcd));
+    let mut upstream = recorded("differential", || block_on(ask_upstream(&themes)));
+    let mut ours = block_on(ask_coffer(&themes, &upstream.pki));
     let mut report = Report::new();
-    for (theme, (theirs, ours)) in early.iter().chain(&late).zip(answers) {
+    for theme in &themes {
+        let [theirs, ours] =
+            [&mut upstream.responses, &mut ours].map(|all| all.remove(&theme.name).expect(STALE));
+        assert_eq!(theirs.len(), ours.len(), "{}: {STALE}", theme.name);
         for (request, (theirs, ours)) in theme.requests.iter().zip(theirs.into_iter().zip(ours)) {
             report.compare(&theme.name, request, theirs, ours);
         }
     }
-    report.conclude()
+    let failures = report.conclude();
+    assert!(failures.is_empty(), "\n{}\n{} differences", failures.join("\n"), failures.len());
+}
+
+async fn ask_upstream(themes: &[Theme]) -> Upstream {
+    let etcd = Etcd::start();
+    let stock = KubeApiserver::start(&etcd, &ApiserverOptions::default());
+    let theirs = clients(stock.kubeconfig()).await;
+    let (coffer, ours) = start_coffer(&etcd, stock.pki(), themes).await;
+    join_all(themes.iter().map(|theme| settle(&theirs, &ours, theme))).await;
+    drop((ours, coffer));
+    let pki = PKI_FILES.map(|name| std::fs::read_to_string(stock.pki().path(name)).expect("PEM"));
+    Upstream { pki, responses: ask_all(&theirs, themes).await }
+}
+
+async fn ask_coffer(themes: &[Theme], pki_files: &[String]) -> Responses {
+    let etcd = Etcd::start();
+    let pki = Pki::create(&etcd.directory().join("pki"));
+    for (name, content) in PKI_FILES.iter().zip(pki_files) {
+        std::fs::write(pki.path(name), content).expect("written");
+    }
+    let (_coffer, ours) = start_coffer(&etcd, &pki, themes).await;
+    ask_all(&ours, themes).await
+}
+
+/// Starts Coffer and waits until its controllers have filled each theme's namespace.
+async fn start_coffer(etcd: &Etcd, pki: &Pki, themes: &[Theme]) -> (Coffer, Clients) {
+    let options = ApiserverOptions { prefix: Some("/coffer"), ..ApiserverOptions::default() };
+    let coffer = Coffer::apiserver(quiet, etcd, pki, &options);
+    let ours = clients(coffer.kubeconfig()).await;
+    join_all(themes.iter().map(|theme| create_namespace(&ours, theme))).await;
+    for theme in themes {
+        for (plural, name) in NAMESPACE_CONTENT {
+            let path = format!("/api/v1/namespaces/{}/{plural}/{name}", theme.namespace);
+            let mut request = Request { method: "GET", path, ..Request::default() };
+            send(&ours, request.until("/metadata/name", name), &HashMap::new()).await.expect(name);
+        }
+    }
+    (coffer, ours)
+}
+
+async fn ask_all(clients: &Clients, themes: &[Theme]) -> Responses {
+    // Nodes before the others, lest a controller of Coffer miss their heartbeats; and what lists all groups
+    // before others define more.
+    let (early, late): (Vec<&Theme>, Vec<&Theme>) = themes.iter().partition(|theme| {
+        matches!(theme.name.as_str(), "nodes" | "subresources" | "transport" | "discovery")
+    });
+    let mut responses = Responses::new();
+    for group in [early, late] {
+        responses.extend(
+            join_all(group.iter().map(async |theme| (theme.name.clone(), tell(clients, theme).await))).await,
+        );
+    }
+    responses
+}
+
+async fn create_namespace(clients: &Clients, theme: &Theme) {
+    let namespace = json!({ "metadata": { "name": theme.namespace } });
+    let made = ask(clients, "POST", "/api/v1/namespaces", Some(&namespace)).await;
+    assert_eq!(made.0, 201, "{}: {}", theme.namespace, made.1);
 }
 
 /// Makes the namespace of a theme, and puts there what upstream's controllers would: none of them runs.
 async fn settle(theirs: &Clients, ours: &Clients, theme: &Theme) {
-    let namespace = json!({ "metadata": { "name": theme.namespace } });
-    for clients in [theirs, ours] {
-        let made = ask(clients, "POST", "/api/v1/namespaces", Some(&namespace)).await;
-        assert_eq!(made.0, 201, "{}: {}", theme.namespace, made.1);
-    }
-    for (plural, name) in [("serviceaccounts", "default"), ("configmaps", "kube-root-ca.crt")] {
+    create_namespace(theirs, theme).await;
+    for (plural, name) in NAMESPACE_CONTENT {
         let collection = format!("/api/v1/namespaces/{}/{plural}", theme.namespace);
-        let started = Instant::now();
-        let mut object = loop {
-            let (code, object) = ask(ours, "GET", &format!("{collection}/{name}"), None).await;
-            if code == 200 {
-                break object;
-            }
-            assert!(started.elapsed() < PATIENCE, "waited too long for {collection}/{name}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        };
+        let (_, mut object) = ask(ours, "GET", &format!("{collection}/{name}"), None).await;
         let manager = object.pointer("/metadata/managedFields/0/manager").and_then(Value::as_str);
         let manager = manager.unwrap_or("nobody").to_owned();
         for field in ["uid", "resourceVersion", "creationTimestamp", "managedFields", "namespace"] {
@@ -126,13 +165,13 @@ async fn tell(clients: &Clients, theme: &Theme) -> Vec<Result<Value, String>> {
     let mut kept = HashMap::new();
     let mut answers = Vec::new();
     let mut rest = theme.requests.as_slice();
-    while let Some(request) = rest.first() {
+    while !rest.is_empty() {
         let lasting = rest.iter().take_while(|request| request.lasts()).count();
         let (together, more) = rest.split_at(lasting.max(1));
         let raws = join_all(together.iter().map(|request| send(clients, request, &kept))).await;
-        for raw in raws {
+        for (request, raw) in together.iter().zip(raws) {
             answers.push(raw.map(|raw| {
-                let masked = masker.masked(&raw);
+                let masked = masker.masked(&raw, request.compared);
                 if let Some(name) = request.keep {
                     kept.insert(name, raw);
                 }
@@ -230,6 +269,8 @@ struct Report {
     met: Vec<usize>,
     /// The requests that differ, a line each.
     differing: Vec<String>,
+    /// The discovery entries that only upstream has.
+    omitted: BTreeSet<String>,
     failures: Vec<String>,
 }
 
@@ -241,6 +282,7 @@ impl Report {
             known: KNOWN.iter().map(Matcher::new).collect(),
             met: vec![0; KNOWN.len()],
             differing: Vec::new(),
+            omitted: BTreeSet::new(),
             failures: Vec::new(),
         }
     }
@@ -258,7 +300,7 @@ impl Report {
         if *times > 1 {
             title += &format!(" (time {times})");
         }
-        let (mut theirs, mut ours) = match (theirs, ours) {
+        let (mut theirs, ours) = match (theirs, ours) {
             (Ok(theirs), Ok(ours)) => (theirs, ours),
             (theirs, ours) => {
                 let error =
@@ -267,12 +309,9 @@ impl Report {
                 return;
             }
         };
-        match request.compared {
-            Compared::Whole => {}
-            Compared::Common => common(&mut theirs, &ours),
-            Compared::Head => {
-                [&mut theirs, &mut ours].into_iter().for_each(|answer| answer["body"] = Value::Null)
-            }
+        if request.compared == Compared::Common {
+            let path = request.path.split('?').next().unwrap_or_default();
+            common(&mut theirs, &ours, path, &mut self.omitted);
         }
         for (transcript, answer) in self.transcripts.iter_mut().zip([&theirs, &ours]) {
             writeln!(transcript, "{title}\n    {answer}").expect("written");
@@ -304,9 +343,10 @@ impl Report {
             std::fs::write(directory.join(name), transcript).expect("written");
         }
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/peers/differences/differential.txt");
-        if std::env::var("COFFER_TRANSCRIPTS").is_ok_and(|value| value == "write") {
+        if updating() {
             std::fs::write(&file, self.differing.join("\n") + "\n").expect("written");
         }
+        self.check_omissions(&file.with_file_name("omitted.txt"));
         let named = std::fs::read_to_string(file).expect("the requests that differ");
         for line in self.differing.iter().filter(|line| named.lines().all(|named| named != *line)) {
             self.failures.push(format!("{line}\n    is not in differential.txt"));
@@ -325,6 +365,17 @@ impl Report {
         }
         assert!(KNOWN.len() <= AT_MOST, "{} known differences", KNOWN.len());
         self.failures
+    }
+
+    /// Discovery may lack exactly the entries that `file` lists.
+    fn check_omissions(&mut self, file: &Path) {
+        if updating() {
+            std::fs::write(file, Vec::from_iter(self.omitted.clone()).join("\n") + "\n").expect("written");
+        }
+        let expected = std::fs::read_to_string(file).expect("the expected omissions");
+        for entry in self.omitted.symmetric_difference(&expected.lines().map(str::to_owned).collect()) {
+            self.failures.push(format!("{entry}\n    must be either in discovery or in omitted.txt"));
+        }
     }
 }
 

@@ -7,10 +7,11 @@ use serde_json::{Map, Value, json};
 use super::{JSON, REGISTRATION, cases, merge, prepare};
 use crate::audit_log::{Audited, WRITES};
 use crate::requests::{Request, ask, client, compare, title};
+use crate::upstream::block_on;
 use crate::webhooks::{make, masks, until};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn policies_mutate_as_on_kube_apiserver() {
+#[test]
+fn policies_mutate_as_on_kube_apiserver() {
     let situations = cases(include_str!("mutations.yaml"));
     let (mut all, mut differences) = (Vec::new(), Vec::new());
     for (name, situation) in &situations {
@@ -19,11 +20,9 @@ async fn policies_mutate_as_on_kube_apiserver() {
             all.push(request);
         }
     }
-    let both = Audited::start(WRITES);
-    let [theirs, ours] =
-        [both.stock.kubeconfig(), both.coffer.kubeconfig()].map(|config| ask_all(config, &situations, &all));
-    let (theirs, ours) = tokio::join!(theirs, ours);
-    compare("mutations.json", &all, &differences, &theirs, &ours);
+    let both =
+        Audited::run("mutations", WRITES, |kubeconfig| block_on(ask_all(kubeconfig, &situations, &all)));
+    compare("mutations.json", &all, &differences, &both.stock.responses, &both.coffer.responses);
     both.compare_metric(
         "apiserver_mutating_admission_policy_check_total",
         &all,
@@ -76,7 +75,7 @@ async fn ask_all(kubeconfig: &Path, situations: &Map<String, Value>, requests: &
     }
     let (masks, mut answers) = (masks(), Vec::new());
     for request in requests {
-        answers.push(ask(&client, request, &masks).await);
+        answers.push(ask(&client, request, masks).await);
     }
     answers
 }

@@ -4,15 +4,15 @@ use coffer_sim::peers::{Kubectl, until};
 use serde_json::{Value, json};
 
 use super::{REGISTRATION, cases};
-use crate::requests::both;
+use crate::upstream::{STALE, both};
 
 /// Who may write all of these, and read ConfigMaps but no Secrets.
 const AUTHOR: &str = "--as=author";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_wrong_with_a_configuration_is_told_as_by_kube_apiserver() {
-    let (coffer, stock, _etcd) = both().await;
-    let (theirs, ours) = (answers(&stock.kubectl()), answers(&coffer.kubectl()));
+#[test]
+fn what_is_wrong_with_a_configuration_is_told_as_by_kube_apiserver() {
+    let (theirs, ours) = both("written", |kubeconfig| answers(&Kubectl::new(kubeconfig)));
+    assert_eq!(theirs.len(), ours.len(), "{STALE}");
     let differing = theirs.iter().zip(&ours).filter(|(theirs, ours)| theirs != ours);
     let differing: String =
         differing.map(|(theirs, ours)| format!("\nkube-apiserver {theirs}\ncoffer         {ours}")).collect();

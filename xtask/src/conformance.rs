@@ -55,6 +55,16 @@ pub(crate) fn etcd() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The Vault provider against HashiCorp Vault, in a network namespace that has only loopback.
+pub(crate) fn vault() -> anyhow::Result<()> {
+    const RUNNER: &str = r#"['unshare', '-rn', 'sh', '-c', 'ip link set lo up && exec "$@"', 'sh']"#;
+    install(&["vault", "slapd", "moto"])?;
+    run(cargo()
+        .args(["test", "--package", "coffer-providers", "--features", "peers", "--test", "conformance"])
+        .args(["--config", &format!("target.'cfg(unix)'.runner = {RUNNER}")])
+        .env("COFFER_PEERS", cache()?))
+}
+
 /// Programs that are built on client-go and controller-runtime, through so many changes each.
 pub(crate) fn clients(changes: u32) -> anyhow::Result<()> {
     install(&["clients", "etcd", "kube-apiserver", "kubectl"])?;

@@ -48,6 +48,7 @@ Long suites:
   conformance linearizability [--minutes N]
                          Check concurrent clients under faults for N minutes per engine (default: 5)
   conformance etcd       Run the store's suites on etcd 3.4, 3.5, 3.6 and 3.7
+  conformance vault      the provider suite on HashiCorp Vault, with LDAP and AWS logins; needs micromamba
   conformance kubernetes [--alone] [--json] [--focus EXPRESSION]
                          Run Kubernetes' API conformance tests; --alone omits kube-controller-manager,
                          and --json uses JSON instead of protobuf
@@ -116,6 +117,7 @@ fn main() -> ExitCode {
             number(minutes).and_then(conformance::linearizability)
         }
         ["conformance", "differential", filters @ ..] => test::live(filters),
+        ["conformance", "vault"] => conformance::vault(),
         ["conformance", "etcd"] => conformance::etcd(),
         ["conformance", "clients"] => conformance::clients(20_000),
         ["conformance", "clients", "--changes", changes] => number(changes).and_then(conformance::clients),

@@ -17,33 +17,33 @@ macro_rules! entries {
 /// The built-in stores.
 pub fn stores() -> Vec<StoreEntry> {
     entries! { StoreEntry;
-        "azurekv" => crate::stores::azurekv::AzureKeyVault,
         "aws" => crate::stores::aws::Aws,
-        "gcpsm" => crate::stores::gcpsm::GcpSecretManager,
+        "azurekv" => crate::stores::azurekv::AzureKeyVault,
         "bitwarden" => crate::stores::bitwarden::Bitwarden,
         "doppler" => crate::stores::doppler::Doppler,
-        "github" => crate::stores::github::GitHub,
-        "onepassword" => crate::stores::onepassword::OnePassword,
-        "webhook" => crate::stores::webhook::Webhook,
         "fake" => crate::stores::fake::Fake,
+        "gcpsm" => crate::stores::gcpsm::GcpSecretManager,
+        "github" => crate::stores::github::GitHub,
         "kubernetes" => crate::stores::kubernetes::Kubernetes,
+        "onepassword" => crate::stores::onepassword::OnePassword,
         "openbao" => crate::stores::open_bao::OpenBao,
         "vault" => crate::stores::vault::Vault,
+        "webhook" => crate::stores::webhook::Webhook,
     }
 }
 
 /// The built-in generators.
 pub fn generators() -> Vec<GeneratorEntry> {
     entries! { GeneratorEntry;
-        "webhook" => crate::generators::webhook::Webhook,
+        "ecr" => crate::generators::ecr::EcrAuthorizationToken,
         "fake" => crate::generators::fake::Fake,
         "mfa" => crate::generators::mfa::Mfa,
         "password" => crate::generators::password::Password,
         "sshkey" => crate::generators::ssh_key::SshKey,
-        "uuid" => crate::generators::uuid::Uuid,
-        "ecr" => crate::generators::ecr::EcrAuthorizationToken,
         "sts" => crate::generators::sts::StsSessionToken,
+        "uuid" => crate::generators::uuid::Uuid,
         "vault-dynamic-secret" => crate::generators::vault_dynamic_secret::VaultDynamicSecret,
+        "webhook" => crate::generators::webhook::Webhook,
     }
 }
 

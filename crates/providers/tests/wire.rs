@@ -104,9 +104,9 @@ fn key() -> RemoteKey {
 
 /// Each provider with the header of its credential, what stands before the token in it, and its other headers.
 const PROVIDERS: [(&str, &str, &str, &[&str]); 3] = [
-    ("vault", "x-vault-token", "", &["host", "x-vault-request"]),
-    ("openBao", "x-vault-token", "", &["host", "x-vault-request"]),
-    ("kubernetes", "authorization", "Bearer ", &["accept", "host"]),
+    ("vault", "x-vault-token", "", &["accept", "host", "user-agent", "x-vault-request"]),
+    ("openBao", "x-vault-token", "", &["accept", "host", "user-agent", "x-vault-request"]),
+    ("kubernetes", "authorization", "Bearer ", &["accept", "host", "user-agent"]),
 ];
 
 #[tokio::test]

@@ -14,7 +14,7 @@ pub mod ssh_key;
 pub mod sts;
 #[cfg(feature = "uuid")]
 pub mod uuid;
-#[cfg(feature = "webhook")]
-pub mod webhook;
 #[cfg(feature = "vault-dynamic-secret")]
 pub mod vault_dynamic_secret;
+#[cfg(feature = "webhook")]
+pub mod webhook;

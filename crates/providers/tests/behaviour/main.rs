@@ -3,10 +3,11 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot continue fails at that line")]
 
 mod bitwarden;
-mod doppler;
-mod github;
 mod contract;
+mod docs;
+mod doppler;
 mod fake;
+mod github;
 #[cfg(feature = "peers")]
 mod kubernetes;
 mod local_generators;
@@ -14,10 +15,10 @@ mod network;
 mod onepassword;
 mod subject;
 mod suite;
-mod webhook;
 #[cfg(feature = "peers")]
 mod vault;
 mod vault_requests;
+mod webhook;
 mod world;
 
 /// The server of the `vault` tests. The conformance binary runs them against Vault itself.

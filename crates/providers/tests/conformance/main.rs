@@ -13,9 +13,10 @@ mod vault;
 #[path = "../behaviour/world.rs"]
 mod world;
 
+use std::path::Path;
 use std::process::Command;
 
-use coffer_sim::peers::{Moto, Process, free_port, program};
+use coffer_sim::peers::{Moto, Process, free_port, program, run};
 use serde_json::json;
 use vault::Server;
 use world::World;
@@ -55,14 +56,7 @@ async fn an_aws_identity_logs_in() {
 #[tokio::test]
 async fn an_ldap_user_logs_in() {
     let (world, server, directory) = (World::default(), Server::shared(), tempfile::tempdir().unwrap());
-    let (config, address) = (directory.path().join("slapd.conf"), format!("127.0.0.1:{}", free_port()));
-    let database = "database ldif\nsuffix cn=people\nrootdn cn=ann,cn=people\nrootpw hunter2";
-    std::fs::write(&config, format!("{database}\ndirectory {}\n", directory.path().display())).unwrap();
-    let url = format!("ldap://{address}");
-    let mut command = Command::new(program("slapd"));
-    let mut slapd =
-        Process::start("slapd", command.args(["-d", "none", "-h", &url, "-f"]).arg(config), directory.path());
-    slapd.wait_until(|| std::net::TcpStream::connect(&address).is_ok());
+    let (_slapd, url) = start_ldap(directory.path());
     server.enable("ldap");
     let config =
         json!({"url": url, "userdn": "cn=people", "username_as_alias": true, "token_policies": "app"});
@@ -71,4 +65,32 @@ async fn an_ldap_user_logs_in() {
     server.assert_login(&world, auth.clone()).await;
     world.secret("ann", "password", "wrong");
     assert!(world.open("vault", &server.login_spec(auth)).await.is_err());
+}
+
+/// Starts OpenLDAP with one user and returns its URL.
+fn start_ldap(directory: &Path) -> (Process, String) {
+    let config = "objectclass ( 2.5.6.14 NAME 'device' SUP top STRUCTURAL MUST cn MAY userPassword )\n\
+                  database ldif\nsuffix cn=ann,cn=people\ndirectory .\n";
+    let user = "dn: cn=ann,cn=people\nobjectClass: device\ncn: ann\nuserPassword: hunter2\n";
+    std::fs::write(directory.join("slapd.conf"), config).unwrap();
+    std::fs::write(directory.join("user"), user).unwrap();
+    // The Debian package is only unpacked, together with its libraries.
+    let executable = program("slapd").canonicalize().unwrap();
+    let libraries = executable.with_file_name(format!("../lib/{}-linux-gnu", std::env::consts::ARCH));
+    let slapd = |arguments: [&str; 4]| {
+        let mut command = Command::new(&executable);
+        command
+            .current_dir(directory)
+            .env("LD_LIBRARY_PATH", &libraries)
+            .args(arguments)
+            .args(["-f", "slapd.conf"]);
+        command
+    };
+    let added = run(&mut slapd(["-T", "add", "-l", "user"]));
+    assert_eq!(added.code, 0, "{}", added.stderr);
+    let address = format!("127.0.0.1:{}", free_port());
+    let url = format!("ldap://{address}");
+    let mut process = Process::start("slapd", &mut slapd(["-d", "none", "-h", &url]), directory);
+    process.wait_until(|| std::net::TcpStream::connect(&address).is_ok());
+    (process, url)
 }

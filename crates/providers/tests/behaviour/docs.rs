@@ -1,0 +1,141 @@
+//! Generates the field reference of each page in `docs/providers`, and the index.
+//!
+//! The text above [`MARKER`] is written by hand. `COFFER_UPDATE=1` rewrites the rest.
+
+use std::path::{Path, PathBuf};
+
+use coffer_providers::registry;
+use coffer_sim::golden;
+use serde_json::Value as Json;
+
+const MARKER: &str =
+    "<!-- Generated below. Update: COFFER_UPDATE=1 cargo test -p coffer-providers --test behaviour docs -->";
+const WITNESS: &str = "Tested against:";
+
+#[test]
+fn pages_match_the_specs() {
+    let mut problems = Vec::new();
+    let mut index =
+        "## Stores\n\n| Key in `spec.provider` | Capabilities | Tested against |\n|---|---|---|\n".to_owned();
+    for entry in registry::stores() {
+        let (key, capabilities) = (entry.provider.key(), entry.provider.capabilities().as_str());
+        let file = format!("{}.md", key.to_lowercase());
+        let witness =
+            page(&file, &format!("spec.provider.{key}"), (entry.schema)().as_value(), &mut problems);
+        index += &format!("| [`{key}`]({file}) | {capabilities} | {witness} |\n");
+    }
+    index += "\n## Generators\n\n| Kind | Tested against |\n|---|---|\n";
+    for entry in registry::generators() {
+        let kind = entry.generator.kind();
+        let file = format!("generator-{}.md", kind.to_lowercase());
+        let witness = page(&file, "spec", (entry.schema)().as_value(), &mut problems);
+        index += &format!("| [`{kind}`]({file}) | {witness} |\n");
+    }
+    update("README.md", &index, &mut problems);
+    assert!(problems.is_empty(), "{problems:#?}");
+}
+
+/// Checks one page and returns what it says the provider was tested against.
+fn page(file: &str, root: &str, schema: &Json, problems: &mut Vec<String>) -> String {
+    let rows = rows(schema, "");
+    let undocumented = rows.iter().filter(|row| row.ends_with("|  |\n"));
+    problems.extend(undocumented.map(|row| format!("{file}: no doc comment: {row}")));
+    let reference = if rows.is_empty() {
+        format!("`{root}` has no fields.\n")
+    } else {
+        format!(
+            "## Fields of `{root}`\n\n| Field | Type | Default | Description |\n|---|---|---|---|\n{}",
+            rows.concat()
+        )
+    };
+    let introduction = update(file, &reference, problems);
+    let witness = introduction.split("\n\n").find_map(|paragraph| paragraph.split_once(WITNESS));
+    if witness.is_none() {
+        problems.push(format!("{file}: no paragraph with {WITNESS:?}"));
+    }
+    cell(witness.unwrap_or_default().1)
+}
+
+/// Compares or rewrites the generated part of a file, and returns the hand-written part.
+fn update(file: &str, generated: &str, problems: &mut Vec<String>) -> String {
+    let Ok(current) = std::fs::read_to_string(path(file)) else {
+        problems.push(format!("{file} is missing"));
+        return String::new();
+    };
+    let introduction = current.split(MARKER).next().unwrap().trim_end();
+    let expected = format!("{introduction}\n\n{MARKER}\n\n{generated}");
+    if golden::updating() {
+        std::fs::write(path(file), expected).unwrap();
+    } else if current != expected {
+        problems.push(format!("{file} is stale; run this test with COFFER_UPDATE=1"));
+    }
+    introduction.to_owned()
+}
+
+fn rows(schema: &Json, prefix: &str) -> Vec<String> {
+    let mut table = Vec::new();
+    for (name, field) in schema["properties"].as_object().into_iter().flatten() {
+        let default = match field["default"].to_string().trim_matches('"') {
+            "null" | "" | "0" | "false" | "[]" | "{}" => {
+                if items(&schema["required"]).any(|required| required == name) { "required" } else { "" }
+                    .to_owned()
+            }
+            value => format!("`{value}`"),
+        };
+        let description = cell(field["description"].as_str().unwrap_or_default());
+        let field = without_null(field);
+        table.push(format!("| `{prefix}{name}` | {} | {default} | {description} |\n", type_name(field)));
+        let (nested, suffix) = field.get("items").map_or((field, ""), |item| (item, "[]"));
+        if reference_type(nested).is_none() {
+            table.extend(rows(nested, &format!("{prefix}{name}{suffix}.")));
+        }
+    }
+    table
+}
+
+fn type_name(schema: &Json) -> String {
+    let variants = items(&schema["oneOf"]).chain([schema]);
+    let values = variants.flat_map(|variant| items(&variant["enum"]).chain([&variant["const"]]));
+    let values: Vec<_> = values.filter_map(Json::as_str).map(|value| format!("`{value}`")).collect();
+    if !values.is_empty() {
+        return values.join(", ");
+    }
+    if let Some(name) = reference_type(schema) {
+        return format!("[{name}](README.md#references)");
+    }
+    match schema["type"].as_str().or(schema["type"][0].as_str()).unwrap_or("any") {
+        "array" => format!("list of {}", type_name(&schema["items"])),
+        "object" if schema["additionalProperties"].is_object() => {
+            format!("map of {}", type_name(&schema["additionalProperties"]))
+        }
+        name => name.to_owned(),
+    }
+}
+
+/// The name of a selector that the index describes once for all pages.
+fn reference_type(schema: &Json) -> Option<&'static str> {
+    let fields = schema["properties"].as_object()?;
+    let has = |name| fields.len() == 3 && fields.contains_key("namespace") && fields.contains_key(name);
+    if has("audiences") {
+        Some("ServiceAccount")
+    } else {
+        // References to ConfigMaps have the same fields, but require some of them.
+        (has("key") && schema["required"].is_null()).then_some("Secret key")
+    }
+}
+
+fn without_null(schema: &Json) -> &Json {
+    schema["anyOf"].get(0).unwrap_or(schema)
+}
+
+fn items(list: &Json) -> impl Iterator<Item = &Json> {
+    list.as_array().into_iter().flatten()
+}
+
+fn cell(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ").replace('|', "\\|")
+}
+
+fn path(file: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/providers").join(file)
+}

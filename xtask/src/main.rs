@@ -17,6 +17,7 @@ mod pki;
 // Included by path: a dependency on that crate would build the store before any task could start.
 #[path = "../../crates/sim/src/peers/port.rs"]
 mod port;
+mod templates;
 mod test;
 
 use std::process::ExitCode;
@@ -58,6 +59,7 @@ Long suites:
   conformance clients [--changes N]
                          Run client-go and controller-runtime programs through N changes (default: 20000)
   conformance operator   Run the unmodified External Secrets Operator and its controller suite on Coffer
+  conformance templates  Record the golden templates, regular expressions and gjson paths again, and test them
   conformance cel [--seconds N]
                          Compare random CEL expressions with upstream for N seconds (default: 60)
   conformance fuzz [--minutes N]
@@ -68,6 +70,7 @@ Benchmarks:
   bench store            Compare writes, reads, memory and start-up time with kube-apiserver
   bench clients          Measure 1,000 watchers, server-side apply and memory per watch
   bench transform        Compare encryption and decryption with kube-apiserver's code
+  bench template         Compare a whole template render with External Secrets' engine
   bench cel              Compare CEL compilation and evaluation with upstream; measure hostile rules
   bench admission        Compare writes under 50 policies and 64 match conditions with kube-apiserver
   bench audit            Compare the audit of a 1 GiB snapshot with etcdutl
@@ -125,6 +128,7 @@ fn main() -> ExitCode {
         ["conformance", "node"] => node::conformance(None),
         ["conformance", "node", "--focus", focus] => node::conformance(Some(focus)),
         ["conformance", "operator"] => conformance::operator(),
+        ["conformance", "templates"] => templates::conformance(),
         ["conformance", "cel"] => conformance::cel(60),
         ["conformance", "cel", "--seconds", seconds] => number(seconds).and_then(conformance::cel),
         ["conformance", "fuzz"] => conformance::fuzz(60),
@@ -134,6 +138,7 @@ fn main() -> ExitCode {
         ["bench", "clients"] => bench::clients(),
         ["bench", "transform"] => bench::transform(),
         ["bench", "admission"] => bench::admission(),
+        ["bench", "template"] => templates::bench(),
         ["bench", "cel"] => bench::cel(),
         ["bench", "audit"] => bench::audit(),
         ["bench", "demo"] => bench::demo(),

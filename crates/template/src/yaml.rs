@@ -25,11 +25,17 @@ pub fn string_map(document: &[u8]) -> Result<BTreeMap<String, SecretBytes>, Stri
 
 /// Reads any document. The error contains nothing of it.
 pub fn to_json(document: &[u8]) -> Result<serde_json::Value, String> {
+    convert(yaml::decode_untyped(document))
+}
+
+/// Like [`to_json`], for every document of a stream.
+pub fn documents(stream: &[u8]) -> Result<Vec<serde_json::Value>, String> {
+    yaml::documents(stream).map(convert).collect()
+}
+
+fn convert(decoded: Result<json::Decoded, DecodeError>) -> Result<serde_json::Value, String> {
     let mut compact = Vec::new();
-    json::encode_untyped(
-        &yaml::decode_untyped(document).map_err(|error| syntax_error(&error))?.object,
-        &mut compact,
-    );
+    json::encode_untyped(&decoded.map_err(|error| syntax_error(&error))?.object, &mut compact);
     serde_json::from_slice(&compact)
         .map_err(|_| "error converting YAML to JSON: nested too deeply".to_owned())
 }

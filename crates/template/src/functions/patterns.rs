@@ -17,6 +17,8 @@ use crate::value::{ListType, Value};
 
 /// The most patterns that an engine keeps compiled.
 const CACHED: usize = 32;
+/// Below this length of a subject, the number of matches does not need to be limited.
+const SHORT: usize = 512;
 
 pub(super) const FUNCTIONS: &[Function] = &[
     function("mustRegexMatch", &[Str, Str], is_match),
@@ -29,6 +31,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
         found => c.list(ListType::Strings, found.into_iter().map(|range| Value::Str(&a[1].bytes()[range]))),
     }),
     function("regexReplaceAll mustRegexReplaceAll", &[Str, Str, Str], |c, a| {
+        if SHORT <= a[1].bytes().len() {
+            find(c, a, -1)?;
+        }
         c.string(compile(c, a)?.replace_all_bytes(a[1].bytes(), a[2].bytes()).ok_or(Fault::Memory)?)
     }),
     function("regexReplaceAllLiteral mustRegexReplaceAllLiteral", &[Str, Str, Str], |c, a| {
@@ -84,10 +89,11 @@ fn is_match<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a
 
 /// A negative count finds all matches.
 fn find(context: &Context<'_>, arguments: &[Value<'_>], count: i64) -> Fallible<Vec<Range<usize>>> {
-    const PRICE: usize = 2;
-    let most = usize::try_from(count).unwrap_or(usize::MAX).min(limits::STEPS / PRICE);
+    // Each search can read to the end of the subject, so finding all matches can be quadratic.
+    let price = 2 + arguments[1].bytes().len() / SHORT;
+    let most = usize::try_from(count).unwrap_or(usize::MAX).min(limits::STEPS / price + 1);
     let found = compile(context, arguments)?.find_all(arguments[1].bytes(), most);
-    context.spend(PRICE * found.len())?;
+    context.spend(price * found.len())?;
     Ok(found)
 }
 

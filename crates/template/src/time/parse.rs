@@ -20,7 +20,7 @@ impl Time {
             if matches!(element, "5" | "05")
                 && elements.peek().is_none_or(|next| fraction_length(next).is_none())
             {
-                reader.fraction();
+                reader.fraction(usize::MAX);
             }
         }
         reader.finish()
@@ -78,7 +78,9 @@ impl<'t> Reader<'t> {
             }
             _ if is_offset(element) => self.offset(element)?,
             _ if fraction_length(element).is_some() => {
-                (self.fraction() == Some(width) || element.ends_with('9')).then_some(())?
+                let is_fixed = element.ends_with('0');
+                let length = self.fraction(if is_fixed { width - 1 } else { usize::MAX });
+                (length == Some(width) || !is_fixed).then_some(())?;
             }
             _ => self.literal(element)?,
         }
@@ -115,8 +117,9 @@ impl<'t> Reader<'t> {
     }
 
     /// Returns the length of the fraction with its separator.
-    fn fraction(&mut self) -> Option<usize> {
-        let digits = self.rest.strip_prefix(['.', ','])?.bytes().take_while(u8::is_ascii_digit).count();
+    fn fraction(&mut self, most: usize) -> Option<usize> {
+        let digits =
+            self.rest.strip_prefix(['.', ','])?.bytes().take(most).take_while(u8::is_ascii_digit).count();
         let text = (0 < digits).then(|| self.take(1 + digits))??;
         self.nanosecond = format!("{:0<9.9}", &text[1..]).parse().ok()?;
         Some(text.len())

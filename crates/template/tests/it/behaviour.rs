@@ -1,0 +1,94 @@
+//! Behaviour that the recorded engine lacks or that cannot be recorded. OpenSSL made the inputs.
+
+use coffer_template::{Data, function_names, yaml};
+use p12_keystore::Pkcs12Archive;
+
+use crate::golden::DATA;
+use crate::render;
+use crate::support::engine;
+
+#[test]
+fn functions_added_after_the_recorded_version_work() {
+    for (source, expected) in [
+        (r#"{{ hexdec "4a6B" }}"#, "Jk"),
+        (r#"{{ hexdec "4z" }}"#, "encoding/hex: invalid byte: U+007A 'z'"),
+        (r#"{{ hexdec "4" }}"#, "encoding/hex: odd length hex string"),
+        (r#"{{ htpasswd "me" "password" "sha" }}"#, "me:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="),
+        (
+            r#"{{ print "junk" .leaf | certSANs }}"#,
+            "[a.example 192.0.2.1 2001:db8::1 me@a.example https://a.example/x]",
+        ),
+        (r#"{{ print "junk" .leaf | filterPEM "certificate" | eq .leaf }}"#, "true"),
+        (r#"{{ rsaDecrypt "None" "" "as is" "" }}"#, "as is"),
+        (r#"{{ rsaDecrypt "RSA-OAEP" "SHA1" (b64dec .oaepSHA1) .rsa }}"#, "message"),
+        (r#"{{ rsaDecrypt "RSA-OAEP" "None" (b64dec .oaepSHA256) .rsa }}"#, "message"),
+        (r#"{{ rsaDecrypt "RSA-OAEP" "SHA512" (b64dec .oaepSHA512) .rsa }}"#, "message"),
+    ] {
+        assert_eq!(render(source).as_deref(), Ok(expected), "{source}");
+    }
+    assert!(render(r#"{{ rsaDecrypt "RSA-OAEP" "SHA1" (b64dec .oaepSHA512) .rsa }}"#).is_err());
+}
+
+#[test]
+fn a_trust_store_keeps_certificates_with_the_same_subject() {
+    let text = render(r#"{{ pemTruststoreToPKCS12Pass (print .root .root) "p" }}"#).unwrap();
+    let archive =
+        Pkcs12Archive::from_pkcs12(&data_encoding::BASE64.decode(text.as_bytes()).unwrap(), "p").unwrap();
+    let entries: Vec<_> =
+        archive.certs.iter().map(|bag| (bag.friendly_name.as_deref().unwrap(), bag.trusted)).collect();
+    assert_eq!(entries, [("CN=root,O=Test", true), ("CN=root,O=Test#1", true)]);
+}
+
+#[test]
+fn bcrypt_hashes_verify() {
+    assert!(bcrypt::verify("two", &render("{{ bcrypt .b }}").unwrap()).unwrap());
+}
+
+#[test]
+fn time_and_randomness_come_from_the_engine() {
+    assert_eq!(render("{{ now }}").unwrap(), "2023-11-14 22:13:20 +0000 UTC");
+    let random = "{{ randAlphaNum 20 }}{{ uuidv4 }}{{ randBytes 9 }}";
+    assert_eq!(render(random).unwrap(), render(random).unwrap());
+    let text = render(r#"{{ (genCAWithKey "ca" 2 .ec).Cert }}"#).unwrap();
+    let (_, pem) = x509_parser::pem::parse_x509_pem(text.as_bytes()).unwrap();
+    assert_eq!(pem.parse_x509().unwrap().validity().not_after.timestamp(), 1_700_000_000 + 2 * 86_400);
+}
+
+#[test]
+fn delimiters_can_be_changed() {
+    let out = engine().with_delimiters("<<", ">>").render("t", b"{{ .a }} <<- .b>>", Data::Flat(&DATA));
+    assert_eq!(out.unwrap().expose(), b"{{ .a }}two");
+}
+
+#[test]
+fn a_secret_template_reports_only_its_position() {
+    let error = engine().check("t", b"\n  {{ CANARY }}").unwrap_err();
+    assert_eq!((error.line(), error.column()), (2, 5));
+    assert!(!error.without_source().contains("CANARY"));
+}
+
+#[test]
+fn no_function_puts_a_value_into_an_error() {
+    let mut failures = 0;
+    for name in function_names() {
+        for argument in
+            [r#" (print "(%\n" .password)"#, " (list .password)", r#" (dict "userinfo" .password)"#]
+        {
+            for count in 1..=4 {
+                if let Err(error) = render(&format!("{{{{ {name}{} }}}}", argument.repeat(count))) {
+                    assert!(!error.to_string().contains("CANARY"), "{error}");
+                    failures += usize::from(error.to_string().contains("error calling"));
+                }
+            }
+        }
+    }
+    assert!(100 < failures, "only {failures} calls failed inside the function");
+}
+
+#[test]
+fn yaml_errors_quote_nothing() {
+    for document in ["a: *CANARY", "CANARY: [", "a: !!int CANARY", "? [CANARY]\n: b", "CANARY: [1]"] {
+        let error = yaml::string_map(document.as_bytes()).unwrap_err();
+        assert!(!error.contains("CANARY"), "{error}");
+    }
+}

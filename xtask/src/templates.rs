@@ -1,0 +1,21 @@
+//! Tasks that need `peers/go/templates`, which imports External Secrets and is too heavy for CI.
+
+use std::process::Command;
+
+use crate::peers::{cache, cargo, install, root, run};
+
+/// Rewrites the golden files and tests against them.
+pub(crate) fn conformance() -> anyhow::Result<()> {
+    install(&["templates"])?;
+    run(Command::new(cache()?.join("bin/templates")).arg("-root").arg(root()))?;
+    run(cargo().args(["test", "--package", "coffer-template", "--test", "it", "golden::"]))?;
+    run(cargo().args(["test", "--package", "coffer-providers", "--lib", "property::"]))
+}
+
+/// Times both engines.
+pub(crate) fn bench() -> anyhow::Result<()> {
+    install(&["templates"])?;
+    run(cargo()
+        .args(["bench", "--profile=dist", "--package", "coffer-template", "--bench", "render"])
+        .env("COFFER_PEERS", cache()?))
+}

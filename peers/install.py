@@ -109,7 +109,7 @@ PROGRAMS = {
 # Only for benchmarks, for `cargo xtask generate` and for `cargo xtask conformance`: installed when named.
 BY_NAME = {
     "templates",
-    *("definitions", "schema", "codec", "rules", "kinds"),
+    *("schema", "codec", "rules", "kinds"),
     *("etcdutl", "load", "e2e.test", "ginkgo"),
     *("kube-controller-manager", "kube-scheduler", "kubelet", "agnhost"),
     *("vault", "slapd"),

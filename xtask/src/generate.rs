@@ -15,7 +15,6 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("peers/go/codec", "crates/types/tests/golden"),
     ("peers/go/rules", "crates/types/tests/golden/rules"),
     ("peers/go/kinds", "crates/types/tests/golden/kinds"),
-    ("peers/go/definitions", "crates/operator/tests/golden"),
     ("peers/go/cel", "crates/lang/tests/golden/cel"),
 ];
 

@@ -10,13 +10,16 @@
 
 mod access;
 pub mod certs;
+mod cluster;
 pub mod crd;
 mod external_secret;
 mod generator;
 mod hash;
 mod metrics;
+mod object;
 mod options;
 pub mod plan;
+pub mod push_secret;
 mod reads;
 mod secret;
 mod shared;
@@ -148,16 +151,28 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
     let states_queue = Arc::new(WorkQueue::new(queue_config, clock.clone()));
     let secrets = external_secret::controller::Controller::new(watches.clone(), secrets_queue.clone());
     let stores = Arc::new(store::controller::Controller::new(shared.clone(), stores_queue.clone()));
-    watches.spawn(&mut tasks, &secrets, &stores);
+    let pushes = shared
+        .options
+        .push_secrets
+        .then(|| push_secret::controller::Controller::new(shared.clone(), queue_config, &config.metrics));
+    let parents = cluster::controllers(&watches, queue_config, &config.metrics);
+    watches.spawn(&mut tasks, &secrets, &stores, pushes.as_ref());
+    for controller in &parents {
+        tasks.spawn(controller.clone().watch(watches.clone()));
+    }
     watches.spawn_generator_states(&mut tasks, states_queue.clone());
 
     let reconcile = |stop: CancellationToken| {
         let shared = shared.clone();
-        let controllers = vec![
+        let mut controllers = vec![
             stores_queue.run(stop.clone(), move |work| stores.clone().reconcile(work)).boxed(),
             secrets_queue.run(stop.clone(), move |work| secrets.clone().reconcile(work)).boxed(),
-            states_queue.run(stop, move |work| generator::state::reconcile(shared.clone(), work)).boxed(),
+            states_queue
+                .run(stop.clone(), move |work| generator::state::reconcile(shared.clone(), work))
+                .boxed(),
         ];
+        controllers.extend(pushes.map(|controller| controller.run(stop.clone()).boxed()));
+        controllers.extend(parents.into_iter().map(|controller| controller.run(stop.clone()).boxed()));
         join_all(controllers).map(drop)
     };
     let synced = tokio::select! {

@@ -18,7 +18,7 @@ use crate::external_secret::target::{MANAGED_LABEL, OWNER_LABEL};
 use crate::generator::state::{self, GENERATOR_STATES, State};
 use crate::shared::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES, Shared};
 use crate::store::spec::Store;
-use crate::{external_secret, store, wire};
+use crate::{external_secret, push_secret, store, wire};
 
 #[derive(Clone)]
 pub(crate) struct Watches {
@@ -34,7 +34,11 @@ impl Watches {
         tasks: &mut JoinSet<()>,
         secrets: &Arc<external_secret::controller::Controller>,
         stores: &Arc<store::controller::Controller>,
+        pushes: Option<&Arc<push_secret::controller::Controller>>,
     ) {
+        if let Some(pushes) = pushes {
+            tasks.spawn(pushes.clone().watch(self.clone()));
+        }
         let caches = &self.shared.caches;
         let (controller, cache) = (secrets.clone(), caches.external_secrets.clone());
         let keep =
@@ -50,8 +54,11 @@ impl Watches {
             if !resource.namespaced && !self.namespace.is_empty() {
                 continue;
             }
-            let (secrets, stores) = (secrets.clone(), stores.clone());
+            let (secrets, stores, pushes) = (secrets.clone(), stores.clone(), pushes.cloned());
             let changed = move |change: Change<'_, Store>| {
+                if let Some(pushes) = &pushes {
+                    pushes.store_changed(&change);
+                }
                 if validated {
                     stores.changed(&change);
                 }

@@ -105,6 +105,7 @@ fn admit(kind: &str, request: &Json) -> Json {
 /// Returns the warnings about a valid store.
 fn validate_store(object: &Json, cluster: bool) -> Result<Vec<String>, String> {
     let store = Store::parse(object, cluster).ok_or("the store has no name")?;
+    store.check_conditions()?;
     store.refresh_interval?;
     let (key, spec) = store.provider?;
     let scope = Scope { cluster, store: store.key.name, namespace: store.key.namespace };

@@ -147,7 +147,7 @@ async fn o35_definitions_that_are_absent_are_waited_for_and_v1beta1_objects_are_
     // The definitions of an older operator: v1beta1 alone, with an object that is stored so.
     let client = server.client().await;
     let definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
-    for mut definition in coffer_operator::crd::all() {
+    for mut definition in coffer_operator::crd::all().into_iter().take(3) {
         let versions = definition["spec"]["versions"].as_array_mut().expect("versions");
         versions.retain(|version| version["name"] == "v1beta1");
         (versions[0]["served"], versions[0]["storage"]) = (true.into(), true.into());

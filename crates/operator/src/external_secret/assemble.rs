@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use coffer_providers::contract::{ProviderError, RemoteRef, SecretMap};
 use coffer_providers::strategies;
-use coffer_runtime::api::ObjectKey;
 use coffer_types::SecretBytes;
 use parking_lot::Mutex;
 
@@ -284,25 +283,7 @@ impl Reader<'_> {
         let namespace = &self.owner.key.namespace;
         let key = reference.key(namespace);
         let (kind, name) = (key.kind(), &key.name);
-        let store = self.shared.store(&key).ok_or_else(|| {
-            Problem::Failed(format!(
-                "could not get {kind} {name:?}, {kind}.external-secrets.io {name:?} not found"
-            ))
-        })?;
-        if !self.shared.is_ours(&store) {
-            return Err(Problem::Failed("can not reference unmanaged store".to_owned()));
-        }
-        if store.key.cluster && !store.admits.is_empty() {
-            let labels = self.shared.caches.namespaces.get(&ObjectKey::new("", namespace.clone()));
-            let labels = labels.ok_or_else(|| {
-                Problem::Failed(format!("failed to get a namespace {namespace:?}: it is not known"))
-            })?;
-            if !store.admits(&labels, namespace).map_err(Problem::Failed)? {
-                return Err(Problem::Failed(format!(
-                    "using cluster store {name:?} is not allowed from namespace {namespace:?}: denied by spec.condition"
-                )));
-            }
-        }
+        let store = self.shared.usable_store(&key, namespace).map_err(Problem::Failed)?;
         if self.shared.settings.flood_gate && !store.is_ready() {
             return Err(Problem::Failed(format!("{kind} {name:?} is not ready")));
         }

@@ -24,12 +24,6 @@ pub(crate) fn apply(engine: &Engine, rewrites: &[Rewrite], mut map: SecretMap) -
     Ok(map)
 }
 
-/// Rewrites a single key with a regexp or transform operation.
-pub(crate) fn key(engine: &Engine, rewrite: &Rewrite, key: &str) -> Result<String, String> {
-    let map = SecretMap::from([(key.to_owned(), SecretBytes::new(Vec::new()))]);
-    Ok(apply_one(engine, rewrite, map)?.into_keys().next().unwrap_or_default())
-}
-
 fn apply_one(engine: &Engine, rewrite: &Rewrite, map: SecretMap) -> Result<SecretMap, String> {
     let (name, result) = match rewrite {
         Rewrite::Regexp { source, target } => ("regexp", regexp(source, target, map)),

@@ -17,6 +17,7 @@ use super::spec::Store;
 use crate::access::SecretMeta;
 use crate::external_secret::status::{conditions_json, set_condition};
 use crate::external_secret::target::API_VERSION;
+use crate::object::FIELD_MANAGER;
 use crate::shared::{CLUSTER_SECRET_STORES, SECRET_STORES, Shared};
 
 const IGNORE_MAINTENANCE: &str = "external-secrets.io/ignore-maintenance-checks";
@@ -109,13 +110,13 @@ impl Controller {
             });
             return Outcome::Done;
         };
-        if !self.shared.is_ours(&store) || store.deleting {
+        if !self.shared.is_ours(&store) {
             return Outcome::Done;
         }
         let interval = match &store.refresh_interval {
             Ok(interval) => interval.unwrap_or(self.shared.settings.store_requeue_interval),
             Err(why) => {
-                tracing::warn!(store = %key, why, "a store's refreshInterval is invalid");
+                tracing::warn!(store = %key, error = why, "invalid refreshInterval in a store");
                 return Outcome::Retry;
             }
         };
@@ -126,7 +127,7 @@ impl Controller {
         self.event(&store, verdict.event.0, verdict.ready.1, &verdict.event.1);
         self.maintenance(&store);
         if verdict.failed {
-            tracing::warn!(store = %key, why = verdict.event.1, "a store could not be validated");
+            tracing::warn!(store = %key, error = verdict.event.1, "a store could not be validated");
         }
         match self.write(&store, &verdict).await {
             Ok(()) if verdict.failed => Outcome::Retry,
@@ -202,7 +203,7 @@ impl Controller {
         let key = ObjectKey::new(namespace.clone(), name.clone());
         let body = json!({"metadata": {"uid": store.uid}, "status": status});
         let answer: Result<serde::de::IgnoredAny, _> =
-            self.shared.api.merge_patch(resource, &key, "status", &body, "").await;
+            self.shared.api.merge_patch(resource, &key, "status", &body, FIELD_MANAGER).await;
         match answer {
             // The watch brings it back, and with it the ExternalSecrets that waited.
             Ok(_) => Ok(()),

@@ -3,6 +3,7 @@
 pub(crate) mod controller;
 pub(crate) mod manager;
 pub(crate) mod spec;
+mod usage;
 
 use std::fmt;
 

@@ -1,15 +1,17 @@
 //! A store as it is read from the API: parsed once, valid after.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_lang::regex::Pattern;
 use coffer_providers::contract::RetrySettings;
 use coffer_providers::duration;
-use regex::Regex;
 use serde_json::Value as Json;
 
 use super::StoreKey;
 use crate::external_secret::spec::{Condition, texts};
+use crate::object::Selector;
 
 /// One store. No `Debug` of the provider's part: the fake's holds values.
 #[derive(Clone)]
@@ -21,6 +23,7 @@ pub(crate) struct Store {
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) annotations: BTreeMap<String, String>,
     pub(crate) deleting: bool,
+    pub(crate) finalizers: Vec<String>,
     pub(crate) class: String,
     /// The provider's key and its specification, or why there is not exactly one.
     pub(crate) provider: Result<(String, Json), String>,
@@ -32,17 +35,11 @@ pub(crate) struct Store {
 }
 
 /// One entry of `spec.conditions`: which namespaces may use a cluster store.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Clone)]
 pub(crate) struct Admission {
-    selector: Option<Selector>,
+    selector: Selector,
     namespaces: Vec<String>,
-    regexes: Vec<String>,
-}
-
-#[derive(Debug, Clone, PartialEq)]
-struct Selector {
-    labels: BTreeMap<String, String>,
-    expressions: Vec<(String, String, Vec<String>)>,
+    regexes: Vec<(Result<Arc<Pattern>, String>, String)>,
 }
 
 impl Store {
@@ -65,6 +62,7 @@ impl Store {
             labels: texts(&metadata["labels"]),
             annotations: texts(&metadata["annotations"]),
             deleting: metadata["deletionTimestamp"].is_string(),
+            finalizers: strings(&metadata["finalizers"]),
             class: spec["controller"].as_str().unwrap_or_default().to_owned(),
             retry: retry(&spec["retrySettings"]),
             refresh_interval: refresh_interval(&spec["refreshInterval"]),
@@ -74,6 +72,19 @@ impl Store {
                 .filter_map(|condition| serde::Deserialize::deserialize(condition).ok())
                 .collect(),
         })
+    }
+
+    /// Rejects namespace patterns that do not compile, with the messages of upstream's webhook.
+    pub(crate) fn check_conditions(&self) -> Result<(), String> {
+        let mut errors = Vec::new();
+        for (condition, admission) in self.admits.iter().enumerate() {
+            for (index, (regex, _)) in admission.regexes.iter().enumerate() {
+                errors.extend(regex.as_ref().err().map(|error| {
+                    format!("failed to compile {index}th namespace regex in {condition}th condition: {error}")
+                }));
+            }
+        }
+        if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
     }
 
     /// Whether its Ready condition is True.
@@ -133,67 +144,35 @@ fn refresh_interval(value: &Json) -> Result<Option<Duration>, String> {
     Ok((!interval.is_zero()).then_some(interval))
 }
 
+fn strings(list: &Json) -> Vec<String> {
+    list.as_array().into_iter().flatten().filter_map(|item| item.as_str().map(str::to_owned)).collect()
+}
+
 fn admission(condition: &Json) -> Admission {
-    let list = |value: &Json| -> Vec<String> {
-        value.as_array().into_iter().flatten().filter_map(|item| item.as_str().map(str::to_owned)).collect()
-    };
-    let selector = &condition["namespaceSelector"];
-    let expressions = selector["matchExpressions"].as_array().into_iter().flatten();
+    let compile = |source: String| (Pattern::new(&source).map(Arc::new), source);
     Admission {
-        selector: selector.is_object().then(|| Selector {
-            labels: texts(&selector["matchLabels"]),
-            expressions: expressions
-                .map(|expression| {
-                    let text = |field: &str| expression[field].as_str().unwrap_or_default().to_owned();
-                    (text("key"), text("operator"), list(&expression["values"]))
-                })
-                .collect(),
-        }),
-        namespaces: list(&condition["namespaces"]),
-        regexes: list(&condition["namespaceRegexes"]),
+        selector: condition["namespaceSelector"].clone().into(),
+        namespaces: strings(&condition["namespaces"]),
+        regexes: strings(&condition["namespaceRegexes"]).into_iter().map(compile).collect(),
     }
 }
 
 impl Admission {
     fn matches(&self, labels: &BTreeMap<String, String>, namespace: &str) -> Result<bool, String> {
-        if let Some(selector) = &self.selector
-            && selector.matches(labels)?
+        self.selector.valid()?;
+        if self.selector.matches(labels)
+            || self.namespaces.iter().any(|name| labels.get("kubernetes.io/metadata.name") == Some(name))
         {
             return Ok(true);
         }
-        if self.namespaces.iter().any(|name| labels.get("kubernetes.io/metadata.name") == Some(name)) {
-            return Ok(true);
-        }
-        for pattern in &self.regexes {
+        for (regex, source) in &self.regexes {
             let regex =
-                Regex::new(pattern).map_err(|error| format!("failed to compile regex {pattern}: {error}"))?;
+                regex.as_ref().map_err(|error| format!("failed to compile regex {source}: {error}"))?;
             if regex.is_match(namespace) {
                 return Ok(true);
             }
         }
         Ok(false)
-    }
-}
-
-impl Selector {
-    fn matches(&self, labels: &BTreeMap<String, String>) -> Result<bool, String> {
-        if self.labels.iter().any(|(key, value)| labels.get(key) != Some(value)) {
-            return Ok(false);
-        }
-        for (key, operator, values) in &self.expressions {
-            let value = labels.get(key);
-            let holds = match operator.as_str() {
-                "In" => value.is_some_and(|value| values.contains(value)),
-                "NotIn" => value.is_none_or(|value| !values.contains(value)),
-                "Exists" => value.is_some(),
-                "DoesNotExist" => value.is_none(),
-                other => return Err(format!("{other:?} is not a valid label selector operator")),
-            };
-            if !holds {
-                return Ok(false);
-            }
-        }
-        Ok(true)
     }
 }
 
@@ -251,6 +230,7 @@ mod tests {
             (json!([{"namespaceRegexes": ["^pr"]}]), true),
             (json!([{"namespaceRegexes": ["ro"]}]), true),
             (json!([{"namespaceRegexes": ["x"]}]), false),
+            (json!([{"namespaceRegexes": [r"^[\w-.]+\Qod\E$"]}]), true),
             (
                 json!([{"namespaceSelector": {"matchExpressions": [{"key": "team", "operator": "In", "values": ["a"]}]}}]),
                 true,

@@ -4,7 +4,6 @@
 
 mod access;
 mod api;
-mod definitions;
 mod drift;
 mod generators;
 mod handover;
@@ -12,6 +11,7 @@ mod lead;
 mod memory;
 mod outage;
 mod plan;
+mod push_entries;
 mod refresh;
 mod remote;
 mod sharing;

@@ -4,9 +4,11 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails at that place")]
 
+mod cluster;
 mod lead;
 mod plane;
 mod policies;
+mod push;
 mod sharing;
 mod trip;
 mod world;

@@ -31,6 +31,10 @@ pub(crate) const CLUSTER_STORES: Resource =
 const CRDS: Resource =
     Resource::cluster("apiextensions.k8s.io", "v1", "customresourcedefinitions", "CustomResourceDefinition");
 
+/// Resources that a cluster-wide operator sees only if their `test` label names its test's namespace.
+const LABELLED: [&str; 4] =
+    [STORES.plural, CLUSTER_STORES.plural, "clusterexternalsecrets", "clusterpushsecrets"];
+
 /// The longest wait for anything.
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -88,11 +92,16 @@ where
 
     fn call(&mut self, mut request: http::Request<B>) -> Self::Future {
         // A cluster-wide operator must not see the objects of the tests that run beside it.
-        for plural in [EXTERNAL_SECRETS.plural, STORES.plural] {
-            let scoped = format!("/v1/namespaces/{}/{plural}?", self.namespace);
-            *request.uri_mut() =
-                request.uri().to_string().replace(&format!("/v1/{plural}?"), &scoped).parse().unwrap();
+        let mut uri = request.uri().to_string();
+        for (version, plural) in [("v1", EXTERNAL_SECRETS.plural), ("v1alpha1", "pushsecrets")] {
+            let scoped = format!("/{version}/namespaces/{}/{plural}?", self.namespace);
+            uri = uri.replace(&format!("/{version}/{plural}?"), &scoped);
         }
+        if !uri.contains("/namespaces/") && LABELLED.iter().any(|plural| uri.contains(&format!("/{plural}?")))
+        {
+            uri += &format!("&labelSelector=test%3D{}", self.namespace);
+        }
+        *request.uri_mut() = uri.parse().unwrap();
         let (method, uri) = (request.method(), request.uri());
         let query = uri.query().unwrap_or_default();
         if !query.contains("watch=true") && !query.contains("limit=") && !uri.path().contains("/events") {
@@ -206,6 +215,9 @@ impl World {
         object["apiVersion"] = resource.api_version().into();
         object["kind"] = resource.kind.into();
         object["metadata"]["name"] = name.into();
+        if LABELLED.contains(&resource.plural) {
+            object["metadata"]["labels"]["test"] = self.namespace.as_str().into();
+        }
         let key = if resource.namespaced { self.key(name) } else { ObjectKey::new("", name) };
         if resource.namespaced {
             object["metadata"]["namespace"] = self.namespace.as_str().into();

@@ -1,24 +1,23 @@
 //! `coffer operator`: the operator alone, on any Kubernetes API server.
 
 pub(super) mod certcontroller;
+mod install;
 mod process;
 mod start;
 pub(super) mod webhook;
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use coffer_operator::{OperatorConfig, Options, crd};
+use coffer_operator::{OperatorConfig, Options};
 use coffer_providers::contract::Ambient;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
-use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
-use kube::api::{Patch, PatchParams, PostParams};
-use kube::{Api, Client, Error};
+use kube::Client;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::install::{Old, install};
 use self::process::{Process, done, election};
 use crate::cli::Global;
 use crate::cli::operator::Operator;
@@ -26,12 +25,8 @@ use crate::client::{self, Server};
 use crate::environment;
 use crate::exit::{Exit, Failure};
 
-/// How the operator's writes of definitions are named in managed fields.
-const MANAGER: &str = "coffer";
 /// How many ExternalSecrets of one store are worked on at once, inside `coffer up`.
 const CONCURRENT: usize = 16;
-/// How long a new definition may take until it is served.
-const SERVED_LIMIT: Duration = Duration::from_secs(30);
 
 /// Runs until it is asked to end.
 pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failure> {
@@ -113,62 +108,4 @@ pub(crate) async fn start(parts: Parts, stop: CancellationToken) -> Result<(), F
     config.concurrent = CONCURRENT;
     let options = default_options(&config);
     done(coffer_operator::run_with(config, options, stop).await)
-}
-
-/// What becomes of the version v1beta1.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Old {
-    /// Objects that are stored in it can be read as v1.
-    Stored,
-    /// Clients may speak it too.
-    Served,
-}
-
-/// Creates the definitions, or brings the ones that are there to this version, and waits until they are served.
-pub(crate) async fn install(client: &Client, url: &str, clock: &dyn Clock, old: Old) -> Result<(), Failure> {
-    let api: Api<CustomResourceDefinition> = Api::all(client.clone());
-    let definitions = if old == Old::Served { crd::all_serving_v1beta1() } else { crd::all() };
-    for definition in definitions {
-        let name = definition["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-        let refused = |error: Error| match error {
-            Error::Api(status) => {
-                Failure::problem(format!("the definition {name} was refused: {}", status.message))
-            }
-            other => client::unreachable(url, &other),
-        };
-        let parameters = PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() };
-        let object: CustomResourceDefinition =
-            serde_json::from_value(definition.clone()).map_err(Failure::problem)?;
-        match api.create(&parameters, &object).await {
-            Ok(_) => {}
-            Err(Error::Api(status)) if status.code == 409 => {
-                let parameters =
-                    PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
-                let patch = Patch::Merge(serde_json::json!({"spec": definition["spec"]}));
-                api.patch(&name, &parameters, &patch).await.map_err(refused)?;
-            }
-            Err(error) => return Err(refused(error)),
-        }
-    }
-    let until = clock.monotonic() + SERVED_LIMIT;
-    for definition in crd::all() {
-        let name = definition["metadata"]["name"].as_str().unwrap_or_default();
-        let group = definition["spec"]["group"].as_str().unwrap_or_default();
-        let plural = definition["spec"]["names"]["plural"].as_str().unwrap_or_default();
-        let path = format!("/apis/{group}/v1/{plural}?limit=1");
-        loop {
-            let request = http::Request::get(&path).body(Vec::new()).map_err(Failure::problem)?;
-            match client.request::<serde_json::Value>(request).await {
-                Ok(_) => break,
-                Err(Error::Api(status)) if matches!(status.code, 404 | 429) => {}
-                Err(error) => return Err(client::unreachable(url, &error)),
-            }
-            if clock.monotonic() > until {
-                return Err(Failure::timed_out(format!("the definition {name} was not taken up"))
-                    .next(format!("see why with: kubectl get crd {name} -o yaml")));
-            }
-            clock.sleep(Duration::from_millis(10)).await;
-        }
-    }
-    Ok(())
 }

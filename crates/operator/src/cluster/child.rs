@@ -1,0 +1,157 @@
+//! The child that a parent asks for, and the patch that brings an existing child there. No I/O.
+
+use coffer_types::go::duration;
+use serde_json::{Value as Json, json};
+
+use super::Kind;
+use super::spec::Spec;
+use crate::external_secret::versions::ANNOTATION as SOURCE_VERSIONS;
+use crate::object::{Meta, merge_diff};
+
+const FORCE_SYNC: &str = "external-secrets.io/force-sync";
+
+/// A cached object of the child kind that has a parent. Its status is not kept.
+#[derive(PartialEq)]
+pub(super) struct Child {
+    pub(super) parent: String,
+    pub(super) uid: String,
+    pub(super) deleting: bool,
+    /// Labels, annotations and owner references.
+    metadata: Json,
+    spec: Json,
+}
+
+impl Child {
+    /// `None` for an object that no parent of this kind controls.
+    pub(super) fn parse(kind: &Kind, mut meta: Meta, object: &Json) -> Option<Box<Self>> {
+        let owners = &object["metadata"]["ownerReferences"];
+        let owner = owners.as_array()?.iter().find(|owner| owner["controller"] == true)?;
+        let (group, _) = owner["apiVersion"].as_str()?.split_once('/')?;
+        if group != kind.parent.group || owner["kind"] != kind.parent.kind {
+            return None;
+        }
+        // The ExternalSecret controller writes this one, so it is not the parent's to remove.
+        meta.annotations.remove(SOURCE_VERSIONS);
+        Some(Box::new(Self {
+            parent: owner["name"].as_str()?.to_owned(),
+            deleting: meta.is_deleting(),
+            uid: meta.uid,
+            metadata: json!({"labels": meta.labels, "annotations": meta.annotations, "ownerReferences": owners}),
+            spec: object["spec"].clone(),
+        }))
+    }
+
+    /// The merge patch to `desired`, or `None` if the child is current.
+    pub(super) fn patch(&self, desired: &Json) -> Option<Json> {
+        let mut metadata = self.metadata.clone();
+        for field in ["labels", "annotations"] {
+            metadata[field] = desired["metadata"][field].clone();
+        }
+        for owner in metadata["ownerReferences"].as_array_mut().into_iter().flatten() {
+            if owner["controller"] == true {
+                *owner = desired["metadata"]["ownerReferences"][0].clone();
+            }
+        }
+        let same_spec = canonical(&self.spec, "") == desired["spec"];
+        if same_spec && metadata == self.metadata {
+            return None;
+        }
+        let mut patch = json!({"metadata": merge_diff(&self.metadata, &metadata)});
+        patch["metadata"]["uid"] = self.uid.as_str().into();
+        if !same_spec {
+            patch["spec"] = merge_diff(&self.spec, &desired["spec"]);
+        }
+        Some(patch)
+    }
+}
+
+/// The child's manifest, without a namespace.
+pub(super) fn desired(kind: &Kind, parent: &Meta, spec: &Spec, name: &str) -> Json {
+    let mut annotations = spec.metadata.annotations.clone();
+    annotations.remove(SOURCE_VERSIONS);
+    if kind.is_external_secret() {
+        annotations.remove(FORCE_SYNC);
+        annotations
+            .extend(parent.annotations.get(FORCE_SYNC).map(|value| (FORCE_SYNC.to_owned(), value.clone())));
+    }
+    let owner = json!({
+        "apiVersion": kind.parent.api_version(), "kind": kind.parent.kind, "name": parent.name, "uid": parent.uid,
+        "controller": true, "blockOwnerDeletion": true,
+    });
+    json!({
+        "apiVersion": kind.child.api_version(),
+        "kind": kind.child.kind,
+        "metadata": {
+            "name": name, "labels": spec.metadata.labels, "annotations": annotations, "ownerReferences": [owner],
+        },
+        "spec": canonical(&spec.child, ""),
+    })
+}
+
+/// One spelling for specs that mean the same. `within` is the name of the field that holds `value`.
+///
+/// Upstream writes children through Go structs, which reformat durations and add or drop empty fields. Treating
+/// that as a difference would increment the child's generation, and so regenerate its passwords.
+fn canonical(value: &Json, within: &str) -> Json {
+    let fields = match value {
+        Json::Array(items) => return items.iter().map(|item| canonical(item, "")).collect(),
+        Json::String(text) if matches!(within, "refreshInterval" | "duration") => {
+            return duration::parse(text)
+                .map_or_else(|_| value.clone(), |time| duration::format(time).into());
+        }
+        Json::Object(fields)
+            if !matches!(within, "data" | "labels" | "annotations" | "tags" | "matchLabels") =>
+        {
+            fields
+        }
+        _ => return value.clone(),
+    };
+    let fields = fields.iter().filter_map(|(name, field)| {
+        // Outside a template, `metadata` is free-form input for the provider.
+        let field =
+            if name == "metadata" && within != "template" { field.clone() } else { canonical(field, name) };
+        let is_empty = [json!(""), json!(false), json!([]), json!({})].contains(&field);
+        (!is_empty || SIGNIFICANT_WHEN_EMPTY.contains(&name.as_str())).then_some((name, field))
+    });
+    fields.collect()
+}
+
+/// Fields that are required, or whose empty value differs from their absence.
+const SIGNIFICANT_WHEN_EMPTY: [&str; 13] = [
+    "find",
+    "items",
+    "key",
+    "labelSelector",
+    "literal",
+    "name",
+    "remoteKey",
+    "secret",
+    "secretStoreRefs",
+    "selector",
+    "source",
+    "target",
+    "template",
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_spec_equals_its_round_trip_through_go() {
+        let written =
+            json!({"refreshInterval": "90m", "data": [], "target": {"immutable": false, "template": {}}});
+        let go = json!({"refreshInterval": "1h30m0s", "secretStoreRef": {}, "target": {"template": {"metadata": {}}}});
+        assert_eq!(canonical(&written, ""), canonical(&go, ""));
+    }
+
+    #[test]
+    fn empty_values_with_a_meaning_are_kept() {
+        let spec = json!({
+            "secretStoreRefs": [{"labelSelector": {}}],
+            "template": {"data": {"empty": "", "duration": "60s"}, "metadata": {"labels": {"a": ""}}},
+            "dataTo": [{"metadata": {"spec": {"flag": false}}, "rewrite": [{"regexp": {"source": "a", "target": ""}}]}],
+        });
+        assert_eq!(canonical(&spec, ""), spec);
+    }
+}

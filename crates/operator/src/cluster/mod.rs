@@ -1,0 +1,72 @@
+//! ClusterExternalSecret and ClusterPushSecret: one parent object, and a child in each selected namespace.
+
+mod child;
+mod controller;
+pub(crate) mod spec;
+
+use std::sync::Arc;
+
+use coffer_runtime::api::Resource;
+use coffer_runtime::metrics::Registry;
+use coffer_runtime::queue::QueueConfig;
+use serde_json::Value as Json;
+
+use crate::push_secret::PUSH_SECRETS;
+use crate::shared::EXTERNAL_SECRETS;
+use crate::watches::Watches;
+use controller::Controller;
+
+/// The enabled controllers. An operator that is limited to one namespace has none.
+pub(crate) fn controllers(
+    watches: &Watches,
+    queue: QueueConfig,
+    registry: &Registry,
+) -> Vec<Arc<Controller>> {
+    let options = &watches.shared.options;
+    [
+        (&CLUSTER_EXTERNAL_SECRET, options.cluster_external_secrets),
+        (&CLUSTER_PUSH_SECRET, options.cluster_push_secrets),
+    ]
+    .into_iter()
+    .filter(|(_, enabled)| *enabled && watches.namespace.is_empty())
+    .map(|(kind, _)| Controller::new(kind, watches.shared.clone(), queue, registry))
+    .collect()
+}
+
+/// The differences between the two kinds.
+struct Kind {
+    parent: Resource,
+    child: Resource,
+    /// The child's kind in messages.
+    noun: &'static str,
+    /// The status field that holds the children's name.
+    name_field: &'static str,
+    /// Names of the condition and duration metrics.
+    metrics: (&'static str, &'static str),
+    parse: fn(&Json) -> Result<spec::Spec, serde_json::Error>,
+}
+
+const CLUSTER_EXTERNAL_SECRET: Kind = Kind {
+    parent: Resource::cluster("external-secrets.io", "v1", "clusterexternalsecrets", "ClusterExternalSecret"),
+    child: EXTERNAL_SECRETS,
+    noun: "external secret",
+    name_field: "externalSecretName",
+    metrics: ("clusterexternalsecret_status_condition", "clusterexternalsecret_reconcile_duration"),
+    parse: spec::ClusterExternalSecretSpec::parse,
+};
+
+const CLUSTER_PUSH_SECRET: Kind = Kind {
+    parent: Resource::cluster("external-secrets.io", "v1alpha1", "clusterpushsecrets", "ClusterPushSecret"),
+    child: PUSH_SECRETS,
+    noun: "push secret",
+    name_field: "pushSecretName",
+    metrics: ("clusterpushsecret_status_condition", "clusterpushsecret_reconcile_duration"),
+    parse: spec::ClusterPushSecretSpec::parse,
+};
+
+impl Kind {
+    /// Only ClusterExternalSecret uses finalizers and forwards the force-sync annotation.
+    fn is_external_secret(&self) -> bool {
+        self.child == EXTERNAL_SECRETS
+    }
+}

@@ -1,0 +1,270 @@
+//! Generates the CRDs from the typed specs and the provider registry. Only tests compile this module.
+//!
+//! `COFFER_UPDATE=1 cargo test -p coffer-operator --lib crd` writes `deploy/crds` and the embedded copy.
+
+#![expect(dead_code, reason = "the fields exist for their schemas")]
+
+pub(crate) mod common;
+pub(crate) mod external_secret;
+mod generator;
+mod status;
+mod store;
+mod structural;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use coffer_providers::registry;
+use schemars::JsonSchema;
+use serde_json::{Value as Json, json};
+
+use crate::cluster::spec::{ClusterExternalSecretSpec, ClusterPushSecretSpec};
+
+const GROUP: &str = "external-secrets.io";
+const GENERATORS: &str = "generators.external-secrets.io";
+
+/// Name, type and JSONPath of a column of `kubectl get`.
+type Column = (&'static str, &'static str, &'static str);
+const AGE: Column = ("AGE", "date", ".metadata.creationTimestamp");
+const REASON: Column = ("Status", "string", ".status.conditions[?(@.type==\"Ready\")].reason");
+const READY: Column = ("Ready", "string", ".status.conditions[?(@.type==\"Ready\")].status");
+const LAST_SYNC: Column = ("Last Sync", "date", ".status.refreshTime");
+
+#[derive(Default)]
+struct Kind<'a> {
+    kind: &'a str,
+    description: &'a str,
+    short_name: Option<&'a str>,
+    spec: Json,
+    status: Option<Json>,
+    columns: &'a [Column],
+    selectable: &'a [&'a str],
+}
+
+fn stable_kinds() -> [Json; 4] {
+    let store = |kind, short_name, description| Kind {
+        kind,
+        description,
+        short_name: Some(short_name),
+        spec: schema::<store::Spec>(),
+        status: Some(schema::<store::Status>()),
+        columns: &[AGE, REASON, ("Capabilities", "string", ".status.capabilities"), READY],
+        selectable: &[],
+    };
+    let external_secret = Kind {
+        kind: "ExternalSecret",
+        description: "Keeps a Secret in sync with values from stores and generators.",
+        short_name: Some("es"),
+        spec: schema::<external_secret::Spec>(),
+        status: Some(schema::<external_secret::Status>()),
+        columns: &[
+            ("StoreType", "string", ".spec.secretStoreRef.kind"),
+            ("Store", "string", ".spec.secretStoreRef.name"),
+            ("Refresh Interval", "string", ".spec.refreshInterval"),
+            REASON,
+            READY,
+            LAST_SYNC,
+        ],
+        selectable: &["secretStoreRef.name", "secretStoreRef.kind", "target.name", "refreshInterval"],
+    };
+    let cluster_external_secret = Kind {
+        kind: "ClusterExternalSecret",
+        description: "Creates an ExternalSecret in each selected namespace.",
+        short_name: Some("ces"),
+        spec: schema::<ClusterExternalSecretSpec>(),
+        status: Some(schema::<status::ClusterExternalSecret>()),
+        columns: &[
+            ("Store", "string", ".spec.externalSecretSpec.secretStoreRef.name"),
+            ("Refresh Interval", "string", ".spec.refreshTime"),
+            READY,
+        ],
+        selectable: &[],
+    };
+    [
+        external_secret,
+        store("SecretStore", "ss", "A connection to a provider, for one namespace."),
+        store("ClusterSecretStore", "css", "A connection to a provider, shared by namespaces."),
+        cluster_external_secret,
+    ]
+    .map(|kind| kind.crd(GROUP, "v1"))
+}
+
+fn push_kinds() -> [Json; 2] {
+    let push_secret = Kind {
+        kind: "PushSecret",
+        description: "Writes the values of a Secret or a generator to stores.",
+        short_name: Some("ps"),
+        spec: schema::<crate::push_secret::spec::Spec>(),
+        status: Some(schema::<status::PushSecret>()),
+        columns: &[AGE, REASON, LAST_SYNC],
+        ..Kind::default()
+    };
+    let cluster_push_secret = Kind {
+        kind: "ClusterPushSecret",
+        description: "Creates a PushSecret in each selected namespace.",
+        spec: schema::<ClusterPushSecretSpec>(),
+        status: Some(schema::<status::ClusterPushSecret>()),
+        columns: &[AGE, REASON],
+        ..Kind::default()
+    };
+    [push_secret, cluster_push_secret].map(|kind| kind.crd(GROUP, "v1alpha1"))
+}
+
+fn generator_kinds() -> Vec<Json> {
+    let crd = |kind: Kind<'_>| kind.crd(GENERATORS, "v1alpha1");
+    let cluster = crd(Kind {
+        kind: "ClusterGenerator",
+        description: "A generator that every namespace can use.",
+        spec: schema::<generator::ClusterSpec>(),
+        ..Kind::default()
+    });
+    let mut state = crd(Kind {
+        kind: "GeneratorState",
+        description: "Tracks a generated credential until the operator revokes it.",
+        short_name: Some("gs"),
+        spec: schema::<generator::StateSpec>(),
+        status: Some(schema::<generator::StateStatus>()),
+        columns: &[("GC Deadline", "string", ".spec.garbageCollectionDeadline"), ("Age", AGE.1, AGE.2)],
+        ..Kind::default()
+    });
+    state["spec"]["versions"][0]["subresources"] = json!({});
+    let description = "A generator for ExternalSecrets and PushSecrets in its namespace.";
+    let generators = generator_schemas()
+        .into_iter()
+        .map(|(kind, spec)| crd(Kind { kind: &kind, description, spec, ..Kind::default() }));
+    [cluster, state].into_iter().chain(generators).collect()
+}
+
+impl Kind<'_> {
+    fn crd(&self, group: &str, version: &str) -> Json {
+        let singular = self.kind.to_lowercase();
+        let mut names = json!({
+            "kind": self.kind, "listKind": format!("{}List", self.kind),
+            "singular": singular, "plural": format!("{singular}s"), "categories": ["external-secrets"],
+        });
+        if let Some(short_name) = self.short_name {
+            names["shortNames"] = json!([short_name]);
+        }
+        if group == GENERATORS {
+            names["categories"] = json!(["external-secrets", "external-secrets-generators"]);
+        }
+        let mut versions = vec![self.version(version)];
+        if version == "v1" {
+            // Only there to read stored objects. A second full schema would be too large for `kubectl apply`.
+            versions.push(json!({
+                "name": "v1beta1", "served": false, "storage": false, "deprecated": true,
+                "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}},
+                "subresources": {"status": {}},
+            }));
+        }
+        let scope = if self.kind.starts_with("Cluster") { "Cluster" } else { "Namespaced" };
+        json!({
+            "apiVersion": "apiextensions.k8s.io/v1",
+            "kind": "CustomResourceDefinition",
+            "metadata": {
+                "name": format!("{singular}s.{group}"),
+                "labels": {"external-secrets.io/component": "controller"},
+            },
+            "spec": {"group": group, "names": names, "scope": scope, "versions": versions},
+        })
+    }
+
+    fn version(&self, name: &str) -> Json {
+        let mut fields = json!({
+            "apiVersion": {"type": "string"}, "kind": {"type": "string"}, "metadata": {"type": "object"},
+            "spec": self.spec,
+        });
+        if let Some(status) = &self.status {
+            fields["status"] = status.clone();
+        }
+        structural::remove_markers(&mut fields);
+        let mut version = json!({
+            "name": name, "served": true, "storage": true, "subresources": {"status": {}},
+            "schema": {"openAPIV3Schema": {"type": "object", "description": self.description, "properties": fields}},
+        });
+        if !self.columns.is_empty() {
+            let column = |(name, kind, path): &Column| json!({"name": name, "type": kind, "jsonPath": path});
+            version["additionalPrinterColumns"] = self.columns.iter().map(column).collect();
+        }
+        if !self.selectable.is_empty() {
+            let field = |path| json!({"jsonPath": format!(".spec.{path}")});
+            version["selectableFields"] = self.selectable.iter().map(field).collect();
+        }
+        version
+    }
+}
+
+fn schema<T: JsonSchema>() -> Json {
+    structural::convert(schemars::schema_for!(T).as_value())
+}
+
+fn store_schemas() -> BTreeMap<String, Json> {
+    registry::stores().iter().map(|entry| converted(entry.provider.key(), entry.schema)).collect()
+}
+
+fn generator_schemas() -> BTreeMap<String, Json> {
+    registry::generators().iter().map(|entry| converted(entry.generator.kind(), entry.schema)).collect()
+}
+
+fn converted(name: &str, schema: fn() -> schemars::Schema) -> (String, Json) {
+    (name.to_owned(), structural::convert(schema().as_value()))
+}
+
+/// Keeps the fields of a provider or generator that only upstream has, so that switching back loses nothing.
+fn unimplemented() -> Json {
+    json!({
+        "type": "object", "x-kubernetes-preserve-unknown-fields": true,
+        "description": "Not implemented by Coffer. The fields are stored unchanged.",
+    })
+}
+
+fn generate() -> Vec<Json> {
+    stable_kinds().into_iter().chain(push_kinds()).chain(generator_kinds()).collect()
+}
+
+#[test]
+fn generated_files_are_current() {
+    let crds = generate();
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let embedded =
+        (root.join("src/crd/generated.jsonl"), crds.iter().map(|crd| crd.to_string() + "\n").collect());
+    let files =
+        crds.iter().map(super::file).map(|(name, text)| (root.join("../../deploy/crds").join(name), text));
+    for (path, text) in files.chain([embedded]) {
+        if std::fs::read_to_string(&path).unwrap_or_default() != text {
+            assert!(
+                coffer_sim::golden::updating(),
+                "{} is stale: run COFFER_UPDATE=1 cargo test -p coffer-operator --lib crd",
+                path.display()
+            );
+            std::fs::write(&path, text).unwrap();
+        }
+    }
+    assert_eq!(std::fs::read_dir(root.join("../../deploy/crds")).unwrap().count(), crds.len());
+}
+
+#[test]
+fn every_crd_fits_the_annotation_of_client_side_apply() {
+    for crd in generate() {
+        // The limit is 262,144 bytes, and kubectl escapes a few more characters.
+        assert!(crd.to_string().len() < 250_000, "{}", crd["metadata"]["name"]);
+    }
+}
+
+#[test]
+fn every_field_has_a_description() {
+    fn collect(path: &str, schema: &Json, missing: &mut Vec<String>) {
+        let schema = schema.get("items").unwrap_or(schema);
+        for (name, field) in schema["properties"].as_object().into_iter().flatten() {
+            let path = format!("{path}.{name}");
+            collect(&path, field, missing);
+            missing.extend(field["description"].is_null().then_some(path));
+        }
+    }
+    let mut missing = Vec::new();
+    for crd in generate() {
+        let spec = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
+        collect(crd["spec"]["names"]["kind"].as_str().unwrap(), spec, &mut missing);
+    }
+    assert_eq!(missing, [""; 0]);
+}

@@ -1,0 +1,196 @@
+//! Metadata, label selectors, finalizers and patches of API objects.
+
+use std::collections::BTreeMap;
+
+use coffer_lang::label_selector::LabelSelector;
+use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource};
+use coffer_runtime::events::Reference;
+use coffer_runtime::informer::{Change, Informer, Kept};
+use coffer_runtime::queue::Outcome;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::{Value as Json, json};
+
+use crate::watches::Watches;
+use crate::wire;
+
+/// Upstream's field manager for everything except target Secrets.
+pub(crate) const FIELD_MANAGER: &str = "external-secrets";
+
+/// Labels or annotations.
+pub(crate) type Labels = BTreeMap<String, String>;
+
+/// The metadata fields that controllers use.
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Meta {
+    pub(crate) namespace: String,
+    pub(crate) name: String,
+    pub(crate) uid: String,
+    pub(crate) resource_version: String,
+    pub(crate) generation: i64,
+    pub(crate) labels: Labels,
+    pub(crate) annotations: Labels,
+    pub(crate) finalizers: Vec<String>,
+    deletion_timestamp: Option<IgnoredAny>,
+}
+
+impl Meta {
+    pub(crate) fn of(object: &Json) -> Option<Self> {
+        Self::deserialize(&object["metadata"]).ok()
+    }
+
+    pub(crate) fn key(&self) -> ObjectKey {
+        ObjectKey::new(&self.namespace, &self.name)
+    }
+
+    pub(crate) fn is_deleting(&self) -> bool {
+        self.deletion_timestamp.is_some()
+    }
+
+    pub(crate) fn has_finalizer(&self, finalizer: &str) -> bool {
+        self.finalizers.iter().any(|present| present == finalizer)
+    }
+
+    /// Whether anything except the status and finalizers changed.
+    pub(crate) fn differs(&self, other: &Self) -> bool {
+        self.uid != other.uid
+            || self.generation != other.generation
+            || self.labels != other.labels
+            || self.annotations != other.annotations
+            || self.is_deleting() != other.is_deleting()
+    }
+
+    /// The subject of an event.
+    pub(crate) fn reference(&self, resource: &Resource) -> Reference {
+        Reference {
+            api_version: resource.api_version(),
+            kind: resource.kind.to_owned(),
+            namespace: self.namespace.clone(),
+            name: self.name.clone(),
+            uid: self.uid.clone(),
+            resource_version: self.resource_version.clone(),
+        }
+    }
+
+    /// Adds or removes a finalizer. Returns the new object if that was a change.
+    pub(crate) async fn set_finalizer(
+        &self,
+        api: &Api,
+        resource: &Resource,
+        finalizer: &str,
+        wanted: bool,
+    ) -> Result<Option<Json>, ApiError> {
+        match finalizer_patch(&self.finalizers, &self.resource_version, finalizer, wanted) {
+            Some(patch) => api.merge_patch(resource, &self.key(), "", &patch, FIELD_MANAGER).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Applies a merge patch to the status, unless the object was recreated.
+    pub(crate) async fn patch_status(
+        &self,
+        api: &Api,
+        resource: &Resource,
+        status: Json,
+    ) -> Result<Json, ApiError> {
+        let patch = json!({"metadata": {"uid": self.uid}, "status": status});
+        api.merge_patch(resource, &self.key(), "status", &patch, FIELD_MANAGER).await
+    }
+}
+
+/// The merge patch that adds or removes a finalizer. It replaces the whole list, hence the resource version.
+pub(crate) fn finalizer_patch(
+    current: &[String],
+    resource_version: &str,
+    finalizer: &str,
+    wanted: bool,
+) -> Option<Json> {
+    let mut finalizers: Vec<&str> =
+        current.iter().map(String::as_str).filter(|name| *name != finalizer).collect();
+    finalizers.extend(wanted.then_some(finalizer));
+    (finalizers.len() != current.len())
+        .then(|| json!({"metadata": {"resourceVersion": resource_version, "finalizers": finalizers}}))
+}
+
+/// The merge patch that turns `old` into `new`.
+pub(crate) fn merge_diff(old: &Json, new: &Json) -> Json {
+    let (Json::Object(before), Json::Object(after)) = (old, new) else { return new.clone() };
+    let changed = before.keys().chain(after.keys().filter(|key| !before.contains_key(*key)));
+    changed.filter(|key| old[key] != new[key]).map(|key| (key, merge_diff(&old[key], &new[key]))).collect()
+}
+
+/// Retries after a failed write. A conflict only means that a cache was behind, so it is not logged.
+pub(crate) fn retry(object: &dyn std::fmt::Debug, error: &ApiError) -> Outcome {
+    if !error.is_conflict() && !error.is_not_found() {
+        tracing::warn!(?object, %error, "could not update an object");
+    }
+    Outcome::Retry
+}
+
+/// A label selector. An invalid one still parses, and reports its error when it is used.
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(from = "Json")]
+pub(crate) struct Selector(Result<LabelSelector, String>);
+
+impl From<Json> for Selector {
+    fn from(json: Json) -> Self {
+        let decoded = coffer_types::codec::json::decode_untyped(json.to_string().as_bytes());
+        Self(decoded.map_err(|error| error.to_string()).and_then(|decoded| {
+            LabelSelector::from_object(Some(&decoded.object)).map_err(|error| error.to_string())
+        }))
+    }
+}
+
+impl Selector {
+    pub(crate) fn valid(&self) -> Result<&LabelSelector, String> {
+        self.0.as_ref().map_err(String::clone)
+    }
+
+    /// An invalid selector matches nothing.
+    pub(crate) fn matches(&self, labels: &Labels) -> bool {
+        self.0.as_ref().is_ok_and(|selector| selector.matches_with(|key| labels.get(key).map(String::as_str)))
+    }
+}
+
+/// The cache entry for an object.
+pub(crate) fn kept<T>(object: &Json, parse: impl Fn(Meta, &Json) -> T) -> Option<Kept<T>> {
+    let meta = Meta::of(object)?;
+    Some(Kept {
+        key: meta.key(),
+        resource_version: meta.resource_version.clone(),
+        object: parse(meta, object),
+    })
+}
+
+impl Watches {
+    /// Keeps `cache` current until the operator stops, for controllers that parse whole objects.
+    pub(crate) async fn run<T>(
+        &self,
+        resource: &Resource,
+        cache: &Informer<T>,
+        parse: impl Fn(Meta, &Json) -> T,
+        changed: impl Fn(Change<'_, T>),
+    ) {
+        let events = wire::Object::watch(self.shared.api.client(), resource, &self.namespace);
+        let keep = |object: wire::Object| {
+            kept(&json!({"metadata": object.metadata, "spec": object.spec, "status": object.status}), &parse)
+        };
+        cache.run(events, keep, changed, self.shared.clock.as_ref(), self.stop.clone()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_merge_diff_removes_and_replaces_but_omits_what_is_equal() {
+        let old = json!({"same": 1, "gone": 2, "map": {"a": 1, "b": 2}, "list": [1]});
+        let new = json!({"same": 1, "map": {"a": 1}, "list": [1, 2], "new": {}});
+        assert_eq!(
+            merge_diff(&old, &new),
+            json!({"gone": null, "map": {"b": null}, "list": [1, 2], "new": {}})
+        );
+    }
+}

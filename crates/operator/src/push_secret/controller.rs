@@ -1,0 +1,269 @@
+//! Schedules pushes, and maintains the status and the finalizers of PushSecrets and their stores.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_runtime::api::{ApiError, ObjectKey};
+use coffer_runtime::events::Severity;
+use coffer_runtime::informer::{Change, Informer};
+use coffer_runtime::metrics::Registry;
+use coffer_runtime::queue::{Outcome, QueueConfig, Urgency, WorkQueue};
+use coffer_types::time::rfc3339;
+use serde_json::{Value as Json, json};
+use tokio_util::sync::CancellationToken;
+
+use super::remote::Locks;
+use super::spec::UpdatePolicy;
+use super::sync::{Attempt, Finished, SOURCE_DELETED};
+use super::{PUSH_SECRETS, PushSecret, interval};
+use crate::external_secret::status::{conditions_json, set_condition};
+use crate::metrics::KindMetrics;
+use crate::object::{FIELD_MANAGER, finalizer_patch, kept, merge_diff, retry};
+use crate::shared::{CLUSTER_SECRET_STORES, SECRET_STORES, Shared};
+use crate::store::StoreKey;
+use crate::store::spec::Store;
+use crate::watches::Watches;
+
+const FINALIZER: &str = "pushsecret.externalsecrets.io/finalizer";
+/// Keeps a store until the PushSecrets that must delete from it are gone.
+const STORE_FINALIZER: &str = "secretstore.externalsecrets.io/finalizer";
+const ERRORED: &str = "Errored";
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+enum Task {
+    Push(ObjectKey),
+    StoreFinalizer(StoreKey),
+}
+
+pub(crate) struct Controller {
+    shared: Arc<Shared>,
+    /// PushSecrets with the same stores share a lane, so a slow store delays only those that use it.
+    queue: Arc<WorkQueue<Task, Vec<StoreKey>>>,
+    cache: Informer<PushSecret>,
+    metrics: KindMetrics,
+    locks: Locks,
+}
+
+impl Controller {
+    pub(crate) fn new(shared: Arc<Shared>, queue: QueueConfig, registry: &Registry) -> Arc<Self> {
+        Arc::new(Self {
+            queue: Arc::new(WorkQueue::new(queue, shared.clock.clone())),
+            shared,
+            cache: Informer::default(),
+            metrics: KindMetrics::new(
+                registry,
+                "pushsecret_status_condition",
+                "pushsecret_reconcile_duration",
+            ),
+            locks: Locks::default(),
+        })
+    }
+
+    /// Fills the cache until the operator stops.
+    pub(crate) async fn watch(self: Arc<Self>, watches: Watches) {
+        let changed =
+            |change: Change<'_, PushSecret>| self.changed(change.old.as_deref(), change.new.as_deref());
+        watches.run(&PUSH_SECRETS, &self.cache, PushSecret::parse, changed).await;
+    }
+
+    fn changed(&self, old: Option<&PushSecret>, new: Option<&PushSecret>) {
+        let edited = old.zip(new).is_none_or(|(old, new)| old.meta.differs(&new.meta));
+        if edited && let Some(object) = new.or(old) {
+            self.enqueue(object);
+        }
+        let same_stores = old.zip(new).is_some_and(|(old, new)| {
+            old.status.synced_push_secrets.keys().eq(new.status.synced_push_secrets.keys())
+        });
+        if edited || !same_stores {
+            let deleting = old.into_iter().chain(new).filter(|object| object.deletes());
+            for store in deleting.flat_map(|object| self.stores_of(object)) {
+                self.queue.add(Task::StoreFinalizer(store), Vec::new(), Urgency::Fresh);
+            }
+        }
+    }
+
+    pub(crate) fn store_changed(&self, change: &Change<'_, Store>) {
+        let Some(store) = &change.new else { return };
+        self.queue.add(Task::StoreFinalizer(store.key.clone()), Vec::new(), Urgency::Fresh);
+        let is_same = |old: &Arc<Store>| {
+            (old.generation, &old.labels, old.is_ready())
+                == (store.generation, &store.labels, store.is_ready())
+        };
+        if !change.old.as_ref().is_some_and(is_same) {
+            self.users_of(store).iter().for_each(|object| self.enqueue(object));
+        }
+    }
+
+    fn users_of(&self, store: &Store) -> Vec<Arc<PushSecret>> {
+        self.cache.select(&store.key.namespace, |_, object| object.uses(store).then(|| object.clone()))
+    }
+
+    fn stores_of(&self, object: &PushSecret) -> Vec<StoreKey> {
+        let caches = &self.shared.caches;
+        let used = |_: &ObjectKey, store: &Arc<Store>| object.uses(store).then(|| store.key.clone());
+        [caches.secret_stores.select(&object.meta.namespace, used), caches.cluster_stores.select("", used)]
+            .concat()
+    }
+
+    fn enqueue(&self, object: &PushSecret) {
+        let urgency = if object.meta.is_deleting() { Urgency::Deletion } else { Urgency::Fresh };
+        self.queue.add(Task::Push(object.meta.key()), self.stores_of(object), urgency);
+    }
+
+    /// Reconciles until `stop`. A deletion does not interrupt a push, whose entries must first reach the status.
+    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        stop.run_until_cancelled(self.cache.wait_synced()).await;
+        let running =
+            self.queue.clone().run(stop.clone(), |work| {
+                let (controller, stop) = (self.clone(), stop.clone());
+                async move {
+                    stop.run_until_cancelled(controller.perform(&work.key)).await.unwrap_or(Outcome::Done)
+                }
+            });
+        running.await;
+    }
+
+    async fn perform(&self, task: &Task) -> Outcome {
+        let result = match task {
+            Task::Push(key) => self.reconcile(key).await,
+            Task::StoreFinalizer(key) => self.update_store_finalizer(key).await.map(|()| Outcome::Done),
+        };
+        result.unwrap_or_else(|error| retry(task, &error))
+    }
+
+    async fn update_store_finalizer(&self, key: &StoreKey) -> Result<(), ApiError> {
+        let Some(store) = self.shared.store(key).filter(|store| self.shared.is_ours(store)) else {
+            return Ok(());
+        };
+        let (resource, enabled) = if key.cluster {
+            (&CLUSTER_SECRET_STORES, self.shared.settings.cluster_stores)
+        } else {
+            (&SECRET_STORES, self.shared.settings.secret_stores)
+        };
+        let needed = self.users_of(&store).iter().any(|object| object.deletes());
+        if enabled
+            && !(needed && store.deleting)
+            && let Some(patch) =
+                finalizer_patch(&store.finalizers, &store.resource_version, STORE_FINALIZER, needed)
+        {
+            let key = ObjectKey::new(&key.namespace, &key.name);
+            self.shared.api.merge_patch::<Json>(resource, &key, "", &patch, FIELD_MANAGER).await?;
+        }
+        Ok(())
+    }
+
+    async fn reconcile(&self, key: &ObjectKey) -> Result<Outcome, ApiError> {
+        let Some(object) = self.cache.get(key) else {
+            self.metrics.forget(&key.name, &key.namespace);
+            return Ok(Outcome::Done);
+        };
+        let started = self.shared.clock.monotonic();
+        for condition in &object.status.conditions {
+            self.metrics.condition(&key.name, &key.namespace, condition);
+        }
+        let pushed = object.status.synced_push_secrets.clone();
+        let attempt = Attempt { shared: &self.shared, locks: &self.locks, object: &object, pushed };
+        let result =
+            if object.meta.is_deleting() { self.finalize(attempt).await } else { self.push(attempt).await };
+        self.metrics.took(&key.name, &key.namespace, self.shared.clock.monotonic().saturating_sub(started));
+        result
+    }
+
+    async fn finalize(&self, mut attempt: Attempt<'_>) -> Result<Outcome, ApiError> {
+        let object = attempt.object;
+        if object.deletes() && object.meta.has_finalizer(FINALIZER) {
+            if let Err(message) = attempt.clean_up().await {
+                return self.fail(&attempt, &message).await;
+            }
+            if !attempt.pushed.is_empty() {
+                // The operator of another class deletes the rest.
+                return self.write_status(&attempt, json!({})).await.map(|()| Outcome::Retry);
+            }
+        }
+        object.meta.set_finalizer(&self.shared.api, &PUSH_SECRETS, FINALIZER, false).await?;
+        Ok(Outcome::Done)
+    }
+
+    async fn push(&self, mut attempt: Attempt<'_>) -> Result<Outcome, ApiError> {
+        let (object, now) = (attempt.object, self.shared.clock.now());
+        object.meta.set_finalizer(&self.shared.api, &PUSH_SECRETS, FINALIZER, object.deletes()).await?;
+        let valid = object.spec.as_ref().map_err(String::clone).and_then(|spec| Ok((spec, interval(spec)?)));
+        let (spec, interval) = match valid {
+            Ok(valid) => valid,
+            Err(message) => return self.fail(&attempt, &message).await.map(|_| Outcome::Done),
+        };
+        match object.next_push(interval, now) {
+            Some(Duration::ZERO) => {}
+            wait => return Ok(wait.map_or(Outcome::Done, Outcome::After)),
+        }
+        let status = match attempt.push(spec).await {
+            Err(message) => return self.fail(&attempt, &message).await,
+            Ok(Finished::Skipped) => json!({}),
+            Ok(Finished::SourceDeleted) => self.report(
+                object,
+                (false, SOURCE_DELETED, "source secret deleted; provider secrets cleaned up"),
+            ),
+            Ok(Finished::Pushed) => {
+                let message = match spec.update_policy {
+                    UpdatePolicy::Replace => "PushSecret synced successfully",
+                    UpdatePolicy::IfNotExists => {
+                        "PushSecret synced successfully. Existing secrets in providers unchanged."
+                    }
+                };
+                let mut status = self.report(object, (true, "Synced", message));
+                status["refreshTime"] = rfc3339(now).into();
+                status["syncedResourceVersion"] = object.version().into();
+                status
+            }
+        };
+        self.write_status(&attempt, status).await?;
+        Ok(if interval.is_zero() { Outcome::Done } else { Outcome::After(interval) })
+    }
+
+    async fn fail(&self, attempt: &Attempt<'_>, message: &str) -> Result<Outcome, ApiError> {
+        tracing::warn!(push_secret = %attempt.object.meta.key(), error = message, "a PushSecret failed");
+        self.write_status(attempt, self.report(attempt.object, (false, ERRORED, message))).await?;
+        Ok(Outcome::Retry)
+    }
+
+    /// Records the event and metric of a Ready condition, and returns its status patch.
+    fn report(&self, object: &PushSecret, ready: (bool, &str, &str)) -> Json {
+        let (meta, (_, reason, message)) = (&object.meta, ready);
+        let severity = if reason == ERRORED { Severity::Warning } else { Severity::Normal };
+        self.shared.recorder.with_source("pushsecret").record(
+            &meta.reference(&PUSH_SECRETS),
+            severity,
+            reason,
+            message,
+        );
+        let conditions = set_condition(&object.status.conditions, "Ready", ready, self.shared.clock.now());
+        for condition in &conditions {
+            self.metrics.condition(&meta.name, &meta.namespace, condition);
+        }
+        if conditions == object.status.conditions {
+            json!({})
+        } else {
+            json!({"conditions": conditions_json(&conditions)})
+        }
+    }
+
+    async fn write_status(&self, attempt: &Attempt<'_>, mut patch: Json) -> Result<(), ApiError> {
+        let (object, new) = (attempt.object, &attempt.pushed);
+        let old = &object.status.synced_push_secrets;
+        if old != new {
+            patch["syncedPushSecrets"] =
+                if new.is_empty() { Json::Null } else { merge_diff(&json!(old), &json!(new)) };
+        }
+        if patch == json!({}) {
+            return Ok(());
+        }
+        let written = object.meta.patch_status(&self.shared.api, &PUSH_SECRETS, patch).await?;
+        // With an outdated status, the next reconcile would run a generator again.
+        if let Some(kept) = kept(&written, PushSecret::parse) {
+            self.cache.write_through(kept);
+            // The watch now skips all events up to this write, including edits by others.
+            self.changed(Some(object), self.cache.get(&object.meta.key()).as_deref());
+        }
+        Ok(())
+    }
+}

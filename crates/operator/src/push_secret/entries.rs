@@ -1,0 +1,208 @@
+//! Expands `data` and `dataTo` into the writes for one store. No I/O.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::LazyLock;
+
+use coffer_lang::regex::Pattern;
+use coffer_providers::contract::{SecretMap, SourceSecret};
+use coffer_template::{Data, Engine, MissingKey};
+use coffer_types::SecretBytes;
+use coffer_types::go::quote::go_quote;
+use regex::{Captures, Regex};
+
+use super::spec::{BUNDLE_REWRITE, Conversion, DataTo, Destination, Entry, Rewrite, Route, Spec, StoreRef};
+
+/// An entry, with the data in which its `secretKey` is looked up.
+pub(super) struct Write<'a> {
+    pub(super) entry: Entry,
+    pub(super) data: Cow<'a, SecretMap>,
+}
+
+impl Write<'_> {
+    pub(super) fn check_key(&self) -> Result<(), String> {
+        let key = &self.entry.route.secret_key;
+        if key.is_empty() || self.data.contains_key(key) {
+            Ok(())
+        } else {
+            Err(format!("secret key {key} does not exist"))
+        }
+    }
+
+    /// The source as the provider receives it.
+    pub(super) fn secret<'a>(&self, source: &'a SourceSecret) -> Cow<'a, SourceSecret> {
+        match &self.data {
+            Cow::Borrowed(_) => Cow::Borrowed(source),
+            Cow::Owned(data) => Cow::Owned(SourceSecret { data: data.clone(), ..source.clone() }),
+        }
+    }
+}
+
+/// The writes in order. `is_target` says whether the storeRef of a dataTo rule means this store.
+pub(super) fn expand<'a>(
+    spec: &Spec,
+    data: &'a SecretMap,
+    is_target: &dyn Fn(&StoreRef) -> bool,
+    engine: &Engine,
+) -> Result<Vec<Write<'a>>, String> {
+    let mut writes = Vec::new();
+    let mut origins = HashMap::new();
+    let rules = spec.data_to.iter().filter(|rule| rule.store_ref.as_ref().is_some_and(is_target));
+    for (index, rule) in rules.enumerate() {
+        let failed = |error| format!("failed to expand dataTo: dataTo[{index}]: {error}");
+        for write in expand_rule(rule, data, engine).map_err(failed)? {
+            let Route { secret_key, remote_ref } = &write.entry.route;
+            let source = if secret_key.is_empty() {
+                "(bundle)".into()
+            } else {
+                rule.conversion_strategy.key(secret_key)
+            };
+            if let Some(other) =
+                origins.insert(remote_ref.remote_key.clone(), format!("dataTo[{index}]:{source}"))
+            {
+                let (remote, source) = (go_quote(&remote_ref.remote_key), go_quote(&source));
+                return Err(failed(format!(
+                    "duplicate remote key {remote} from source key {source} (conflicts with {other})"
+                )));
+            }
+            if !spec
+                .data
+                .iter()
+                .any(|entry| entry.conversion_strategy.key(secret_key) == entry.route.secret_key)
+            {
+                writes.push(write);
+            }
+        }
+    }
+    for entry in &spec.data {
+        let data = match entry.conversion_strategy {
+            Conversion::None => Cow::Borrowed(data),
+            conversion => {
+                let keys = conversion.keys(data);
+                select(
+                    data,
+                    keys.map_err(|error| format!("could not apply conversion strategy to keys: {error}"))?,
+                )
+            }
+        };
+        writes.push(Write { entry: entry.clone(), data });
+    }
+    check_destinations(&writes).map_err(|error| format!("failed to merge data entries: {error}"))?;
+    Ok(writes)
+}
+
+fn expand_rule<'a>(rule: &DataTo, data: &'a SecretMap, engine: &Engine) -> Result<Vec<Write<'a>>, String> {
+    let is_bundle = !rule.remote_key.is_empty();
+    if is_bundle && !rule.rewrite.is_empty() {
+        return Err(BUNDLE_REWRITE.to_owned());
+    }
+    let mut keys =
+        rule.conversion_strategy.keys(data).map_err(|error| format!("conversion failed: {error}"))?;
+    let filter = Pattern::new(&rule.filter.regexp).map_err(|error| {
+        format!("match failed: failed to compile regexp pattern {}: {error}", go_quote(&rule.filter.regexp))
+    })?;
+    keys.retain(|key, _| filter.is_match(key));
+    if keys.is_empty() {
+        return Ok(Vec::new());
+    }
+    let entry = |secret_key: &str, remote_key| Entry {
+        route: Route {
+            secret_key: secret_key.to_owned(),
+            remote_ref: Destination { remote_key, property: String::new() },
+        },
+        metadata: rule.metadata.clone(),
+        conversion_strategy: Conversion::None,
+    };
+    if is_bundle {
+        return Ok(vec![Write { entry: entry("", rule.remote_key.clone()), data: select(data, keys) }]);
+    }
+    let mut remote_keys: Vec<String> = keys.keys().cloned().collect();
+    for (index, operation) in rule.rewrite.iter().enumerate() {
+        rewrite(index, operation, &mut remote_keys, engine)
+            .map_err(|error| format!("rewrite failed: {error}"))?;
+    }
+    let writes = keys.into_iter().zip(remote_keys).map(|((converted, original), remote_key)| {
+        if remote_key.is_empty() {
+            return Err(format!("empty remote key produced for source key {}", go_quote(&converted)));
+        }
+        Ok(Write { entry: entry(original, remote_key), data: Cow::Borrowed(data) })
+    });
+    writes.collect()
+}
+
+fn rewrite(index: usize, operation: &Rewrite, keys: &mut [String], engine: &Engine) -> Result<(), String> {
+    let on_key = |key: &str, error: &str| format!("rewrite[{index}] on key {}: {error}", go_quote(key));
+    if let Some(regexp) = &operation.regexp {
+        let pattern = Pattern::new(&regexp.source).map_err(|error| {
+            format!("rewrite[{index}]: invalid regexp {}: {error}", go_quote(&regexp.source))
+        })?;
+        for key in keys {
+            let rewritten = pattern.replace_all(key, &regexp.target).filter(|key| key.len() <= KEY_LIMIT);
+            *key = rewritten.ok_or_else(|| on_key(key, KEY_TOO_LONG))?;
+        }
+    } else if let Some(transform) = &operation.transform {
+        let engine = engine.clone().with_delimiters("", "").with_missing_key(MissingKey::NoValue);
+        for key in keys {
+            let input = SecretMap::from([("value".to_owned(), SecretBytes::new(key.as_bytes().to_vec()))]);
+            *key = match engine.render("t", transform.template.as_bytes(), Data::Flat(&input)) {
+                Ok(output) if KEY_LIMIT < output.expose().len() => return Err(on_key(key, KEY_TOO_LONG)),
+                Ok(output) => String::from_utf8_lossy(output.expose()).into_owned(),
+                Err(error) if error.is_parse() => {
+                    return Err(format!("rewrite[{index}]: invalid template: {error}"));
+                }
+                Err(error) => return Err(on_key(key, &format!("template exec: {error}"))),
+            };
+        }
+    }
+    Ok(())
+}
+
+/// Bounds the memory of chained rewrites. Remote keys are also stored in the status.
+const KEY_LIMIT: usize = 4096;
+const KEY_TOO_LONG: &str = "the result is longer than 4096 bytes";
+
+fn check_destinations(writes: &[Write<'_>]) -> Result<(), String> {
+    let mut sources = HashMap::new();
+    for Route { secret_key, remote_ref } in writes.iter().map(|write| &write.entry.route) {
+        if let Some(first) = sources.insert(remote_ref, secret_key) {
+            let mut destination = go_quote(&remote_ref.remote_key);
+            if !remote_ref.property.is_empty() {
+                destination = format!("{destination} with property {}", go_quote(&remote_ref.property));
+            }
+            let (first, second) = (go_quote(first), go_quote(secret_key));
+            return Err(format!(
+                "duplicate remote key {destination}: source keys {first} and {second} both map to the same destination"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn select(data: &SecretMap, keys: BTreeMap<String, &str>) -> Cow<'static, SecretMap> {
+    Cow::Owned(keys.into_iter().map(|(converted, original)| (converted, data[original].clone())).collect())
+}
+
+impl Conversion {
+    fn key(self, key: &str) -> Cow<'_, str> {
+        static ESCAPE: LazyLock<Regex> =
+            LazyLock::new(|| Regex::new("_U([0-9a-fA-F]{4,5})_").expect("a valid pattern"));
+        match self {
+            Self::None => key.into(),
+            Self::ReverseUnicode => ESCAPE.replace_all(key, |escape: &Captures<'_>| {
+                let character = u32::from_str_radix(&escape[1], 16).ok().and_then(char::from_u32);
+                character.unwrap_or(char::REPLACEMENT_CHARACTER).to_string()
+            }),
+        }
+    }
+
+    /// The original keys by their converted form.
+    fn keys(self, data: &SecretMap) -> Result<BTreeMap<String, &str>, String> {
+        let mut keys = BTreeMap::new();
+        for original in data.keys() {
+            if keys.insert(self.key(original).into_owned(), original.as_str()).is_some() {
+                return Err(format!("secret name collision during conversion: {}", self.key(original)));
+            }
+        }
+        Ok(keys)
+    }
+}

@@ -1,0 +1,119 @@
+//! PushSecret: writes the values of a Secret or a generator to stores.
+
+pub(crate) mod controller;
+mod entries;
+mod offline;
+mod remote;
+mod source;
+pub(crate) mod spec;
+mod sync;
+
+use std::time::Duration;
+
+use coffer_runtime::api::Resource;
+use coffer_types::go::duration;
+use coffer_types::time::Timestamp;
+use serde::Deserialize;
+use serde_json::Value as Json;
+
+pub use offline::{Rendered, render};
+
+use crate::external_secret::spec::Condition;
+use crate::object::Meta;
+use crate::store::spec::Store;
+use spec::{DeletionPolicy, Pushed, Spec, store_id};
+
+pub(crate) const PUSH_SECRETS: Resource =
+    Resource::namespaced("external-secrets.io", "v1alpha1", "pushsecrets", "PushSecret");
+
+struct PushSecret {
+    meta: Meta,
+    spec: Result<Spec, String>,
+    /// Known even if the spec is invalid, so that such an object can still be finalized.
+    deletion_policy: DeletionPolicy,
+    status: Status,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Status {
+    refresh_time: Option<String>,
+    synced_resource_version: String,
+    synced_push_secrets: Pushed,
+    conditions: Vec<Condition>,
+}
+
+impl PushSecret {
+    fn parse(meta: Meta, object: &Json) -> Self {
+        let spec = parse_spec(object);
+        let deletion_policy = match &spec {
+            Ok(spec) => spec.deletion_policy,
+            Err(_) => DeletionPolicy::deserialize(&object["spec"]["deletionPolicy"]).unwrap_or_default(),
+        };
+        Self {
+            meta,
+            spec,
+            deletion_policy,
+            status: Status::deserialize(&object["status"]).unwrap_or_default(),
+        }
+    }
+
+    fn deletes(&self) -> bool {
+        self.deletion_policy == DeletionPolicy::Delete
+    }
+
+    /// Whether it pushes, or has pushed, to `store`.
+    fn uses(&self, store: &Store) -> bool {
+        let mut references = self.spec.iter().flat_map(|spec| &spec.secret_store_refs);
+        (store.key.cluster || store.key.namespace == self.meta.namespace)
+            && (references.any(|reference| reference.matches_name(store) || reference.matches_labels(store))
+                || self.status.synced_push_secrets.contains_key(&store_id(&store.key)))
+    }
+
+    fn version(&self) -> String {
+        crate::hash::synced_version(self.meta.generation, &self.meta.labels, &self.meta.annotations)
+    }
+
+    /// The time until the next push: zero if it is due, `None` if only a change causes one.
+    fn next_push(&self, interval: Duration, now: Timestamp) -> Option<Duration> {
+        if self.status.synced_resource_version != self.version() {
+            return Some(Duration::ZERO);
+        }
+        let last = self.status.refresh_time.as_ref().and_then(|time| time.parse::<Timestamp>().ok());
+        let elapsed = last.map_or(interval, |last| now.duration_since(last).try_into().unwrap_or_default());
+        (!interval.is_zero()).then(|| interval.saturating_sub(elapsed))
+    }
+}
+
+fn parse_spec(object: &Json) -> Result<Spec, String> {
+    let spec = Spec::deserialize(&object["spec"]).map_err(|error| format!("invalid spec: {error}"))?;
+    spec.validate()?;
+    Ok(spec)
+}
+
+fn interval(spec: &Spec) -> Result<Duration, String> {
+    duration::parse_non_negative(&spec.refresh_interval)
+        .map_err(|error| format!("invalid refreshInterval: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_push_is_due_after_a_change_or_an_interval() {
+        let status = json!({"status": {"refreshTime": "1970-01-01T00:01:40Z"}});
+        let mut object = PushSecret::parse(Meta::default(), &status);
+        let next = |object: &PushSecret, interval, now| {
+            object
+                .next_push(Duration::from_secs(interval), Timestamp::from_second(now).unwrap())
+                .map(|wait| wait.as_secs())
+        };
+        assert_eq!([next(&object, 0, 100), next(&object, 60, 100)], [Some(0); 2]);
+        object.status.synced_resource_version = object.version();
+        assert_eq!(next(&object, 0, 999), None);
+        assert_eq!([90, 110, 160, 999].map(|now| next(&object, 60, now)), [60, 50, 0, 0].map(Some));
+    }
+}

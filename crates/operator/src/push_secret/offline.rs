@@ -1,0 +1,66 @@
+//! Renders a PushSecret without a cluster or a store.
+
+use coffer_providers::contract::{Push, PushRef, SecretMap, SourceSecret};
+use coffer_template::Engine;
+use coffer_types::SecretBytes;
+use serde_json::Value as Json;
+
+use super::spec::StoreRef;
+use super::{entries, parse_spec, source};
+use crate::TemplateSources;
+
+/// One value that a PushSecret would write.
+#[non_exhaustive]
+pub struct Rendered {
+    /// `KIND/NAME`, or `KIND/SELECTOR` for stores selected by label.
+    pub store: String,
+    /// The name of the remote secret.
+    pub remote_key: String,
+    /// The property within it, or "".
+    pub property: String,
+    /// The value. Several keys appear as a JSON object, which some providers store in a format of their own.
+    pub value: SecretBytes,
+}
+
+/// The values that the PushSecret `manifest` would write if its source held `data`.
+///
+/// The labels of stores are unknown offline, so a dataTo rule with a label selector applies to all stores of its kind.
+pub fn render(
+    manifest: &Json,
+    data: &SecretMap,
+    sources: &TemplateSources,
+    engine: &Engine,
+) -> Result<Vec<Rendered>, String> {
+    let spec = parse_spec(manifest)?;
+    let mut secret = SourceSecret { data: data.clone(), ..SourceSecret::default() };
+    if let Some(template) = &spec.template {
+        source::apply_template(&mut secret, template, sources, engine)?;
+    }
+    let mut rendered = Vec::new();
+    for store in &spec.secret_store_refs {
+        let name = match &store.label_selector {
+            Some(selector) => selector.valid()?.to_string(),
+            None => store.name.clone().ok_or("refStore Name must be provided")?.0,
+        };
+        let is_target = |target: &StoreRef| {
+            target.kind == store.kind && (target.name.is_none() || target.name == store.name)
+        };
+        for write in entries::expand(&spec, &secret.data, &is_target, engine)? {
+            write.check_key()?;
+            let (secret, route) = (write.secret(&secret), write.entry.route);
+            let push = Push {
+                secret: &secret,
+                secret_key: &route.secret_key,
+                remote: &PushRef::default(),
+                metadata: None,
+            };
+            rendered.push(Rendered {
+                store: format!("{:?}/{name}", store.kind),
+                value: push.value().map_err(|error| error.to_string())?,
+                remote_key: route.remote_ref.remote_key,
+                property: route.remote_ref.property,
+            });
+        }
+    }
+    Ok(rendered)
+}

@@ -1,0 +1,105 @@
+//! Reads or generates the Secrets to push, and applies the template.
+
+use std::sync::Arc;
+
+use coffer_providers::contract::SourceSecret;
+use coffer_runtime::api::{ObjectKey, SECRETS, percent_encode};
+use coffer_template::Engine;
+use serde::Deserialize;
+
+use super::PUSH_SECRETS;
+use super::spec::{SecretSource, Source};
+use crate::TemplateSources;
+use crate::external_secret::template::Template;
+use crate::generator::{self, GeneratorRef};
+use crate::object::{Meta, Selector};
+use crate::secret::Secret;
+use crate::shared::Shared;
+
+const GENERATOR_STATE_KEY: &str = "__pushsecret";
+
+pub(super) enum Found {
+    Secrets(Vec<SourceSecret>),
+    /// The named Secret does not exist.
+    Absent,
+    /// The generator belongs to another controller class.
+    OtherClass,
+}
+
+pub(super) async fn read(shared: &Arc<Shared>, owner: &Meta, source: &Source) -> Result<Found, String> {
+    match (&source.secret, &source.generator_ref) {
+        (Some(SecretSource { name: Some(name), .. }), _) => {
+            let key = ObjectKey::new(&owner.namespace, &name.0);
+            match shared.api.get(&SECRETS, &key).await.map_err(|error| error.to_string())? {
+                Some(secret) => {
+                    // An earlier spec may have used a generator.
+                    let mut run = generator::Run::new(shared, owner.reference(&PUSH_SECRETS));
+                    run.supersede(GENERATOR_STATE_KEY);
+                    run.commit().await?;
+                    Ok(Found::Secrets(vec![convert(secret)]))
+                }
+                // Absence can delete remote values, so one 404 is not enough: the watch must agree.
+                None if shared.caches.secrets.get(&key).is_some() => {
+                    Err("the Secret is cached but was not found".into())
+                }
+                None => Ok(Found::Absent),
+            }
+        }
+        (_, Some(reference)) => generate(shared, owner, reference).await,
+        (Some(SecretSource { selector: Some(selector), .. }), _) => {
+            list(shared, &owner.namespace, selector).await
+        }
+        _ => Err("no secret selector provided".to_owned()),
+    }
+}
+
+async fn list(shared: &Shared, namespace: &str, selector: &Selector) -> Result<Found, String> {
+    #[derive(Deserialize)]
+    struct List {
+        items: Vec<Secret>,
+    }
+    let mut path = SECRETS.path(namespace, "", "") + "?labelSelector=";
+    percent_encode(&selector.valid()?.to_string(), &mut path);
+    let request = http::Request::get(path).body(Vec::new()).map_err(|error| error.to_string())?;
+    let list: List = shared.api.request(request).await.map_err(|error| error.to_string())?;
+    Ok(Found::Secrets(list.items.into_iter().map(convert).collect()))
+}
+
+async fn generate(shared: &Arc<Shared>, owner: &Meta, reference: &GeneratorRef) -> Result<Found, String> {
+    let resolved = generator::resolve(shared, &owner.namespace, reference).await?;
+    if !resolved.is_ours(shared) {
+        return Ok(Found::OtherClass);
+    }
+    let mut run = generator::Run::new(shared, owner.reference(&PUSH_SECRETS));
+    let data = run.generate(&resolved, GENERATOR_STATE_KEY).await?;
+    // Committed before the push, because even a failed push may have delivered the value to a store.
+    run.commit().await?;
+    let (name, namespace) = ("___generated-secret".to_owned(), owner.namespace.clone());
+    Ok(Found::Secrets(vec![SourceSecret { name, namespace, data, ..SourceSecret::default() }]))
+}
+
+fn convert(secret: Secret) -> SourceSecret {
+    SourceSecret {
+        name: secret.metadata.name.unwrap_or_default(),
+        namespace: secret.metadata.namespace.unwrap_or_default(),
+        secret_type: secret.secret_type.unwrap_or_default(),
+        labels: secret.metadata.labels.unwrap_or_default(),
+        annotations: secret.metadata.annotations.unwrap_or_default(),
+        data: secret.data,
+    }
+}
+
+/// The original keys remain, whatever the template's merge policy.
+pub(super) fn apply_template(
+    secret: &mut SourceSecret,
+    template: &Template,
+    sources: &TemplateSources,
+    engine: &Engine,
+) -> Result<(), String> {
+    let rendered = template.render(engine, &secret.data, sources)?;
+    secret.secret_type.clone_from(&template.secret_type);
+    secret.data.extend(rendered.data);
+    secret.labels.extend(rendered.labels);
+    secret.annotations.extend(rendered.annotations);
+    Ok(())
+}

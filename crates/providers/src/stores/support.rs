@@ -19,12 +19,6 @@ pub(super) fn require_namespace(scope: &Scope, namespace: Option<&str>) -> Resul
     scope.check_namespace(namespace)
 }
 
-/// Rejects a binary value, which a JSON string would corrupt.
-pub(super) fn text(value: &SecretBytes) -> Result<&str> {
-    str::from_utf8(value.expose())
-        .map_err(|_| config("the value is not valid UTF-8, and this provider accepts only text"))
-}
-
 /// Adds HTTP Basic credentials.
 pub(super) fn basic_auth(request: Request, user: &[u8], password: &[u8]) -> Request {
     let encoded = BASE64_STANDARD.encode(SecretBytes::new([user, b":", password].concat()));

@@ -12,7 +12,7 @@ use crate::contract::{
     SecretWriter, SecretsClient, Validation, config,
 };
 use crate::credentials::Trust;
-use crate::stores::support::text;
+use crate::stores::cloud::utf8;
 
 /// The server's errors are free text, so only these phrases are repeated.
 const KNOWN_CAUSES: [&str; 5] =
@@ -157,7 +157,7 @@ impl SecretWriter for Client {
         }
         let note = push.metadata.and_then(note).unwrap_or_default();
         let mut body = json!({
-            "key": key, "value": text(&value)?, "note": note,
+            "key": key, "value": utf8(&value)?, "note": note,
             "organizationId": self.spec.organization, "projectIds": [self.spec.project],
         });
         let _writing = self.writing.lock().await;

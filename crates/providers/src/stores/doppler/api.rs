@@ -13,7 +13,8 @@ use super::spec::{Oidc, Spec, default_expiration};
 use crate::client::{HttpClient, Method, Options, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::credentials::TokenCache;
-use crate::stores::support::{basic_auth, expiring_token, send_with_token, text};
+use crate::stores::cloud::utf8;
+use crate::stores::support::{basic_auth, expiring_token, send_with_token};
 
 /// The most responses that one store keeps for conditional requests.
 const CACHE_LIMIT: usize = 1024;
@@ -105,7 +106,7 @@ impl Api {
         }
         let oidc = self.spec.auth.oidc_config.as_ref().ok_or_else(|| config(NO_AUTH))?;
         let token = self.service_account_token(oidc).await?;
-        let body = json!({"identity": oidc.identity, "token": text(&token)?});
+        let body = json!({"identity": oidc.identity, "token": utf8(&token)?});
         let response = self.http.send("Login", self.request(Method::POST, "auth/oidc").json(&body)).await?;
         if !response.is_success() {
             return Err(failure(&response, &token).context("failed to get OIDC token"));

@@ -10,10 +10,10 @@ use super::api::Api;
 use crate::client::Response;
 use crate::contract::{
     Document, Find, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter,
-    SecretsClient, Validation, config,
+    SecretsClient, Validation,
 };
-use crate::stores::support::{is_html, text};
-use crate::strategies::compile_name;
+use crate::stores::cloud::{members, name_pattern, utf8};
+use crate::stores::support::is_html;
 
 const JSON: &str = "application/json";
 const FILE_KEY: &str = "DOPPLER_SECRETS_FILE";
@@ -36,14 +36,11 @@ impl SecretsClient for Api {
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
-        let members = crate::json::members(document.text()?).ok_or_else(|| {
-            config(format!("unable to unmarshal secret {}: not a JSON object", remote.remote.key))
-        })?;
-        Ok(members.into_iter().map(|(name, value)| (name, crate::json::raw_bytes(value))).collect())
+        members(&document.content, &format!("unable to unmarshal secret {}", remote.remote.key))
     }
 
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        let pattern = compile_name(find.name.as_deref().unwrap_or_default())?;
+        let pattern = name_pattern(find)?;
         let found = self.whole_config(&self.spec.name_transformer, &self.spec.format).await;
         let mut found = found.map_err(|error| error.context("could not get secrets"))?;
         found.retain(|name, _| {
@@ -61,7 +58,7 @@ impl SecretsClient for Api {
 impl SecretWriter for Api {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let (key, value) = (&push.remote.key, push.value()?);
-        let pushed = self.update(json!({"secrets": {key: text(&value)?}})).await;
+        let pushed = self.update(json!({"secrets": {key: utf8(&value)?}})).await;
         pushed.map_err(|error| error.context(&format!("could not push secrets {key}")))
     }
 

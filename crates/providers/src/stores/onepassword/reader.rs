@@ -9,7 +9,7 @@ use super::item::{Item, Part};
 use crate::contract::{
     Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
 };
-use crate::strategies::compile_name;
+use crate::stores::cloud::name_pattern;
 
 #[async_trait]
 impl SecretsClient for Connect {
@@ -69,7 +69,7 @@ impl SecretsClient for Connect {
     }
 
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        let pattern = compile_name(find.name.as_deref().unwrap_or_default())?;
+        let pattern = name_pattern(find)?;
         // As upstream, a search by tags covers only the first vault.
         let vault_count = if find.tags.is_empty() { self.vaults.len() } else { 1 };
         let mut found = SecretMap::new();

@@ -11,7 +11,7 @@ use super::api::Connect;
 use super::item::{Item, label};
 use crate::client::{Method, Response};
 use crate::contract::{ProviderError, Push, PushRef, Result, SecretWriter, config};
-use crate::stores::support::text;
+use crate::stores::cloud::utf8;
 
 /// Connect applies writes asynchronously. These bound the wait at five seconds.
 const POLLS: u32 = 10;
@@ -32,7 +32,7 @@ impl SecretWriter for Connect {
         }
         let (value, metadata) = (push.value()?, push.metadata_spec::<Metadata>()?);
         let label = label(&push.remote.property);
-        let field = json!({"id": "", "type": "CONCEALED", "label": label, "value": text(&value)?});
+        let field = json!({"id": "", "type": "CONCEALED", "label": label, "value": utf8(&value)?});
         let _writing = self.writing.lock().await;
         let Some(response) = self.find_item(&push.remote.key).await? else {
             let created = self.create(&push.remote.key, field, metadata).await;
@@ -43,7 +43,7 @@ impl SecretWriter for Connect {
         let tags = metadata.tags.filter(|tags| tags != draft.item.tags.as_deref().unwrap_or_default());
         match draft.item.position(label)? {
             Some(_) if tags.is_none() && draft.item.field(label)? == value => return Ok(()),
-            Some(index) => draft.fields[index]["value"] = text(&value)?.into(),
+            Some(index) => draft.fields[index]["value"] = utf8(&value)?.into(),
             None => draft.fields.push(field),
         }
         draft.rest.extend(tags.map(|tags| ("tags".to_owned(), tags.into())));

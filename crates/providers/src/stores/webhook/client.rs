@@ -9,7 +9,7 @@ use crate::contract::{
     Document, Find, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter,
     SecretsClient, Validation, config,
 };
-use crate::stores::support::text;
+use crate::stores::cloud::utf8;
 
 pub(super) struct Client {
     pub(super) endpoint: Endpoint,
@@ -44,11 +44,11 @@ impl SecretsClient for Client {
     }
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
-        select::value(&document.content, text(&self.path(remote)?)?)
+        select::value(&document.content, utf8(&self.path(remote)?)?)
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
-        select::map(&document.content, text(&self.path(remote)?)?)
+        select::map(&document.content, utf8(&self.path(remote)?)?)
     }
 
     /// Templates can put the property into the request.

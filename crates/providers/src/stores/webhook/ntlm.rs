@@ -11,7 +11,8 @@ use super::endpoint::{CALL, PROVIDER};
 use super::spec::NtlmSpec;
 use crate::client::{Options, Request, Response};
 use crate::contract::{ProviderContext, Result, config};
-use crate::stores::support::{basic_auth, text};
+use crate::stores::cloud::utf8;
+use crate::stores::support::basic_auth;
 
 /// The longest challenge or user name. The library panics on fields that exceed NTLM's 16-bit lengths.
 const LENGTH_LIMIT: usize = 8192;
@@ -76,10 +77,10 @@ impl Ntlm {
     }
 
     fn authenticate(&self, challenge: &ChallengeMessage) -> Result<Message> {
-        let user = text(&self.user)?;
+        let user = utf8(&self.user)?;
         let implied_domain = if user.contains('@') { "" } else { &challenge.target_name };
         let (domain, user) = user.split_once('\\').unwrap_or((implied_domain, user));
-        let [username, password, domain] = [user, text(&self.password)?, domain].map(str::to_owned);
+        let [username, password, domain] = [user, utf8(&self.password)?, domain].map(str::to_owned);
         let credentials = Credentials { username, password, domain };
 
         let entries = &challenge.target_information;

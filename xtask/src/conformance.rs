@@ -86,6 +86,15 @@ pub(crate) fn operator() -> anyhow::Result<()> {
         .env("COFFER_EXTERNAL_SECRETS", sources))
 }
 
+/// Compares the named providers, or all, with those of the External Secrets Operator.
+pub(crate) fn providers(names: &[&str]) -> anyhow::Result<()> {
+    install(&["external-secrets", "external-secrets-crds", "etcd", "kube-apiserver", "kubectl"])?;
+    run(cargo()
+        .args(["test", "--package", "coffer-operator", "--features", "peers", "--test", "providers", "--"])
+        .args(names)
+        .env("COFFER_PEERS", cache()?))
+}
+
 /// Generated CEL expressions beside kube-apiserver's environment for so many seconds, others each time; the first
 /// that differs is made as small as it can be.
 pub(crate) fn cel(seconds: u32) -> anyhow::Result<()> {

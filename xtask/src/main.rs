@@ -60,6 +60,9 @@ Long suites:
                          Run client-go and controller-runtime programs through N changes (default: 20000)
   conformance operator   Run the unmodified External Secrets Operator and its controller suite on Coffer
   conformance templates  Record the golden templates, regular expressions and gjson paths again, and test them
+  conformance providers [NAME ...]
+                         Run the External Secrets Operator and Coffer against the same mocks and compare
+                         requests and results; needs user namespaces, unshare and ip
   conformance cel [--seconds N]
                          Compare random CEL expressions with upstream for N seconds (default: 60)
   conformance fuzz [--minutes N]
@@ -129,6 +132,7 @@ fn main() -> ExitCode {
         ["conformance", "node", "--focus", focus] => node::conformance(Some(focus)),
         ["conformance", "operator"] => conformance::operator(),
         ["conformance", "templates"] => templates::conformance(),
+        ["conformance", "providers", names @ ..] => conformance::providers(names),
         ["conformance", "cel"] => conformance::cel(60),
         ["conformance", "cel", "--seconds", seconds] => number(seconds).and_then(conformance::cel),
         ["conformance", "fuzz"] => conformance::fuzz(60),

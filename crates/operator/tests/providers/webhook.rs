@@ -1,0 +1,75 @@
+//! The webhook provider and the Webhook generator.
+
+use coffer_sim::mocks::Webhook;
+use serde_json::{Value as Json, json};
+
+use crate::harness::Scenario;
+
+pub(crate) fn scenario() -> Scenario {
+    let mut scenario = Scenario::new("webhook", mock, |mock| mock.values.get_mut("raw").unwrap().push(b'2'));
+    scenario.hosts = &["hooks.test"];
+    let (user, token) =
+        (scenario.credential("user", r"CORP\ada"), scenario.credential("token", Webhook::TOKEN));
+    let plain_user = scenario.credential("plain-user", Webhook::USER);
+    for (name, user) in [("ntlm", &user), ("negotiate", &plain_user), ("basic", &plain_user)] {
+        let url = format!("https://hooks.test/{name}/{{{{ .remoteRef.key }}}}");
+        let auth = json!({"ntlm": {"usernameSecret": user, "passwordSecret": token}});
+        scenario.store(name, json!({"webhook": {"url": url, "auth": auth, "result": {}}}));
+        scenario.get(name, json!({"key": "raw"}));
+    }
+
+    let template = r#"{{ .remoteRef.key }},{{ .remoteRef.property | upper }},{{ .remoteRef.version }}"#;
+    let mut echo = spec(&format!("echo?q={template}"), "");
+    (echo["method"], echo["body"]) =
+        (json!("POST"), json!(format!("{template} {{{{ .remoteRef.missing }}}}")));
+    echo["headers"]["X-Echo"] = template.into();
+    scenario.store("echo", json!({"webhook": echo}));
+    scenario.extract("echo", json!({"key": "a b/c&*~", "property": "p", "version": "1"}));
+
+    scenario.store("paths", json!({"webhook": spec("{{ .remoteRef.key }}", "{{ .remoteRef.property }}")}));
+    for key in ["raw", "moved-raw", "missing"] {
+        scenario.get(key, json!({"key": key}));
+    }
+    for (index, case) in paths()["cases"].as_array().unwrap().iter().enumerate() {
+        let outcome = if case[1].is_null() { "fails" } else { "path" };
+        scenario.get(&format!("{outcome}-{index}"), json!({"key": "document", "property": case[0]}));
+    }
+    for (name, key, path) in
+        [("object", "document", "$.data"), ("encoded", "encoded", ""), ("fails-list", "document", "$.fields")]
+    {
+        scenario.store(&format!("store-{name}"), json!({"webhook": spec(key, path)}));
+        scenario.extract(name, json!({"key": key}));
+        scenario.generate(&format!("{name}-generated"), "Webhook", spec(key, path));
+    }
+
+    scenario.store("writer", json!({"webhook": spec("{{ .remoteRef.remoteKey }}", "")}));
+    for (name, secret_key) in [("single", "password"), ("whole", "")] {
+        // 0.16.2 cannot delete.
+        scenario.push(name, secret_key, json!({"remoteKey": name}))["deletionPolicy"] = json!("None");
+    }
+    scenario.differs("capabilities", "2.9 reports ReadWrite; 0.16.2 ReadOnly");
+    scenario
+}
+
+fn spec(rest: &str, json_path: &str) -> Json {
+    json!({
+        "url": format!("https://hooks.test/bearer/{rest}"), "caBundle": "${CA_BUNDLE}", "timeout": "20s",
+        "headers": {"Authorization": "Bearer {{ .auth.value }}"},
+        "secrets": [{"name": "auth", "secretRef": {"name": "token"}}],
+        "result": {"jsonPath": json_path},
+    })
+}
+
+/// The cases whose results the behaviour tests assert.
+fn paths() -> Json {
+    serde_json::from_str(include_str!("../../../providers/tests/behaviour/cases/jsonpath.json")).unwrap()
+}
+
+fn mock() -> Webhook {
+    let mut mock = Webhook::default();
+    let encoded = json!(r#"{"number": 1.50, "list": [1e3, "<"], "nested": {"b": 1, "a": null}}"#);
+    mock.values.insert("raw".to_owned(), b"\x00\xff\n".to_vec());
+    mock.values.insert("document".to_owned(), paths()["document"].to_string().into());
+    mock.values.insert("encoded".to_owned(), encoded.to_string().into());
+    mock
+}

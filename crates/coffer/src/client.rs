@@ -82,6 +82,9 @@ pub(crate) fn unreachable(url: &str, error: &kube::Error) -> Failure {
                 _ => failure,
             }
         }
+        kube::Error::BuildRequest(_) => {
+            Failure::unreachable(format!("invalid name or namespace: {}", root_cause(error)))
+        }
         // The decoder's message quotes the response.
         kube::Error::SerdeError(_) => {
             Failure::unreachable(format!("cannot decode the response of {url}")).next(CHECK_SERVER)

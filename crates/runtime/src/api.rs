@@ -303,7 +303,7 @@ impl From<kube::Error> for ApiError {
             kube::Error::ReadEvents(error) => Self::unreachable(chain(&error)),
             kube::Error::Auth(_) => Self::unreachable("the API server's credentials could not be read"),
             // The other variants print what they could not decode.
-            _ => Self::unreachable("the API server's answer could not be decoded"),
+            _ => Self::unreachable("the API server's response could not be decoded"),
         }
     }
 }
@@ -313,8 +313,10 @@ fn chain(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
-        text.push_str(": ");
-        text.push_str(&error.to_string());
+        // Some errors already print their cause.
+        if !text.ends_with(&error.to_string()) {
+            text = format!("{text}: {error}");
+        }
         cause = error.source();
     }
     text

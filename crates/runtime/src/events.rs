@@ -102,7 +102,7 @@ impl Recorder {
             source: self.source,
         };
         if self.notes.try_send(note).is_err() {
-            tracing::debug!(reason, "an event was dropped: too many wait");
+            tracing::debug!(reason, "an event was dropped: the queue is full");
         }
     }
 }

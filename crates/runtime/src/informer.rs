@@ -262,7 +262,7 @@ fn report(plural: &str, error: watcher::Error, wait: Duration, loud: bool) {
     let (what, why) = explain(error);
     // 410: too old, which listing again mends. 404: not installed yet, which the program tells by itself.
     if loud && !matches!(why.code, 404 | 410) {
-        tracing::warn!(resource = plural, why = %why, seconds, "{what} failed; it is tried again");
+        tracing::warn!(resource = plural, why = %why, seconds, "{what} failed; retrying");
     } else {
         tracing::debug!(resource = plural, why = %why, seconds, "{what} failed");
     }

@@ -188,7 +188,7 @@ impl Election {
         let clock = self.clock.clone();
         let result = tokio::select! {
             result = self.try_acquire() => result,
-            () = clock.sleep(patience) => Err(ApiError::unreachable("no answer in time")),
+            () = clock.sleep(patience) => Err(ApiError::unreachable("the request timed out")),
         };
         match result {
             Ok(held) => {

@@ -110,7 +110,7 @@ where
                 let task = AssertUnwindSafe(handler(work)).catch_unwind();
                 tasks.spawn(async move {
                     let outcome = task.await.unwrap_or_else(|_| {
-                        tracing::error!(?key, "reconciling panicked; it is tried again");
+                        tracing::error!(?key, "reconciling panicked; retrying");
                         Outcome::Retry
                     });
                     queue.finish(&key, outcome);

@@ -3,7 +3,7 @@
 //! Its author is a tenant, so unlike the operator's own kubeconfig it may not run programs or read files.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use coffer_types::codec::{json, yaml};
+use coffer_template::yaml;
 use serde_json::Value as Json;
 
 use super::api::{Bearer, Endpoint};
@@ -28,7 +28,7 @@ const UNSUPPORTED: [&str; 12] = [
 
 /// The endpoint of the current context.
 pub(super) fn parse(bytes: &[u8]) -> Result<Endpoint> {
-    let file = document(bytes).ok_or_else(|| config("not valid YAML or JSON"))?;
+    let file = serde_json::from_slice(bytes).or_else(|_| yaml::to_json(bytes)).map_err(config)?;
     let context = entry(&file, "context", &file["current-context"])?;
     let (cluster, user) =
         (entry(&file, "cluster", &context["cluster"])?, entry(&file, "user", &context["user"])?);
@@ -47,14 +47,6 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Endpoint> {
         url: text(cluster, "server").ok_or_else(|| config("the cluster has no server"))?.to_owned(),
         tls: Tls { authority: embedded(cluster, "certificate-authority-data")?, identity },
         bearer: text(user, "token").map(|token| Bearer::Static(token.to_owned().into())),
-    })
-}
-
-fn document(bytes: &[u8]) -> Option<Json> {
-    serde_json::from_slice(bytes).ok().or_else(|| {
-        let mut encoded = Vec::new();
-        json::encode_untyped(&yaml::decode_untyped(bytes).ok()?.object, &mut encoded);
-        serde_json::from_slice(&encoded).ok()
     })
 }
 

@@ -14,6 +14,7 @@ mod plan;
 mod push_entries;
 mod refresh;
 mod remote;
+mod resolver;
 mod sharing;
 mod start;
 mod templates;

@@ -1,0 +1,54 @@
+//! The client cache follows the references that a provider resolved.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use coffer_providers::contract::{
+    Capabilities, Clients, Provider as _, ProviderContext, ProviderError, Scope, StoreBackend,
+};
+use coffer_providers::fake::Fake;
+use serde_json::{Value as Json, json};
+
+use crate::world::{CLUSTER_STORES, ES, SECRETS, World, data, external_secret, seconds};
+
+/// Serves the namespace that it resolved. Nothing in its spec looks like a reference.
+struct Echo;
+
+#[async_trait]
+impl StoreBackend for Echo {
+    const KEY: &'static str = "echo";
+    const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    type Spec = Json;
+
+    fn validate(_: &Json, _: &Scope) -> Result<Vec<String>, ProviderError> {
+        Ok(Vec::new())
+    }
+
+    async fn build(spec: Json, context: &ProviderContext) -> Result<Clients, ProviderError> {
+        let namespace = context.namespace(spec["from"].as_str())?;
+        Fake.open(&json!({"data": [{"key": "k", "value": namespace}]}), context).await
+    }
+}
+
+#[tokio::test]
+async fn a_client_that_used_one_namespace_serves_no_other() {
+    let world = World::new();
+    let store = |spec| json!({"spec": {"provider": {"echo": spec}}});
+    world.api.put(CLUSTER_STORES, "", "s", store(json!({"from": "fixed"})));
+    for namespace in ["one", "two"] {
+        world.namespace(namespace, json!({}));
+        let mut object = external_secret("s", "10s", &["k=k"]);
+        object["spec"]["secretStoreRef"]["kind"] = "ClusterSecretStore".into();
+        world.api.put(ES, namespace, "es", object);
+    }
+    let values = || {
+        ["one", "two"].map(|namespace| data(&world.api.get(SECRETS, namespace, "es").unwrap())["k"].clone())
+    };
+    let operator = world.start("operator", |config| config.providers.push(Arc::new(Echo))).await;
+    world.pass(seconds(15)).await;
+    assert_eq!(values(), ["fixed", "fixed"]);
+    world.api.put(CLUSTER_STORES, "", "s", store(json!({"from": ""})));
+    world.pass(seconds(30)).await;
+    assert_eq!(values(), ["one", "two"]);
+    operator.end().await;
+}

@@ -9,16 +9,26 @@ use crate::contract::{Access, ProviderError, Scope};
 const CROSS_NAMESPACE: &str =
     "namespace should either be empty or match the namespace of the SecretStore for a namespaced SecretStore";
 
+/// The schema pattern of an object's name.
+pub const NAME_PATTERN: &str = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$";
+/// The schema pattern of a namespace.
+pub const NAMESPACE_PATTERN: &str = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$";
+/// The schema pattern of a key in a Secret or ConfigMap.
+pub const KEY_PATTERN: &str = "^[-._a-zA-Z0-9]+$";
+
 /// A key of a Secret.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema, Default)]
 #[serde(default)]
 pub struct SecretKeySelector {
     /// Name of the Secret.
+    #[schemars(length(min = 1, max = 253), pattern(NAME_PATTERN))]
     pub name: String,
     /// Its namespace. Only a ClusterSecretStore may set another one.
     /// Defaults to the namespace of the object that uses the store.
+    #[schemars(length(min = 1, max = 63), pattern(NAMESPACE_PATTERN))]
     pub namespace: Option<String>,
     /// The key in the Secret.
+    #[schemars(length(min = 1, max = 253), pattern(KEY_PATTERN))]
     pub key: String,
 }
 
@@ -28,9 +38,11 @@ pub struct SecretKeySelector {
 #[schemars(extend("required" = ["name"]))]
 pub struct ServiceAccountSelector {
     /// Name of the ServiceAccount.
+    #[schemars(length(min = 1, max = 253), pattern(NAME_PATTERN))]
     pub name: String,
     /// Its namespace. Only a ClusterSecretStore may set another one.
     /// Defaults to the namespace of the object that uses the store.
+    #[schemars(length(min = 1, max = 63), pattern(NAMESPACE_PATTERN))]
     pub namespace: Option<String>,
     /// Audiences of its token.
     pub audiences: Vec<String>,

@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::contract::{ProviderContext, ProviderError, Result, config};
-use crate::references::SecretKeySelector;
+use crate::references::{KEY_PATTERN, NAME_PATTERN, NAMESPACE_PATTERN, SecretKeySelector};
 
 /// A Secret or ConfigMap that holds a PEM CA bundle.
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
@@ -15,11 +15,14 @@ pub struct CaProvider {
     #[schemars(extend("enum" = ["Secret", "ConfigMap"]))]
     pub kind: String,
     /// Name of the object.
+    #[schemars(length(min = 1, max = 253), pattern(NAME_PATTERN))]
     pub name: String,
     /// The key that holds the bundle.
     #[serde(default)]
+    #[schemars(length(min = 1, max = 253), pattern(KEY_PATTERN))]
     pub key: String,
     /// Namespace of the object. Required in a ClusterSecretStore and ignored elsewhere.
+    #[schemars(length(min = 1, max = 63), pattern(NAMESPACE_PATTERN))]
     pub namespace: Option<String>,
 }
 

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::credentials::Trust;
-use crate::references::{SecretKeySelector, ServiceAccountSelector};
+use crate::references::{NAMESPACE_PATTERN, SecretKeySelector, ServiceAccountSelector};
 
 /// Reads and writes Secrets in a namespace of this or another cluster.
 #[derive(Deserialize, JsonSchema, Default)]
@@ -18,7 +18,7 @@ pub struct Spec {
     /// A kubeconfig with embedded credentials, instead of `server` and `auth`.
     pub(super) auth_ref: Option<SecretKeySelector>,
     /// The namespace that holds the Secrets.
-    #[schemars(extend("default" = "default", "pattern" = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
+    #[schemars(extend("default" = "default", "pattern" = NAMESPACE_PATTERN))]
     #[schemars(length(min = 1, max = 63))]
     pub(super) remote_namespace: String,
 }

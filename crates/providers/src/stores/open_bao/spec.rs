@@ -1,6 +1,6 @@
 //! The `openBao` section of a store.
 
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
@@ -43,6 +43,7 @@ struct Auth {
     token_secret_ref: Option<SecretKeySelector>,
     /// Logs in with a role ID and a secret ID.
     #[schemars(extend("x-kubernetes-validations" = exactly_one(&["roleId", "roleRef"])))]
+    #[schemars(transform = reject_empty_role_id)]
     app_role: Option<AppRole>,
     /// Logs in with a user name and a password.
     user_pass: Option<UserPass>,
@@ -69,6 +70,13 @@ impl Auth {
             return Err(config("unsupported auth method"));
         }
         Ok(vault::Auth { namespace, token_secret_ref, app_role, user_pass, ..vault::Auth::default() })
+    }
+}
+
+/// An empty `roleId` would count as set in the CEL rule. The `vault` provider allows it.
+fn reject_empty_role_id(schema: &mut Schema) {
+    if let Some(role_id) = schema.pointer_mut("/properties/roleId") {
+        role_id["minLength"] = 1.into();
     }
 }
 

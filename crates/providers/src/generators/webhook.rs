@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap};
-use crate::references::SecretKeySelector;
+use crate::references::{KEY_PATTERN, NAME_PATTERN, SecretKeySelector};
 use crate::stores::webhook::endpoint::{Endpoint, Operation};
 use crate::stores::webhook::select;
 use crate::stores::webhook::spec::{RequestSpec, Selection, TemplateSecret};
@@ -29,8 +29,10 @@ pub struct Spec {
 #[serde(default)]
 struct LocalSecret {
     /// Name of a Secret in the namespace that uses the generator.
+    #[schemars(length(min = 1, max = 253), pattern(NAME_PATTERN))]
     name: String,
     /// Has no effect.
+    #[schemars(length(min = 1, max = 253), pattern(KEY_PATTERN))]
     key: String,
 }
 

@@ -61,7 +61,21 @@ pub(crate) fn audit() -> anyhow::Result<()> {
     measure("audit")
 }
 
+/// The first sync of many ExternalSecrets beside the External Secrets Operator.
+pub(crate) fn operator(sizes: &[&str]) -> anyhow::Result<()> {
+    for size in sizes {
+        size.parse::<std::num::NonZeroU32>()
+            .with_context(|| format!("{size:?} is not a number of objects"))?;
+    }
+    install(&["etcd", "kube-apiserver", "kubectl", "external-secrets", "external-secrets-crds"])?;
+    measure_with("operator", sizes)
+}
+
 fn measure(name: &str) -> anyhow::Result<()> {
+    measure_with(name, &[])
+}
+
+fn measure_with(name: &str, arguments: &[&str]) -> anyhow::Result<()> {
     run(cargo()
         .args([
             "bench",
@@ -75,6 +89,7 @@ fn measure(name: &str) -> anyhow::Result<()> {
             "--",
             name,
         ])
+        .args(arguments)
         .env("COFFER_PEERS", cache()?))
 }
 

@@ -76,6 +76,8 @@ Benchmarks:
   bench template         Compare a whole template render with External Secrets' engine
   bench cel              Compare CEL compilation and evaluation with upstream; measure hostile rules
   bench admission        Compare writes under 50 policies and 64 match conditions with kube-apiserver
+  bench operator [SIZE ...]
+                         Compare the first sync of SIZE ExternalSecrets with ESO (default: 1000 10000)
   bench audit            Compare the audit of a 1 GiB snapshot with etcdutl
   bench demo             Measure the demo's memory and the time to its first file
   bench build            Time a cold release build
@@ -144,6 +146,7 @@ fn main() -> ExitCode {
         ["bench", "admission"] => bench::admission(),
         ["bench", "template"] => templates::bench(),
         ["bench", "cel"] => bench::cel(),
+        ["bench", "operator", sizes @ ..] => bench::operator(sizes),
         ["bench", "audit"] => bench::audit(),
         ["bench", "demo"] => bench::demo(),
         ["bench", "build"] => bench::build(),

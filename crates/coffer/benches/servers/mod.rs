@@ -173,7 +173,7 @@ pub(crate) fn coffer() -> Command {
 }
 
 /// The versions, and how busy the machine is.
-fn print_machine() {
+pub(crate) fn print_machine() {
     let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let load: Vec<&str> = load.split_whitespace().take(3).collect();
     let cpus = std::thread::available_parallelism().map_or(0, usize::from);

@@ -1,0 +1,104 @@
+//! `cargo xtask bench operator [SIZE ...]`: the first sync of many ExternalSecrets, by ESO and by Coffer.
+//!
+//! Each operator gets a new kube-apiserver and etcd with ESO's CRDs and the same objects, and runs with its default
+//! flags: one worker and 50 requests a second for ESO, 16 workers per store for Coffer.
+
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a benchmark's output is what it prints")]
+
+mod cluster;
+#[allow(dead_code, reason = "shared with the benchmarks of servers, which use the rest of it")]
+#[path = "../servers/mod.rs"]
+mod servers;
+
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use coffer_sim::peers::{Process, program};
+
+use cluster::Cluster;
+
+const DEFAULT_SIZES: [u32; 2] = [1_000, 10_000];
+/// By what factor the CPU time per object may grow from the smallest size to the largest.
+const FLAT: f64 = 1.25;
+/// Work that follows the last sync, such as writing events, is counted for this long.
+const AFTERMATH: Duration = Duration::from_secs(2);
+
+struct Figures {
+    cpu_ms_per_object: f64,
+    peak_mib: f64,
+    seconds: f64,
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() {
+    // `cargo test --all-targets` builds and runs benchmarks too: only a named run measures.
+    if !std::env::args().any(|argument| argument == "operator") {
+        return;
+    }
+    let mut sizes: Vec<u32> = std::env::args().filter_map(|argument| argument.parse().ok()).collect();
+    if sizes.is_empty() {
+        sizes.extend(DEFAULT_SIZES);
+    }
+    sizes.sort_unstable();
+    servers::print_machine();
+    let mut costs = Vec::new();
+    for &size in &sizes {
+        let ours = measure("coffer", servers::coffer().args(["operator", "--live-addr=0"]), size).await;
+        let theirs = measure("external-secrets", &mut Command::new(program("external-secrets")), size).await;
+        println!(
+            "{:<28}{:>10}{:>10}{:>8}  target",
+            format!("{size} ExternalSecrets"),
+            "ESO",
+            "coffer",
+            "factor"
+        );
+        print_row("CPU per object (ms)", theirs.cpu_ms_per_object, ours.cpu_ms_per_object, 8.0);
+        print_row("peak memory (MiB)", theirs.peak_mib, ours.peak_mib, 5.0);
+        print_row("start to all ready (s)", theirs.seconds, ours.seconds, 5.0);
+        costs.push(ours.cpu_ms_per_object);
+    }
+    if let [first, .., last] = costs[..] {
+        let growth = last / first;
+        println!(
+            "Coffer's CPU per object, largest size to smallest: {growth:.2}x  <= {FLAT}x {}",
+            verdict(growth <= FLAT)
+        );
+    }
+}
+
+fn print_row(what: &str, theirs: f64, ours: f64, target: f64) {
+    let factor = theirs / ours;
+    println!(
+        "  {what:<26}{theirs:>10.2}{ours:>10.2}{factor:>8.1}  >= {target}x {}",
+        verdict(target <= factor)
+    );
+}
+
+fn verdict(holds: bool) -> &'static str {
+    if holds { "holds" } else { "MISSED" }
+}
+
+async fn measure(name: &str, command: &mut Command, size: u32) -> Figures {
+    eprintln!("measuring {name} with {size} ExternalSecrets");
+    let cluster = Cluster::start(size).await;
+    let directory = tempfile::tempdir().expect("a directory");
+    command.env_clear().env("KUBECONFIG", cluster.server.kubeconfig()).arg("--metrics-addr=0");
+    let (started, server_before) = (Instant::now(), cpu_seconds(cluster.server.id()));
+    let operator = Process::start(name, command, directory.path());
+    assert!(cluster.wait_until_ready().await, "{name} makes no progress:\n{}", operator.log());
+    let seconds = started.elapsed().as_secs_f64();
+    tokio::time::sleep(AFTERMATH).await;
+    let cpu_ms_per_object = cpu_seconds(operator.id()) * 1000.0 / f64::from(size);
+    let peak_mib = servers::memory(operator.id(), "VmHWM:");
+    let server = cpu_seconds(cluster.server.id()) - server_before;
+    eprintln!("  kube-apiserver used {server:.1} CPU s and stored {} events", cluster.events().await);
+    cluster.verify().await;
+    Figures { cpu_ms_per_object, peak_mib, seconds }
+}
+
+/// User and system time. Linux reports both in hundredths of a second.
+fn cpu_seconds(process: u32) -> f64 {
+    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).expect("the process runs");
+    let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
+    fields.skip(11).take(2).map(|ticks| ticks.parse::<f64>().expect("a number")).sum::<f64>() / 100.0
+}

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, Subcommand};
 
 use super::go_duration;
 use super::go_flags::{GoBool, Ignored, ListenAddress};
@@ -12,6 +12,9 @@ use super::go_flags::{GoBool, Ignored, ListenAddress};
 /// `coffer operator`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Operator {
+    #[command(subcommand)]
+    pub(crate) command: Option<OperatorCommand>,
+
     /// Number of ExternalSecrets reconciled at once for each store
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) concurrent: u16,
@@ -93,6 +96,16 @@ pub(crate) struct Operator {
 
     #[command(flatten)]
     pub(crate) process: ProcessFlags,
+}
+
+/// The subcommands of `coffer operator`.
+#[derive(Debug, Clone, Copy, Subcommand)]
+pub(crate) enum OperatorCommand {
+    /// Report what the operator would change, without writing anything
+    ///
+    /// Reads each ExternalSecret, its stores and its target. Runs no generator and prints no value. Exits with 1
+    /// unless every target is unchanged. Operator flags go before `plan`.
+    Plan,
 }
 
 /// `coffer webhook`.

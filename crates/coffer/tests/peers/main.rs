@@ -20,6 +20,7 @@ mod memory;
 mod metrics;
 mod migrate;
 mod openapi;
+mod plan;
 mod policies;
 mod python;
 mod readiness;

@@ -111,7 +111,12 @@ async fn survive(provider: &str, fault: Fault) {
     let all_are = |expected: &str| {
         for (name, _) in &readers {
             let found = ready(&world.api.get(ES, "ns", name).unwrap());
-            assert_eq!(found, expected, "{provider} {fault:?} {name}: {}", world.events(name));
+            assert_eq!(
+                found,
+                expected,
+                "{provider} {fault:?} {name}: {}",
+                world.events(name) + &world.events("vault")
+            );
         }
     };
     all_are("True SecretSynced");

@@ -2,6 +2,7 @@
 
 pub(super) mod certcontroller;
 mod install;
+mod plan;
 mod process;
 mod start;
 pub(super) mod webhook;
@@ -20,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::install::{Old, install};
 use self::process::{Process, done, election};
 use crate::cli::Global;
-use crate::cli::operator::Operator;
+use crate::cli::operator::{Operator, OperatorCommand};
 use crate::client::{self, Server};
 use crate::environment;
 use crate::exit::{Exit, Failure};
@@ -30,6 +31,9 @@ const CONCURRENT: usize = 16;
 
 /// Runs until it is asked to end.
 pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failure> {
+    if let Some(OperatorCommand::Plan) = flags.command {
+        return plan::run(global, flags).await;
+    }
     let process = Process::new(global, &flags.process)?;
     // In a pod, --namespace limits only what is reconciled: ESO's chart grants the Lease beside the pod.
     let in_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();

@@ -1,0 +1,62 @@
+//! `coffer operator plan`: what a switch to this operator would change.
+
+use std::collections::BTreeMap;
+
+use coffer_operator::plan::{self, Entry, Report, Verdict};
+
+use crate::cli::operator::Operator;
+use crate::cli::{Global, Output};
+use crate::client;
+use crate::exit::{Exit, Failure};
+use crate::print::{columns, document};
+use crate::put;
+
+pub(super) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failure> {
+    let server = client::connect(global).await?;
+    let (config, options) = super::settings(global, flags, server.client);
+    let report = plan::run(config, options).await.map_err(|error| {
+        Failure::unreachable(format!("{}: {error}", server.url)).next(match error.code {
+            404 => "check that the cluster serves external-secrets.io/v1: kubectl api-versions",
+            401 | 403 => {
+                "use credentials that can read what the operator reads, or limit the plan with --namespace"
+            }
+            _ => "check the connection with: kubectl get externalsecrets --all-namespaces",
+        })
+    })?;
+    put(&match global.output {
+        Output::Table => table(&report),
+        Output::Json | Output::Yaml => document(&report, global.output)?,
+        Output::Name => {
+            let affected = report.items.iter().filter(|entry| entry.verdict != Verdict::Unchanged);
+            affected.map(|entry| format!("{}/{}\n", entry.namespace, entry.name)).collect()
+        }
+    })?;
+    Ok(if report.is_unchanged() { Exit::Done } else { Exit::Problem })
+}
+
+fn table(report: &Report) -> String {
+    if report.items.is_empty() {
+        return "No ExternalSecrets found.\n".to_owned();
+    }
+    let mut rows = vec![["NAMESPACE", "NAME", "RESULT", "DETAIL"].map(str::to_owned).to_vec()];
+    let mut counts = BTreeMap::<Verdict, usize>::new();
+    for entry in &report.items {
+        rows.push(vec![
+            entry.namespace.clone(),
+            entry.name.clone(),
+            entry.verdict.to_string(),
+            detail(entry),
+        ]);
+        *counts.entry(entry.verdict).or_default() += 1;
+    }
+    let counts: Vec<String> = counts.iter().map(|(verdict, count)| format!("{count} {verdict}")).collect();
+    format!("{}\n{}.\n", columns(&rows, ""), counts.join(", "))
+}
+
+/// One line without control characters: it contains text from manifests and stores.
+fn detail(entry: &Entry) -> String {
+    let keys = entry.keys.join(", ");
+    let parts: Vec<&str> =
+        [keys.as_str(), &entry.detail].into_iter().filter(|part| !part.is_empty()).collect();
+    parts.join("; ").replace(char::is_control, " ")
+}

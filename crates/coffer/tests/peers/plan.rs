@@ -1,0 +1,40 @@
+//! `coffer operator plan`, on the examples of the operator guide.
+
+use coffer_sim::peers::Coffer;
+use serde_json::{Value, json};
+
+const GUIDE: &str = include_str!("../../../../docs/operator.md");
+
+/// The code blocks of the guide that begin with `opening`.
+fn blocks(opening: &str) -> impl Iterator<Item = &str> {
+    GUIDE.split("```").filter_map(move |block| block.strip_prefix(opening))
+}
+
+#[test]
+fn the_guides_examples_sync_and_the_plan_reports_a_rotation_by_key_name() {
+    let coffer = Coffer::up(crate::loud, &[]);
+    let kubectl = coffer.kubectl();
+    let manifests = blocks("yaml\n").collect::<Vec<_>>().join("---\n");
+    kubectl.apply(&manifests);
+    kubectl.ok(&["wait", "--for=condition=Ready", "externalsecrets", "--all"]);
+    let plan = coffer.ask(&["operator", "plan"]);
+    assert_eq!(plan.code, 0, "{}", plan.stdout);
+
+    kubectl.apply(&manifests.replace("\"example\"", "\"hunter2\""));
+    let stored = || kubectl.ok(&["get", "secrets,externalsecrets", "-o", "json"]);
+    let before = stored();
+    let [table, json, names] = ["table", "json", "name"].map(|format| {
+        let plan = coffer.ask(&["operator", "plan", "-o", format]);
+        assert_eq!(plan.code, 1);
+        assert!(!plan.stdout.contains("hunter2") && !plan.stderr.contains("hunter2"), "{format}");
+        plan.stdout
+    });
+    assert_eq!(Some(table.as_str()), blocks("console\n$ coffer operator plan\n").next());
+    assert_eq!(
+        serde_json::from_str::<Value>(&json).expect("JSON")["items"][1],
+        json!({"namespace": "default", "name": "db", "target": "db", "verdict": "wouldChange", "keys": ["url"], "detail": ""})
+    );
+    assert_eq!(names, "default/db\n");
+    assert_eq!(stored(), before);
+    assert_eq!(coffer.ask(&["operator", "plan", "-n", "other"]).stdout, "No ExternalSecrets found.\n");
+}

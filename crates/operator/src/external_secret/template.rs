@@ -1,4 +1,4 @@
-//! The template of an ExternalSecret or PushSecret, and its rendering. Pure.
+//! The template of an ExternalSecret or PushSecret, and its rendering.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +8,7 @@ use coffer_template::{Data, Engine, yaml};
 use coffer_types::SecretBytes;
 use serde::Deserialize;
 
+use super::blocking;
 use super::sources::{SourceKind, TemplateSources};
 
 const SERVICE_ACCOUNT_TOKEN: &str = "kubernetes.io/service-account-token";
@@ -124,8 +125,8 @@ impl Part<'_> {
         data: &SecretMap,
         total: &mut usize,
     ) -> Result<SecretBytes, String> {
-        let output =
-            engine.render(self.key, self.text, Data::Flat(data)).map_err(|error| self.explain(&error))?;
+        let output = blocking::isolate(self.text, || engine.render(self.key, self.text, Data::Flat(data)))
+            .map_err(|error| self.explain(&error))?;
         *total += output.len();
         if OUTPUT_LIMIT < *total {
             return Err(format!("the template renders more than {OUTPUT_LIMIT} bytes"));

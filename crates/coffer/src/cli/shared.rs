@@ -13,6 +13,7 @@ const ACTING: &[(&[&str], &[&str])] = &[
     (&["up"], &["verbose"]),
     (&["apiserver"], &["verbose"]),
     (&["operator"], &["namespace", "kubeconfig", "context", "verbose"]),
+    (&["operator", "plan"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
     (&["webhook"], &["kubeconfig", "context", "verbose"]),
     (&["certcontroller"], &["kubeconfig", "context", "verbose"]),
     (&["node"], &["kubeconfig", "context", "verbose"]),
@@ -26,6 +27,7 @@ const ACTING: &[(&[&str], &[&str])] = &[
 /// What a flag means to one command, where that is something else than elsewhere.
 const MEANINGS: &[(&[&str], &str, &str)] =
     &[(&["operator"], "namespace", "Watch only this namespace; defaults to all namespaces")];
+    (&["operator", "plan"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
 
 /// The command line of this process. Ends the process after `--help` and on wrong usage.
 pub(crate) fn parse() -> Cli {

@@ -25,9 +25,10 @@ const ACTING: &[(&[&str], &[&str])] = &[
 ];
 
 /// What a flag means to one command, where that is something else than elsewhere.
-const MEANINGS: &[(&[&str], &str, &str)] =
-    &[(&["operator"], "namespace", "Watch only this namespace; defaults to all namespaces")];
-    (&["operator", "plan"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
+const MEANINGS: &[(&[&str], &str, &str)] = &[
+    (&["operator"], "namespace", "Watch only this namespace; defaults to all namespaces"),
+    (&["operator", "plan"], "namespace", "Report only this namespace; defaults to all namespaces"),
+];
 
 /// The command line of this process. Ends the process after `--help` and on wrong usage.
 pub(crate) fn parse() -> Cli {

@@ -95,6 +95,18 @@ pub(crate) fn providers(names: &[&str]) -> anyhow::Result<()> {
         .env("COFFER_PEERS", cache()?))
 }
 
+/// ESO and Coffer take turns on one cluster, in a network namespace that has only loopback.
+pub(crate) fn switch() -> anyhow::Result<()> {
+    const ISOLATED: &str = r#"target.'cfg(unix)'.runner = [
+        "unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$0" "$@"']"#;
+    install(&["external-secrets", "external-secrets-crds", "external-secrets-chart", "helm"])?;
+    install(&["etcd", "kube-apiserver", "kubectl", "bao", "moto"])?;
+    run(cargo()
+        .args(["test", "--package", "coffer", "--features", "peers", "--test", "conformance"])
+        .args(["--config", ISOLATED, "switch::", "--", "--nocapture"])
+        .env("COFFER_PEERS", cache()?))
+}
+
 /// Generated CEL expressions beside kube-apiserver's environment for so many seconds, others each time; the first
 /// that differs is made as small as it can be.
 pub(crate) fn cel(seconds: u32) -> anyhow::Result<()> {

@@ -5,6 +5,7 @@ mod bench;
 mod citations;
 mod conformance;
 mod control_plane;
+mod crds;
 mod deny;
 mod files;
 mod fuzz;
@@ -63,6 +64,8 @@ Long suites:
   conformance providers [NAME ...]
                          Run the External Secrets Operator and Coffer against the same mocks and compare
                          requests and results; needs user namespaces, unshare and ip
+  conformance switch     Switch between the External Secrets Operator and Coffer three times; needs unshare and ip
+  conformance crds PATH  Compare the CRDs with upstream's, given as the output of `kubectl get crd -o json`
   conformance cel [--seconds N]
                          Compare random CEL expressions with upstream for N seconds (default: 60)
   conformance fuzz [--minutes N]
@@ -135,6 +138,8 @@ fn main() -> ExitCode {
         ["conformance", "operator"] => conformance::operator(),
         ["conformance", "templates"] => templates::conformance(),
         ["conformance", "providers", names @ ..] => conformance::providers(names),
+        ["conformance", "switch"] => conformance::switch(),
+        ["conformance", "crds", path] => crds::compare(path),
         ["conformance", "cel"] => conformance::cel(60),
         ["conformance", "cel", "--seconds", seconds] => number(seconds).and_then(conformance::cel),
         ["conformance", "fuzz"] => conformance::fuzz(60),

@@ -161,7 +161,7 @@ fn given(kubectl: &Kubectl, arguments: &[&str], manifests: &str) {
 }
 
 /// The end of a log.
-fn end(log: &str) -> String {
+pub(crate) fn end(log: &str) -> String {
     let lines: Vec<&str> = log.lines().collect();
     lines[lines.len().saturating_sub(40)..].join("\n")
 }

@@ -1,6 +1,7 @@
 //! Runs that take long or need peers that are large: `cargo xtask conformance operator` starts them.
 
 mod external_secrets;
+mod switch;
 
 use std::process::Command;
 

@@ -1,0 +1,104 @@
+//! `cargo xtask conformance crds PATH`: compares our CRDs with those of the External Secrets Operator.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Context as _;
+use serde_json::Value as Json;
+
+/// Schema keywords that must be equal.
+const KEYWORDS: [&str; 14] = [
+    "type",
+    "default",
+    "required",
+    "enum",
+    "nullable",
+    "pattern",
+    "minLength",
+    "maxLength",
+    "minItems",
+    "minProperties",
+    "maxProperties",
+    "x-kubernetes-int-or-string",
+    "x-kubernetes-map-type",
+    "x-kubernetes-preserve-unknown-fields",
+];
+
+#[derive(Default)]
+struct Comparison {
+    fields: usize,
+    unimplemented: BTreeSet<String>,
+    differences: Vec<String>,
+}
+
+/// `path` names a JSON list of CRDs, as `kubectl get crd -o json` prints it.
+pub(crate) fn compare(path: &str) -> anyhow::Result<()> {
+    let text = std::fs::read(path).with_context(|| format!("cannot read {path}"))?;
+    let upstream: Json = serde_json::from_slice(&text).with_context(|| format!("{path} is not JSON"))?;
+    let upstream = upstream["items"].as_array().with_context(|| format!("{path} has no items"))?;
+    let ours = std::fs::read_to_string(crate::peers::root().join("crates/operator/src/crd/generated.jsonl"))?;
+    let mut comparison = Comparison::default();
+    for line in ours.lines() {
+        let crd: Json = serde_json::from_str(line)?;
+        let name = &crd["metadata"]["name"];
+        let theirs = upstream.iter().find(|theirs| theirs["metadata"]["name"] == *name);
+        comparison.crd(&crd["spec"], &theirs.with_context(|| format!("{path} lacks {name}"))?["spec"]);
+    }
+    let Comparison { fields, unimplemented, differences } = comparison;
+    for difference in &differences {
+        println!("{difference}");
+    }
+    println!("Not implemented, and not compared: {}", Vec::from_iter(unimplemented).join(", "));
+    println!("{} CRDs, {fields} fields, {} differences", ours.lines().count(), differences.len());
+    anyhow::ensure!(0 < fields && differences.is_empty(), "the CRDs differ from {path}");
+    Ok(())
+}
+
+impl Comparison {
+    fn crd(&mut self, ours: &Json, theirs: &Json) {
+        let kind = ours["names"]["kind"].as_str().unwrap_or_default();
+        self.members(kind, &["group", "names", "scope"], ours, theirs);
+        let (ours, theirs) = (&ours["versions"][0], &theirs["versions"][0]);
+        let members =
+            ["name", "served", "storage", "subresources", "additionalPrinterColumns", "selectableFields"];
+        self.members(kind, &members, ours, theirs);
+        self.schema(kind, &ours["schema"]["openAPIV3Schema"], &theirs["schema"]["openAPIV3Schema"]);
+    }
+
+    fn members(&mut self, path: &str, names: &[&str], ours: &Json, theirs: &Json) {
+        let set =
+            |list: &Json| list.as_array().into_iter().flatten().map(Json::to_string).collect::<BTreeSet<_>>();
+        for name in names {
+            let (ours, theirs) = (&ours[name], &theirs[name]);
+            let equal =
+                if matches!(*name, "enum" | "required") { set(ours) == set(theirs) } else { ours == theirs };
+            if !equal {
+                self.differences.push(format!("{path}: {name} is {ours}, upstream {theirs}"));
+            }
+        }
+    }
+
+    fn schema(&mut self, path: &str, ours: &Json, theirs: &Json) {
+        if ours["description"].as_str().is_some_and(|text| text.starts_with("Not implemented by Coffer")) {
+            self.unimplemented.extend(path.rsplit('.').next().map(str::to_owned));
+            return;
+        }
+        self.fields += 1;
+        self.members(path, &KEYWORDS, ours, theirs);
+        let mut theirs = children(theirs);
+        for (step, ours) in children(ours) {
+            match theirs.remove(&step) {
+                Some(theirs) => self.schema(&format!("{path}{step}"), ours, theirs),
+                None => self.differences.push(format!("{path}{step}: not in upstream")),
+            }
+        }
+        self.differences.extend(theirs.keys().map(|step| format!("{path}{step}: missing")));
+    }
+}
+
+fn children(schema: &Json) -> BTreeMap<String, &Json> {
+    let fields = schema["properties"].as_object().into_iter().flatten();
+    let elements = [("[]", "items"), ("{}", "additionalProperties")]
+        .into_iter()
+        .filter_map(|(step, keyword)| Some((step.to_owned(), schema.get(keyword)?)));
+    fields.map(|(name, field)| (format!(".{name}"), field)).chain(elements).collect()
+}

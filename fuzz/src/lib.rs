@@ -9,6 +9,7 @@ mod cel;
 mod objects;
 mod queries;
 mod stored;
+mod templates;
 
 /// One decoder under test.
 #[derive(Debug)]
@@ -43,6 +44,9 @@ pub const TARGETS: &[Target] = &[
     Target { name: "cel_parser", run: cel::cel_parser },
     Target { name: "cel_checker", run: cel::cel_checker },
     Target { name: "cel_evaluator", run: cel::cel_evaluator },
+    Target { name: "template_parser", run: templates::template_parser },
+    Target { name: "template_render", run: templates::template_render },
+    Target { name: "property_path", run: templates::property_path },
 ];
 
 /// Not a decoder: a panic behind six bytes, each seen only when those before it are right.

@@ -4,6 +4,7 @@
 pub(crate) mod go_flags;
 pub(crate) mod operator;
 pub(crate) mod shared;
+pub(crate) mod template;
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -111,6 +112,8 @@ pub(crate) enum Command {
     KmsPlugin(KmsPlugin),
     /// Run a command, or print the path, each time a mounted Secret changes
     Watch(Watch),
+    /// Render an ExternalSecret, a PushSecret or a Go template offline
+    Template(template::Template),
     /// Validate configuration files
     Config(ConfigCommand),
     /// Print a completion script for a shell

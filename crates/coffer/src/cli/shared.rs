@@ -17,6 +17,7 @@ const ACTING: &[(&[&str], &[&str])] = &[
     (&["webhook"], &["kubeconfig", "context", "verbose"]),
     (&["certcontroller"], &["kubeconfig", "context", "verbose"]),
     (&["node"], &["kubeconfig", "context", "verbose"]),
+    (&["template"], &["output"]),
     (&["keys", "derive"], &["output"]),
     (&["keys", "migrate"], &["kubeconfig", "context", "output", "color", "verbose"]),
     (&["audit"], &["kubeconfig", "context", "output", "color", "verbose"]),

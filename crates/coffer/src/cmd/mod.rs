@@ -11,6 +11,7 @@ mod kms_plugin;
 mod node;
 mod operator;
 mod stored;
+mod template;
 mod trace;
 mod up;
 mod watch;
@@ -34,6 +35,7 @@ pub(crate) async fn run(cli: Cli) -> Result<Exit, Failure> {
         Command::Inspect(flags) => inspect::run(&cli.global, &flags).await,
         Command::KmsPlugin(flags) => kms_plugin::run(&flags).await,
         Command::Watch(flags) => watch::run(&flags).await,
+        Command::Template(flags) => template::run(&cli.global, &flags),
         Command::Config(command) => config::run(&command.command),
         Command::Completion { shell } => generate::completion(shell),
         Command::Man { command } => generate::man(&command),

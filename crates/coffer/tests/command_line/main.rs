@@ -11,5 +11,6 @@ mod operator;
 mod output;
 mod running;
 mod signals;
+mod template;
 mod transcripts;
 mod watch;

@@ -1,0 +1,130 @@
+//! Reads the files of `coffer template`. Errors name files and keys, never values.
+
+use std::fmt::Display;
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use coffer_providers::contract::SecretMap;
+use coffer_types::SecretBytes;
+use serde_json::Value as Json;
+
+use crate::exit::Failure;
+
+/// The largest input file, in bytes.
+const MAX_FILE: u64 = 16 << 20;
+
+pub(super) struct Input {
+    pub(super) name: String,
+    pub(super) content: SecretBytes,
+}
+
+impl Input {
+    pub(super) fn read(path: &Path) -> Result<Self, Failure> {
+        let name = if path == "-" { "standard input".to_owned() } else { path.display().to_string() };
+        let unreadable = |error| Failure::unreachable(format!("cannot read {name}: {error}"));
+        let reader: &mut dyn Read =
+            if path == "-" { &mut std::io::stdin() } else { &mut File::open(path).map_err(unreadable)? };
+        let mut bytes = Vec::new();
+        if MAX_FILE < reader.take(MAX_FILE + 1).read_to_end(&mut bytes).map_err(unreadable)? as u64 {
+            return Err(Failure::problem(format!("{name} is larger than {} MiB", MAX_FILE >> 20)));
+        }
+        let content = without_byte_order_mark(bytes)
+            .ok_or_else(|| Failure::problem(format!("{name}: invalid UTF-16")))?;
+        Ok(Self { name, content: content.into() })
+    }
+
+    pub(super) fn invalid(&self, reason: impl Display) -> Failure {
+        Failure::problem(format!("{}: {reason}", self.name))
+    }
+
+    /// Decided without parsing, so that a manifest with a syntax error is not rendered as a bare template.
+    pub(super) fn is_manifest(&self) -> bool {
+        let text = String::from_utf8_lossy(self.content.expose());
+        let versions = text.split("apiVersion").skip(1);
+        versions
+            .map(|after| after.trim_start_matches(|c: char| !c.is_alphanumeric()))
+            .any(|version| version.starts_with("external-secrets.io"))
+    }
+
+    /// All documents, with lists replaced by their items.
+    pub(super) fn documents(&self) -> Result<Vec<Json>, Failure> {
+        let content = self.content.expose();
+        if let Err(error) = str::from_utf8(content) {
+            return Err(self.invalid(format!("invalid UTF-8 at byte {}", error.valid_up_to())));
+        }
+        // JSON first: YAML has no surrogate pairs.
+        let json = serde_json::from_slice(content).map(|document| vec![document]);
+        let documents = json
+            .or_else(|_| coffer_template::yaml::documents(content))
+            .map_err(|error| self.invalid(error))?;
+        let items = |document: Json| {
+            document["items"]
+                .as_array()
+                .filter(|_| document["kind"].is_string())
+                .cloned()
+                .unwrap_or_else(|| vec![document])
+        };
+        Ok(documents.into_iter().filter(|document| !document.is_null()).flat_map(items).collect())
+    }
+
+    /// The file as a map of strings.
+    pub(super) fn values(&self) -> Result<SecretMap, Failure> {
+        match &self.documents()?[..] {
+            [secret] if secret["kind"] == "Secret" && secret["metadata"].is_object() => {
+                Err(self.invalid("expected a map of strings, found a Secret").next("use --source-secret"))
+            }
+            [map] => self.strings(map),
+            _ => Err(self.invalid("expected one map of strings")),
+        }
+    }
+
+    /// The data of the file's only Secret.
+    pub(super) fn secret(&self) -> Result<SecretMap, Failure> {
+        let secrets: Vec<_> =
+            self.documents()?.into_iter().filter(|document| document["kind"] == "Secret").collect();
+        let [secret] = &secrets[..] else {
+            return Err(self.invalid(format!("expected one Secret, found {}", secrets.len())));
+        };
+        let mut data = self.strings(&secret["data"])?;
+        for (key, value) in &mut data {
+            let text: Vec<u8> =
+                value.expose().iter().copied().filter(|byte| !b"\r\n".contains(byte)).collect();
+            *value =
+                STANDARD.decode(text).map_err(|_| self.invalid(format!("data.{key} is not base64")))?.into();
+        }
+        data.extend(self.strings(&secret["stringData"])?);
+        Ok(data)
+    }
+
+    /// Numbers are rejected because reading one can change its digits.
+    fn strings(&self, map: &Json) -> Result<SecretMap, Failure> {
+        if !map.is_object() && !map.is_null() {
+            return Err(self.invalid("expected a map of strings"));
+        }
+        let entries = map.as_object().into_iter().flatten().map(|(key, value)| match value {
+            Json::String(text) => Ok((key.clone(), text.clone().into())),
+            // `{key:value}` without a space is one key, which must not be printed.
+            _ if key.contains([':', '=', ' ']) => Err(self.invalid("expected a map of strings")),
+            _ => Err(self.invalid(format!("the value of {key:?} is not a string")).next("put it in quotes")),
+        });
+        entries.collect()
+    }
+}
+
+/// Windows editors and PowerShell write a byte order mark, often with UTF-16.
+fn without_byte_order_mark(bytes: Vec<u8>) -> Option<Vec<u8>> {
+    let unit = match bytes[..] {
+        [0xef, 0xbb, 0xbf, ..] => return Some(bytes[3..].to_vec()),
+        [0xff, 0xfe, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] => u16::from_be_bytes,
+        _ => return Some(bytes),
+    };
+    let (pairs, []) = bytes[2..].as_chunks::<2>() else { return None };
+    char::decode_utf16(pairs.iter().copied().map(unit))
+        .collect::<Result<String, _>>()
+        .ok()
+        .map(String::into_bytes)
+}

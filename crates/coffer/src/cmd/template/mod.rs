@@ -1,0 +1,141 @@
+//! `coffer template`: renders with the operator's code, without a cluster or a provider.
+
+mod input;
+
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use coffer_operator::{TemplateSources, push_secret, render_external_secret};
+use coffer_providers::contract::SecretMap;
+use coffer_runtime::clock::SystemClock;
+use coffer_runtime::random::SystemRandom;
+use coffer_template::{Data, Engine};
+use serde_json::{Value as Json, json};
+
+use self::input::Input;
+use crate::cli::template::Template;
+use crate::cli::{Global, Output};
+use crate::exit::{Exit, Failure};
+use crate::{print, put_secret};
+
+/// Prints nothing unless everything renders.
+pub(crate) fn run(global: &Global, flags: &Template) -> Result<Exit, Failure> {
+    let files = [&flags.filename]
+        .into_iter()
+        .chain(&flags.data)
+        .chain(&flags.source_secret)
+        .chain(&flags.template_from);
+    if 1 < files.filter(|path| *path == "-").count() {
+        return Err(Failure::usage("only one file can be read from standard input"));
+    }
+    if global.output == Output::Name {
+        return Err(Failure::usage("coffer template does not support -o name").next("use -o yaml or -o json"));
+    }
+    let engine = Engine::new(Arc::new(SystemClock::new()), Arc::new(SystemRandom::new()))
+        .with_delimiters(&flags.template_left_delimiter, &flags.template_right_delimiter);
+    let (input, data) = (Input::read(&flags.filename)?, data(flags)?);
+    let rendered = if input.is_manifest() && !flags.raw {
+        let objects = manifests(&input, flags, &data, &engine, global.output == Output::Table)?;
+        encode(&objects, global.output)?.into()
+    } else if global.output != Output::Table || !flags.template_from.is_empty() {
+        return Err(Failure::usage(format!(
+            "{} is a bare template; -o and --template-from apply only to manifests",
+            input.name
+        )));
+    } else {
+        engine.render(&input.name, input.content.expose(), Data::Flat(&data)).map_err(Failure::problem)?
+    };
+    put_secret(&rendered)?;
+    Ok(Exit::Done)
+}
+
+fn data(flags: &Template) -> Result<SecretMap, Failure> {
+    let mut data = SecretMap::new();
+    if let Some(path) = &flags.source_secret {
+        data = Input::read(path)?.secret()?;
+    }
+    if let Some(path) = &flags.data {
+        data.extend(Input::read(path)?.values()?);
+    }
+    Ok(data)
+}
+
+fn manifests(
+    input: &Input,
+    flags: &Template,
+    data: &SecretMap,
+    engine: &Engine,
+    readable: bool,
+) -> Result<Vec<Json>, Failure> {
+    let mut sources = TemplateSources::default();
+    add_sources(&mut sources, input)?;
+    for path in &flags.template_from {
+        add_sources(&mut sources, &Input::read(path)?)?;
+    }
+    let mut objects = Vec::new();
+    for manifest in input.documents()? {
+        let [kind, name] = [&manifest["kind"], &manifest["metadata"]["name"]]
+            .map(|field| field.as_str().unwrap_or_default());
+        let object = match kind {
+            "ExternalSecret" => render_external_secret(&manifest, data, &sources, engine)
+                .map(|object| if readable && object["kind"] == "Secret" { with_string_data(object) } else { object }),
+            "PushSecret" => push_secret::render(&manifest, data, &sources, engine).map(|entries| {
+                json!({"pushSecret": name, "entries": entries.iter().map(|entry| pushed(entry, readable)).collect::<Json>()})
+            }),
+            "ClusterExternalSecret" | "ClusterPushSecret" => Err("only ExternalSecrets and PushSecrets can be rendered".to_owned()),
+            _ => continue,
+        };
+        objects.push(object.map_err(|error| input.invalid(format!("{kind} {name:?}: {error}")))?);
+    }
+    if objects.is_empty() {
+        return Err(input
+            .invalid("found no ExternalSecret or PushSecret")
+            .next("use --raw to render the file as a bare template"));
+    }
+    Ok(objects)
+}
+
+fn add_sources(sources: &mut TemplateSources, input: &Input) -> Result<(), Failure> {
+    let documents = input.documents()?;
+    let mut usable =
+        documents.iter().filter(|document| document["kind"] == "ConfigMap" || document["kind"] == "Secret");
+    usable.try_for_each(|document| sources.add(document)).map_err(|error| input.invalid(error))
+}
+
+/// Moves the values that are valid UTF-8 from `data` to `stringData`.
+fn with_string_data(mut secret: Json) -> Json {
+    let Some(Json::Object(data)) = secret.as_object_mut().and_then(|secret| secret.remove("data")) else {
+        return secret;
+    };
+    for (key, value) in data {
+        match value.as_str().and_then(|text| String::from_utf8(STANDARD.decode(text).ok()?).ok()) {
+            Some(text) => secret["stringData"][key] = text.into(),
+            None => secret["data"][key] = value,
+        }
+    }
+    secret
+}
+
+fn pushed(entry: &push_secret::Rendered, readable: bool) -> Json {
+    let mut shown = json!({"store": entry.store, "remoteKey": entry.remote_key, "property": entry.property});
+    match str::from_utf8(entry.value.expose()) {
+        Ok(text) if readable => shown["stringValue"] = text.into(),
+        _ => shown["value"] = STANDARD.encode(entry.value.expose()).into(),
+    }
+    shown
+}
+
+fn encode(objects: &[Json], output: Output) -> Result<String, Failure> {
+    match (output, objects) {
+        (Output::Json, [one]) => print::document(one, output),
+        (Output::Json, _) => {
+            print::document(&json!({"apiVersion": "v1", "kind": "List", "items": objects}), output)
+        }
+        _ => Ok(objects
+            .iter()
+            .map(|object| print::document(object, Output::Yaml))
+            .collect::<Result<Vec<_>, _>>()?
+            .join("---\n")),
+    }
+}

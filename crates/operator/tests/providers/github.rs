@@ -20,7 +20,9 @@ pub(crate) fn scenario() -> Scenario {
         (spec["organization"], spec["auth"]) = (json!("acme"), json!({"privateKey": key}));
         scenario.store(name, json!({"github": spec}));
         if !name.starts_with("fails") {
-            scenario.push(name, "password", json!({"remoteKey": name}));
+            // 0.16.2 leaves the repository out of the URL when it deletes a repository secret.
+            let policy = if name == "repository" { "None" } else { "Delete" };
+            scenario.push(name, "password", json!({"remoteKey": name}))["deletionPolicy"] = json!(policy);
         }
     }
     scenario.get("fails-read", json!({"key": "PRIVATE"}));
@@ -39,6 +41,7 @@ pub(crate) fn scenario() -> Scenario {
         "^coffer: request GET api.github.com/orgs/acme/actions/secrets$",
         "Coffer checks access for a ClusterSecretStore too, and before it trusts a 404",
     );
+    scenario.differs_in_validation_reason();
     scenario
 }
 

@@ -36,7 +36,7 @@ pub(crate) fn scenario() -> Scenario {
     scenario.get("fails-version", json!({"key": "api", "property": "token", "version": "1"}));
     scenario.find("by-name", json!({"name": {"regexp": "^(token|password|.*key)$"}}));
     scenario.find("by-title", json!({"path": "api"}));
-    scenario.find("eso-fails-tags", json!({"tags": {"production": ""}}));
+    scenario.find("by-tag", json!({"tags": {"production": ""}}));
 
     scenario.push("new", "password", json!({"remoteKey": "new", "property": "secret"}))["data"][0]["metadata"] = json!({
         "apiVersion": "kubernetes.external-secrets.io/v1alpha1", "kind": "PushSecretMetadata",
@@ -45,13 +45,13 @@ pub(crate) fn scenario() -> Scenario {
     scenario.push("added", "password", json!({"remoteKey": "api", "property": "extra"}));
     scenario.push("no-property", "user", json!({"remoteKey": "no-property"}));
     scenario.push("fails-whole", "", json!({"remoteKey": "whole"}));
-    scenario.differs("eso-fails-tags", "0.16.2 cannot find by tags; 2.9 can");
     scenario.differs("capabilities", "2.9 reports ReadWrite; 0.16.2 ReadOnly");
     let unlabelled = OnePassword::default().add(OnePassword::VAULTS[0], "no-property", &[]);
     scenario.differs(
         &format!("^eso: deleted state .*no-property|request (PUT|DELETE) .*{unlabelled}"),
         "without a property, upstream does not delete the field that it pushed",
     );
+    scenario.differs_in_validation_reason();
     scenario
 }
 

@@ -98,6 +98,14 @@ impl Scenario {
         self.differences.push((Regex::new(pattern).unwrap(), reason));
     }
 
+    /// For scenarios with a store that connects but fails its validation.
+    pub(crate) fn differs_in_validation_reason(&mut self) {
+        self.differs(
+            r#"^eso: validated .*"ValidationFailed"|^coffer: validated .*"InvalidProviderConfig""#,
+            "2.9 reports a failed validation as InvalidProviderConfig; 0.16.2 as ValidationFailed",
+        );
+    }
+
     /// The deletion policy makes a missing secret distinguishable from an error.
     fn external_secret(&mut self, name: &str, field: &str, entry: Json) {
         let spec =

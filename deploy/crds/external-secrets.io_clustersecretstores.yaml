@@ -140,11 +140,17 @@ spec:
                                     type: array
                                   name:
                                     description: Name of the ServiceAccount.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 required:
                                 - name
@@ -158,14 +164,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                               secretAccessKeySecretRef:
@@ -173,14 +188,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                               sessionTokenSecretRef:
@@ -188,14 +212,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                             type: object
@@ -291,14 +324,23 @@ spec:
                             properties:
                               key:
                                 description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
                                 type: string
                               name:
                                 description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
                                 description: Its namespace. Only a ClusterSecretStore
                                   may set another one. Defaults to the namespace of
                                   the object that uses the store.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                 type: string
                             type: object
                           clientId:
@@ -306,14 +348,23 @@ spec:
                             properties:
                               key:
                                 description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
                                 type: string
                               name:
                                 description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
                                 description: Its namespace. Only a ClusterSecretStore
                                   may set another one. Defaults to the namespace of
                                   the object that uses the store.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                 type: string
                             type: object
                           clientSecret:
@@ -321,14 +372,23 @@ spec:
                             properties:
                               key:
                                 description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
                                 type: string
                               name:
                                 description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
                                 description: Its namespace. Only a ClusterSecretStore
                                   may set another one. Defaults to the namespace of
                                   the object that uses the store.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                 type: string
                             type: object
                           tenantId:
@@ -336,14 +396,23 @@ spec:
                             properties:
                               key:
                                 description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
                                 type: string
                               name:
                                 description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
                                 description: Its namespace. Only a ClusterSecretStore
                                   may set another one. Defaults to the namespace of
                                   the object that uses the store.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                 type: string
                             type: object
                         type: object
@@ -400,11 +469,17 @@ spec:
                             type: array
                           name:
                             description: Name of the ServiceAccount.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                           namespace:
                             description: Its namespace. Only a ClusterSecretStore
                               may set another one. Defaults to the namespace of the
                               object that uses the store.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                             type: string
                         required:
                         - name
@@ -458,14 +533,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                             required:
@@ -487,13 +571,22 @@ spec:
                         properties:
                           key:
                             description: The key that holds the bundle.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
                             type: string
                           name:
                             description: Name of the object.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                           namespace:
                             description: Namespace of the object. Required in a ClusterSecretStore
                               and ignored elsewhere.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                             type: string
                           type:
                             description: The kind of the object.
@@ -575,11 +668,17 @@ spec:
                                     type: array
                                   name:
                                     description: Name of the ServiceAccount.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 required:
                                 - name
@@ -596,14 +695,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                             required:
@@ -700,14 +808,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                             type: object
@@ -738,11 +855,17 @@ spec:
                                     type: array
                                   name:
                                     description: Name of the ServiceAccount.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 required:
                                 - name
@@ -837,11 +960,17 @@ spec:
                                     type: array
                                   name:
                                     description: Name of the ServiceAccount.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 required:
                                 - name
@@ -878,14 +1007,23 @@ spec:
                             properties:
                               key:
                                 description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
                                 type: string
                               name:
                                 description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
                                 description: Its namespace. Only a ClusterSecretStore
                                   may set another one. Defaults to the namespace of
                                   the object that uses the store.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                 type: string
                             type: object
                         required:
@@ -964,14 +1102,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                               clientKey:
@@ -979,14 +1126,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                             required:
@@ -1004,11 +1160,17 @@ spec:
                                 type: array
                               name:
                                 description: Name of the ServiceAccount.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
                                 description: Its namespace. Only a ClusterSecretStore
                                   may set another one. Defaults to the namespace of
                                   the object that uses the store.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                 type: string
                             required:
                             - name
@@ -1021,14 +1183,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                             required:
@@ -1041,14 +1212,23 @@ spec:
                         properties:
                           key:
                             description: The key in the Secret.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
                             type: string
                           name:
                             description: Name of the Secret.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                           namespace:
                             description: Its namespace. Only a ClusterSecretStore
                               may set another one. Defaults to the namespace of the
                               object that uses the store.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                             type: string
                         type: object
                       remoteNamespace:
@@ -1071,13 +1251,22 @@ spec:
                             properties:
                               key:
                                 description: The key that holds the bundle.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
                                 type: string
                               name:
                                 description: Name of the object.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
                                 description: Namespace of the object. Required in
                                   a ClusterSecretStore and ignored elsewhere.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                 type: string
                               type:
                                 description: The kind of the object.
@@ -1126,14 +1315,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                             required:
@@ -1177,6 +1375,7 @@ spec:
                                 type: string
                               roleId:
                                 description: The role ID.
+                                minLength: 1
                                 type: string
                               roleRef:
                                 description: A Secret with the role ID, used when
@@ -1184,14 +1383,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                               secretRef:
@@ -1199,14 +1407,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                             required:
@@ -1227,14 +1444,23 @@ spec:
                             properties:
                               key:
                                 description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
                                 type: string
                               name:
                                 description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
                                 description: Its namespace. Only a ClusterSecretStore
                                   may set another one. Defaults to the namespace of
                                   the object that uses the store.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                 type: string
                             type: object
                           userPass:
@@ -1249,14 +1475,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                               username:
@@ -1282,13 +1517,22 @@ spec:
                         properties:
                           key:
                             description: The key that holds the bundle.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
                             type: string
                           name:
                             description: Name of the object.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                           namespace:
                             description: Namespace of the object. Required in a ClusterSecretStore
                               and ignored elsewhere.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                             type: string
                           type:
                             description: The kind of the object.
@@ -1394,14 +1638,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                               secretRef:
@@ -1409,14 +1662,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                             required:
@@ -1431,14 +1693,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                               path:
@@ -1450,14 +1721,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                               vaultRole:
@@ -1491,14 +1771,23 @@ spec:
                                     properties:
                                       key:
                                         description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
                                         type: string
                                       name:
                                         description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
                                         description: Its namespace. Only a ClusterSecretStore
                                           may set another one. Defaults to the namespace
                                           of the object that uses the store.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                         type: string
                                     type: object
                                 type: object
@@ -1513,11 +1802,17 @@ spec:
                                     type: array
                                   name:
                                     description: Name of the ServiceAccount.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 required:
                                 - name
@@ -1550,11 +1845,17 @@ spec:
                                         type: array
                                       name:
                                         description: Name of the ServiceAccount.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
                                         description: Its namespace. Only a ClusterSecretStore
                                           may set another one. Defaults to the namespace
                                           of the object that uses the store.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                         type: string
                                     required:
                                     - name
@@ -1587,11 +1888,17 @@ spec:
                                         type: array
                                       name:
                                         description: Name of the ServiceAccount.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
                                         description: Its namespace. Only a ClusterSecretStore
                                           may set another one. Defaults to the namespace
                                           of the object that uses the store.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                         type: string
                                     required:
                                     - name
@@ -1616,14 +1923,23 @@ spec:
                                     properties:
                                       key:
                                         description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
                                         type: string
                                       name:
                                         description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
                                         description: Its namespace. Only a ClusterSecretStore
                                           may set another one. Defaults to the namespace
                                           of the object that uses the store.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                         type: string
                                     type: object
                                   secretAccessKeySecretRef:
@@ -1631,14 +1947,23 @@ spec:
                                     properties:
                                       key:
                                         description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
                                         type: string
                                       name:
                                         description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
                                         description: Its namespace. Only a ClusterSecretStore
                                           may set another one. Defaults to the namespace
                                           of the object that uses the store.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                         type: string
                                     type: object
                                   sessionTokenSecretRef:
@@ -1646,14 +1971,23 @@ spec:
                                     properties:
                                       key:
                                         description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
                                         type: string
                                       name:
                                         description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
                                         description: Its namespace. Only a ClusterSecretStore
                                           may set another one. Defaults to the namespace
                                           of the object that uses the store.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                         type: string
                                     type: object
                                 type: object
@@ -1695,11 +2029,17 @@ spec:
                                         type: array
                                       name:
                                         description: Name of the ServiceAccount.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
                                         description: Its namespace. Only a ClusterSecretStore
                                           may set another one. Defaults to the namespace
                                           of the object that uses the store.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                         type: string
                                     required:
                                     - name
@@ -1720,14 +2060,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                             required:
@@ -1750,14 +2099,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                               serviceAccountRef:
@@ -1771,11 +2129,17 @@ spec:
                                     type: array
                                   name:
                                     description: Name of the ServiceAccount.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 required:
                                 - name
@@ -1796,14 +2160,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                               username:
@@ -1822,14 +2195,23 @@ spec:
                             properties:
                               key:
                                 description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
                                 type: string
                               name:
                                 description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
                                 description: Its namespace. Only a ClusterSecretStore
                                   may set another one. Defaults to the namespace of
                                   the object that uses the store.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                 type: string
                             type: object
                           userPass:
@@ -1844,14 +2226,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                               username:
@@ -1872,13 +2263,22 @@ spec:
                         properties:
                           key:
                             description: The key that holds the bundle.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
                             type: string
                           name:
                             description: Name of the object.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                           namespace:
                             description: Namespace of the object. Required in a ClusterSecretStore
                               and ignored elsewhere.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                             type: string
                           type:
                             description: The kind of the object.
@@ -1931,14 +2331,23 @@ spec:
                             properties:
                               key:
                                 description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
                                 type: string
                               name:
                                 description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
                                 description: Its namespace. Only a ClusterSecretStore
                                   may set another one. Defaults to the namespace of
                                   the object that uses the store.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                 type: string
                             type: object
                           keySecretRef:
@@ -1947,14 +2356,23 @@ spec:
                             properties:
                               key:
                                 description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
                                 type: string
                               name:
                                 description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
                                 description: Its namespace. Only a ClusterSecretStore
                                   may set another one. Defaults to the namespace of
                                   the object that uses the store.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                 type: string
                             type: object
                         type: object
@@ -1991,14 +2409,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                               usernameSecret:
@@ -2007,14 +2434,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                             required:
@@ -2035,13 +2471,22 @@ spec:
                         properties:
                           key:
                             description: The key that holds the bundle.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
                             type: string
                           name:
                             description: Name of the object.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                           namespace:
                             description: Namespace of the object. Required in a ClusterSecretStore
                               and ignored elsewhere.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                             type: string
                           type:
                             description: The kind of the object.
@@ -2084,14 +2529,23 @@ spec:
                               properties:
                                 key:
                                   description: The key in the Secret.
+                                  maxLength: 253
+                                  minLength: 1
+                                  pattern: ^[-._a-zA-Z0-9]+$
                                   type: string
                                 name:
                                   description: Name of the Secret.
+                                  maxLength: 253
+                                  minLength: 1
+                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                   type: string
                                 namespace:
                                   description: Its namespace. Only a ClusterSecretStore
                                     may set another one. Defaults to the namespace
                                     of the object that uses the store.
+                                  maxLength: 63
+                                  minLength: 1
+                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                   type: string
                               type: object
                           required:

@@ -74,11 +74,17 @@ spec:
                                     type: array
                                   name:
                                     description: Name of the ServiceAccount.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 required:
                                 - name
@@ -92,14 +98,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                               secretAccessKeySecretRef:
@@ -107,14 +122,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                               sessionTokenSecretRef:
@@ -122,14 +146,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                             type: object
@@ -197,14 +230,23 @@ spec:
                         properties:
                           key:
                             description: The key in the Secret.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
                             type: string
                           name:
                             description: Name of the Secret.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                           namespace:
                             description: Its namespace. Only a ClusterSecretStore
                               may set another one. Defaults to the namespace of the
                               object that uses the store.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                             type: string
                         type: object
                       timePeriod:
@@ -322,11 +364,17 @@ spec:
                                     type: array
                                   name:
                                     description: Name of the ServiceAccount.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 required:
                                 - name
@@ -340,14 +388,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                               secretAccessKeySecretRef:
@@ -355,14 +412,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                               sessionTokenSecretRef:
@@ -370,14 +436,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                             type: object
@@ -464,14 +539,23 @@ spec:
                                     properties:
                                       key:
                                         description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
                                         type: string
                                       name:
                                         description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
                                         description: Its namespace. Only a ClusterSecretStore
                                           may set another one. Defaults to the namespace
                                           of the object that uses the store.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                         type: string
                                     type: object
                                   secretRef:
@@ -479,14 +563,23 @@ spec:
                                     properties:
                                       key:
                                         description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
                                         type: string
                                       name:
                                         description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
                                         description: Its namespace. Only a ClusterSecretStore
                                           may set another one. Defaults to the namespace
                                           of the object that uses the store.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                         type: string
                                     type: object
                                 required:
@@ -501,14 +594,23 @@ spec:
                                     properties:
                                       key:
                                         description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
                                         type: string
                                       name:
                                         description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
                                         description: Its namespace. Only a ClusterSecretStore
                                           may set another one. Defaults to the namespace
                                           of the object that uses the store.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                         type: string
                                     type: object
                                   path:
@@ -520,14 +622,23 @@ spec:
                                     properties:
                                       key:
                                         description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
                                         type: string
                                       name:
                                         description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
                                         description: Its namespace. Only a ClusterSecretStore
                                           may set another one. Defaults to the namespace
                                           of the object that uses the store.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                         type: string
                                     type: object
                                   vaultRole:
@@ -561,15 +672,24 @@ spec:
                                         properties:
                                           key:
                                             description: The key in the Secret.
+                                            maxLength: 253
+                                            minLength: 1
+                                            pattern: ^[-._a-zA-Z0-9]+$
                                             type: string
                                           name:
                                             description: Name of the Secret.
+                                            maxLength: 253
+                                            minLength: 1
+                                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                             type: string
                                           namespace:
                                             description: Its namespace. Only a ClusterSecretStore
                                               may set another one. Defaults to the
                                               namespace of the object that uses the
                                               store.
+                                            maxLength: 63
+                                            minLength: 1
+                                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                             type: string
                                         type: object
                                     type: object
@@ -584,11 +704,17 @@ spec:
                                         type: array
                                       name:
                                         description: Name of the ServiceAccount.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
                                         description: Its namespace. Only a ClusterSecretStore
                                           may set another one. Defaults to the namespace
                                           of the object that uses the store.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                         type: string
                                     required:
                                     - name
@@ -621,12 +747,18 @@ spec:
                                             type: array
                                           name:
                                             description: Name of the ServiceAccount.
+                                            maxLength: 253
+                                            minLength: 1
+                                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                             type: string
                                           namespace:
                                             description: Its namespace. Only a ClusterSecretStore
                                               may set another one. Defaults to the
                                               namespace of the object that uses the
                                               store.
+                                            maxLength: 63
+                                            minLength: 1
+                                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                             type: string
                                         required:
                                         - name
@@ -659,12 +791,18 @@ spec:
                                             type: array
                                           name:
                                             description: Name of the ServiceAccount.
+                                            maxLength: 253
+                                            minLength: 1
+                                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                             type: string
                                           namespace:
                                             description: Its namespace. Only a ClusterSecretStore
                                               may set another one. Defaults to the
                                               namespace of the object that uses the
                                               store.
+                                            maxLength: 63
+                                            minLength: 1
+                                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                             type: string
                                         required:
                                         - name
@@ -689,15 +827,24 @@ spec:
                                         properties:
                                           key:
                                             description: The key in the Secret.
+                                            maxLength: 253
+                                            minLength: 1
+                                            pattern: ^[-._a-zA-Z0-9]+$
                                             type: string
                                           name:
                                             description: Name of the Secret.
+                                            maxLength: 253
+                                            minLength: 1
+                                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                             type: string
                                           namespace:
                                             description: Its namespace. Only a ClusterSecretStore
                                               may set another one. Defaults to the
                                               namespace of the object that uses the
                                               store.
+                                            maxLength: 63
+                                            minLength: 1
+                                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                             type: string
                                         type: object
                                       secretAccessKeySecretRef:
@@ -705,15 +852,24 @@ spec:
                                         properties:
                                           key:
                                             description: The key in the Secret.
+                                            maxLength: 253
+                                            minLength: 1
+                                            pattern: ^[-._a-zA-Z0-9]+$
                                             type: string
                                           name:
                                             description: Name of the Secret.
+                                            maxLength: 253
+                                            minLength: 1
+                                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                             type: string
                                           namespace:
                                             description: Its namespace. Only a ClusterSecretStore
                                               may set another one. Defaults to the
                                               namespace of the object that uses the
                                               store.
+                                            maxLength: 63
+                                            minLength: 1
+                                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                             type: string
                                         type: object
                                       sessionTokenSecretRef:
@@ -722,15 +878,24 @@ spec:
                                         properties:
                                           key:
                                             description: The key in the Secret.
+                                            maxLength: 253
+                                            minLength: 1
+                                            pattern: ^[-._a-zA-Z0-9]+$
                                             type: string
                                           name:
                                             description: Name of the Secret.
+                                            maxLength: 253
+                                            minLength: 1
+                                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                             type: string
                                           namespace:
                                             description: Its namespace. Only a ClusterSecretStore
                                               may set another one. Defaults to the
                                               namespace of the object that uses the
                                               store.
+                                            maxLength: 63
+                                            minLength: 1
+                                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                             type: string
                                         type: object
                                     type: object
@@ -772,12 +937,18 @@ spec:
                                             type: array
                                           name:
                                             description: Name of the ServiceAccount.
+                                            maxLength: 253
+                                            minLength: 1
+                                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                             type: string
                                           namespace:
                                             description: Its namespace. Only a ClusterSecretStore
                                               may set another one. Defaults to the
                                               namespace of the object that uses the
                                               store.
+                                            maxLength: 63
+                                            minLength: 1
+                                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                             type: string
                                         required:
                                         - name
@@ -798,14 +969,23 @@ spec:
                                     properties:
                                       key:
                                         description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
                                         type: string
                                       name:
                                         description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
                                         description: Its namespace. Only a ClusterSecretStore
                                           may set another one. Defaults to the namespace
                                           of the object that uses the store.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                         type: string
                                     type: object
                                 required:
@@ -828,14 +1008,23 @@ spec:
                                     properties:
                                       key:
                                         description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
                                         type: string
                                       name:
                                         description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
                                         description: Its namespace. Only a ClusterSecretStore
                                           may set another one. Defaults to the namespace
                                           of the object that uses the store.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                         type: string
                                     type: object
                                   serviceAccountRef:
@@ -849,11 +1038,17 @@ spec:
                                         type: array
                                       name:
                                         description: Name of the ServiceAccount.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
                                         description: Its namespace. Only a ClusterSecretStore
                                           may set another one. Defaults to the namespace
                                           of the object that uses the store.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                         type: string
                                     required:
                                     - name
@@ -874,14 +1069,23 @@ spec:
                                     properties:
                                       key:
                                         description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
                                         type: string
                                       name:
                                         description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
                                         description: Its namespace. Only a ClusterSecretStore
                                           may set another one. Defaults to the namespace
                                           of the object that uses the store.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                         type: string
                                     type: object
                                   username:
@@ -900,14 +1104,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                               userPass:
@@ -922,14 +1135,23 @@ spec:
                                     properties:
                                       key:
                                         description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
                                         type: string
                                       name:
                                         description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
                                         description: Its namespace. Only a ClusterSecretStore
                                           may set another one. Defaults to the namespace
                                           of the object that uses the store.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                         type: string
                                     type: object
                                   username:
@@ -950,13 +1172,22 @@ spec:
                             properties:
                               key:
                                 description: The key that holds the bundle.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
                                 type: string
                               name:
                                 description: Name of the object.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
                                 description: Namespace of the object. Required in
                                   a ClusterSecretStore and ignored elsewhere.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                 type: string
                               type:
                                 description: The kind of the object.
@@ -1009,14 +1240,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                               keySecretRef:
@@ -1025,14 +1265,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                             type: object
@@ -1090,14 +1339,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                               usernameSecret:
@@ -1106,14 +1364,23 @@ spec:
                                 properties:
                                   key:
                                     description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   name:
                                     description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
                                     description: Its namespace. Only a ClusterSecretStore
                                       may set another one. Defaults to the namespace
                                       of the object that uses the store.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                                     type: string
                                 type: object
                             required:
@@ -1134,13 +1401,22 @@ spec:
                         properties:
                           key:
                             description: The key that holds the bundle.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
                             type: string
                           name:
                             description: Name of the object.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                           namespace:
                             description: Namespace of the object. Required in a ClusterSecretStore
                               and ignored elsewhere.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                             type: string
                           type:
                             description: The kind of the object.
@@ -1183,10 +1459,16 @@ spec:
                               properties:
                                 key:
                                   description: Has no effect.
+                                  maxLength: 253
+                                  minLength: 1
+                                  pattern: ^[-._a-zA-Z0-9]+$
                                   type: string
                                 name:
                                   description: Name of a Secret in the namespace that
                                     uses the generator.
+                                  maxLength: 253
+                                  minLength: 1
+                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                   type: string
                               type: object
                           required:

@@ -87,7 +87,7 @@ fn turn(cluster: &Cluster, operator: Operator, label: &str, teams: &[String]) ->
     snapshot
 }
 
-/// The plan must predict that nothing changes, apart from the objects that already fail.
+/// The plan must predict the result of each next refresh.
 fn plan_problems(cluster: &Cluster) -> Vec<String> {
     let output = cluster.plan();
     let plan: Json = serde_json::from_str(&output.stdout).unwrap_or_default();
@@ -95,8 +95,15 @@ fn plan_problems(cluster: &Cluster) -> Vec<String> {
     if entries.len() != cluster.list("/apis/external-secrets.io/v1/externalsecrets").len() {
         return vec![format!("the plan is incomplete: {}", output.stderr)];
     }
-    let wrong =
-        |entry: &&Json| (entry["verdict"] == "unchanged") == text(&entry["name"]).starts_with("failing");
+    let wrong = |entry: &&Json| {
+        let expected = match text(&entry["name"]) {
+            "failing-key" | "failing-template" => "unknown",
+            // Its next refresh renders a new random value, under either operator.
+            "generated-in-template" => "wouldChange",
+            _ => "unchanged",
+        };
+        entry["verdict"] != expected
+    };
     entries.iter().filter(wrong).map(|entry| format!("plan: {entry}")).collect()
 }
 

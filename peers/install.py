@@ -55,6 +55,7 @@ CARRIED = {
 # Debian packages, unpacked and not installed: name -> (packages, program in them).
 DEBS = {
     "ssh-keygen": (["openssh-client"], "usr/bin/ssh-keygen"),
+    "openssl": (["openssl"], "usr/bin/openssl"),
     "softhsm2-util": (["softhsm2", "libsofthsm2"], "usr/bin/softhsm2-util"),
     "slapd": (["slapd", "libltdl7", "libodbc2", "libwrap0"], "usr/sbin/slapd"),
     "etcd-3.4": (["etcd-server"], "usr/bin/etcd"),

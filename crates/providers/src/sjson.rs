@@ -90,3 +90,46 @@ fn append(container: &str, is_empty: bool, entry: &str) -> String {
 fn quote(text: &str) -> String {
     go_json::string(text.as_bytes(), text.bytes().any(|byte| matches!(byte, ..b' ' | b'"' | b'\\' | 0x80..)))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn results_equal_those_recorded_from_sjson_1_2_5() {
+        let cases = [
+            ["", "a", "v", r#"{"a":"v"}"#],
+            ["", "a.b", "<v>", r#"{"a":{"b":"<v>"}}"#],
+            ["", "a", "<\"é>", r#"{"a":"\u003c\"é\u003e"}"#],
+            ["", "tls\\.crt", "v", r#"{"tls.crt":"v"}"#],
+            ["", "1", "v", r#"[null,"v"]"#],
+            ["", ":1", "v", r#"{"1":"v"}"#],
+            ["", "a.2.b", "v", r#"{"a":[null,null,{"b":"v"}]}"#],
+            ["", "a.-1", "v", r#"{"a":["v"]}"#],
+            ["", "-1", "v", r#"{"-1":"v"}"#],
+            [r#"{"z":1}"#, "a", "v", r#"{"z":1,"a":"v"}"#],
+            [r#" { "z" : 1.0 } "#, "a", "v", r#"{ "z" : 1.0 ,"a":"v"}"#],
+            [r#" { "z" : 1.0 } "#, "z", "v", r#" { "z" : "v" } "#],
+            [r#"{ }"#, "a", "v", r#"{ "a":"v"}"#],
+            [r#"{"a":1}"#, "a.b", "v", r#"{"a":{"b":"v"}}"#],
+            [r#"{"a":{}}"#, "a.0", "v", r#"{"a":{"0":"v"}}"#],
+            [r#"{"a":1,"a":2}"#, "a", "v", r#"{"a":"v","a":2}"#],
+            [r#"{"a":[1, 2]}"#, "a.1", "v", r#"{"a":[1, "v"]}"#],
+            [r#"{"a":[1, 2]}"#, "a.3", "v", r#"{"a":[1,2,null,"v"]}"#],
+            [r#"{"a":[1, 2]}"#, "a.-1", "v", r#"{"a":[1, 2,"v"]}"#],
+            [r#"{"a.b":1}"#, "a.b", "v", r#"{"a.b":1,"a":{"b":"v"}}"#],
+        ];
+        for [document, path, value, expected] in cases {
+            assert_eq!(set(document, path, value).as_deref(), Ok(expected), "{document} {path}");
+        }
+    }
+
+    #[test]
+    fn queries_and_paths_beyond_the_limits_are_rejected() {
+        let nested = |depth| vec!["a"; depth].join(".");
+        assert!(set("", &nested(MAX_DEPTH), "v").is_ok() && set("", "10000", "v").is_ok());
+        for (document, path) in [("[1]", "a"), ("", "a.#"), ("", "10001"), ("", &nested(MAX_DEPTH + 1))] {
+            assert!(set(document, path, "v").is_err(), "{path}");
+        }
+    }
+}

@@ -5,8 +5,6 @@ use aws_lc_rs::signature::{KeyPair as _, RSA_PKCS1_SHA256, RsaKeyPair};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use coffer_types::SecretBytes;
-use rustls::pki_types::PrivateKeyDer;
-use rustls::pki_types::pem::PemObject as _;
 use serde_json::{Value as Json, json};
 
 use crate::contract::{Result, config};
@@ -17,9 +15,13 @@ pub(crate) struct RsaKey(RsaKeyPair);
 impl RsaKey {
     /// Reads the first private key in `pem`.
     pub(crate) fn from_pem(pem: &[u8]) -> Result<Self> {
-        let key = PrivateKeyDer::from_pem_slice(pem)
-            .map_err(|_| config("no unencrypted private key found in the PEM data"))?;
-        Self::from_der(key.secret_der())
+        let blocks = pem::parse_many(pem).unwrap_or_default();
+        let key = blocks
+            .iter()
+            .find(|block| matches!(block.tag(), "PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY"));
+        Self::from_der(
+            key.ok_or_else(|| config("no unencrypted private key found in the PEM data"))?.contents(),
+        )
     }
 
     /// Reads PKCS#8 or PKCS#1.

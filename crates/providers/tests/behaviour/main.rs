@@ -10,6 +10,8 @@ mod fake;
 mod github;
 #[cfg(feature = "peers")]
 mod kubernetes;
+#[cfg(feature = "peers")]
+mod cloud;
 mod local_generators;
 mod network;
 mod onepassword;

@@ -1,22 +1,32 @@
 //! Azure Key Vault, with the login and managed identity endpoints.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use serde_json::{Value, json};
 
-use super::{Mock, Request, Response, verify_rs256};
+use super::{Mock, Request, Response, SigningKey, verify_rs256};
 
 const RESOURCE: &str = "https://vault.azure.net";
 const PAGE: usize = 2;
 const CREATED: i64 = 1_700_000_000;
 
+static CERTIFICATE: LazyLock<rcgen::Certificate> = LazyLock::new(|| {
+    let key = rcgen::KeyPair::from_pem(&SigningKey::shared().private_pem).expect("a valid key");
+    rcgen::CertificateParams::default().self_signed(&key).expect("a certificate")
+});
+
+/// The application's certificate, in PEM. Its key is [`SigningKey::shared`].
+pub fn client_certificate() -> String {
+    CERTIFICATE.pem()
+}
+
 /// One vault and one application that may use it.
 #[derive(Default)]
 pub struct Azure {
-    /// The public key of the application's certificate, and the certificate's `x5t` thumbprint.
-    pub certificate: Option<(Vec<u8>, String)>,
     /// The ServiceAccount token that the application trusts. `None` trusts any JWT of another issuer.
     pub federated_token: Option<String>,
     /// Increase it to revoke all access tokens.
@@ -80,8 +90,7 @@ impl Azure {
 
     fn trusts(&self, assertion: &str, request: &Request) -> bool {
         let part = |index| -> Option<Value> {
-            let bytes =
-                base64::engine::general_purpose::URL_SAFE_NO_PAD.decode(assertion.split('.').nth(index)?);
+            let bytes = URL_SAFE_NO_PAD.decode(assertion.split('.').nth(index)?);
             serde_json::from_slice(&bytes.ok()?).ok()
         };
         let (header, claims) = (part(0).unwrap_or_default(), part(1).unwrap_or_default());
@@ -90,12 +99,11 @@ impl Azure {
             return self.federated_token.as_ref().map_or(for_azure, |token| token == assertion);
         }
         let endpoint = format!("https://{}{}", request.host, request.path);
-        self.certificate.as_ref().is_some_and(|(key, thumbprint)| {
-            verify_rs256(assertion, key).is_some()
-                && header["x5t"].as_str().is_some_and(|sent| sent.trim_end_matches('=') == thumbprint)
-                && claims["sub"] == Self::CLIENT_ID
-                && claims["aud"].as_str().is_some_and(|audience| audience.starts_with(&endpoint))
-        })
+        let thumbprint = URL_SAFE_NO_PAD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, CERTIFICATE.der()));
+        verify_rs256(assertion, &SigningKey::shared().public_der).is_some()
+            && header["x5t"].as_str().is_some_and(|sent| sent.trim_end_matches('=') == thumbprint)
+            && claims["sub"] == Self::CLIENT_ID
+            && claims["aud"].as_str().is_some_and(|audience| audience.starts_with(&endpoint))
     }
 
     fn login(&self, request: &Request, path: &[&str]) -> Option<Response> {

@@ -91,3 +91,23 @@ pub(crate) fn check_region(region: &str) -> Result<()> {
 pub(super) fn default_region(context: &ProviderContext) -> Option<&str> {
     context.variable("AWS_REGION").or_else(|| context.variable("AWS_DEFAULT_REGION"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endpoints_equal_those_of_botocore() {
+        let cases = [
+            (Service::SSM, "cn-north-1", false, false, "ssm.cn-north-1.amazonaws.com.cn"),
+            (Service::SSM, "us-east-1", true, true, "ssm-fips.us-east-1.api.aws"),
+            (Service::STS, "us-gov-west-1", true, false, "sts.us-gov-west-1.amazonaws.com"),
+            (Service::SECRETS_MANAGER, "us-east-1", false, true, "secretsmanager.us-east-1.amazonaws.com"),
+            (Service::ECR, "us-gov-west-1", true, false, "api.ecr-fips.us-gov-west-1.amazonaws.com"),
+            (Service::ECR_PUBLIC, "us-east-1", false, true, "ecr-public.us-east-1.api.aws"),
+        ];
+        for (service, region, fips, dual_stack, host) in cases {
+            assert_eq!(service.variant_url(region, fips, dual_stack), format!("https://{host}/"));
+        }
+    }
+}

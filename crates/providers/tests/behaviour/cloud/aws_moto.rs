@@ -1,0 +1,255 @@
+//! The `aws` provider and generators against moto, which checks signatures and IAM policies.
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use coffer_sim::peers::Moto;
+
+use super::*;
+use crate::subject::{Feature, Subject};
+use crate::suite;
+use crate::world::{push, push_ref, read};
+
+/// One test, because moto is slow to start and its signature check is one switch for all clients.
+#[tokio::test]
+async fn aws_works_against_moto() {
+    let moto = Moto::start();
+    let mut world = World::default();
+    world.environment.variables =
+        moto.environment().into_iter().map(|(name, url)| (name.to_owned(), url)).collect();
+    let mut aws = Aws { world, moto, key: ("any".to_owned(), "any".to_owned()) };
+    // With its checks on, moto rejects the unsigned request of a web identity.
+    aws.a_service_account_assumes_its_role().await;
+    aws.key = aws.moto.require_signatures();
+    suite::run(&aws.world, &Secrets(&aws)).await;
+    suite::run(&aws.world, &Parameters(&aws)).await;
+    aws.secrets_are_read_by_version_and_property().await;
+    aws.pushed_properties_are_merged().await;
+    aws.pushed_secrets_follow_their_metadata().await;
+    aws.pushed_parameters_follow_their_metadata().await;
+    aws.a_role_limits_access().await;
+    aws.certificates_are_imported_once().await;
+    aws.generators_return_credentials().await;
+    aws.key.1 = "wrong".to_owned();
+    assert_fails(
+        read(&aws.open("SecretsManager", json!({})).await, "existing", "").await,
+        "SignatureDoesNotMatch",
+    );
+}
+
+struct Aws {
+    world: World,
+    moto: Moto,
+    key: (String, String),
+}
+
+impl Aws {
+    async fn a_service_account_assumes_its_role(&self) {
+        let role = self.moto.create_role("pod", &["ssm:*"]);
+        self.moto.write_parameter("irsa", "value");
+        let account = self.world.service_account("app", &[("eks.amazonaws.com/role-arn", &role)], "token");
+        let clients =
+            self.open("ParameterStore", json!({"auth": {"jwt": {"serviceAccountRef": account}}})).await;
+        assert_eq!(read(&clients, "irsa", "").await.unwrap(), "value");
+    }
+
+    async fn secrets_are_read_by_version_and_property(&self) {
+        let clients = self.open("SecretsManager", json!({"prefix": "team/"})).await;
+        Secrets(self).seed("team/db", b"old");
+        let id = clients.reader.current_version("db").await.unwrap().unwrap();
+        Secrets(self).seed("team/db", br#"{"a.b":"dotted","a":{"b": 1.50,"c":2},"none":null}"#);
+        for version in ["AWSPREVIOUS", &format!("uuid/{id}")] {
+            assert_eq!(read_version(&clients, "db", version).await.unwrap(), "old");
+        }
+        assert_eq!(read(&clients, "db", "a.b").await.unwrap(), "dotted");
+        assert_eq!(read(&clients, "db", "a.c").await.unwrap(), "2");
+        assert_fails(read(&clients, "db", "x").await, "key x does not exist in secret db");
+        let map = clients.reader.get_secret_map(&remote_ref("db", "")).await.unwrap();
+        assert_eq!(shown(&map), json!({"a.b": "dotted", "a": r#"{"b": 1.50,"c":2}"#, "none": ""}));
+    }
+
+    async fn pushed_properties_are_merged(&self) {
+        let clients =
+            self.open("SecretsManager", json!({"secretsManager": {"recoveryWindowInDays": 7}})).await;
+        let (user, password) = (push_ref("merged", "user"), push_ref("merged", "password"));
+        futures::try_join!(push(&clients, &user, b"u"), push(&clients, &password, b"p")).unwrap();
+        assert_eq!(read(&clients, "merged", "").await.unwrap(), r#"{"user":"u","password":"p"}"#);
+        assert_fails(push(&clients, &push_ref("kept", "user"), b"u").await, "requires a json secret");
+        for _ in 0..2 {
+            clients.writer.as_ref().unwrap().delete(&user).await.unwrap();
+        }
+        assert_fails(read(&clients, "merged", "").await, "InvalidRequestException");
+    }
+
+    async fn pushed_secrets_follow_their_metadata(&self) {
+        let clients = self.open("SecretsManager", json!({})).await;
+        let inspect =
+            |action| self.call(&format!("secretsmanager.{action}"), json!({"SecretId": "app/full"}));
+        let source =
+            with(self.world.secret("policy", "json", r#"{"Statement":[]}"#), json!({"kind": "Secret"}));
+        let first = json!({
+            "secretPushFormat": "string", "tags": {"old": "1"}, "replicationLocations": ["us-east-2"],
+            "resourcePolicy": {"policySourceRef": source},
+        });
+        push_secret(&clients, "app/full", &[("k", "<v>")], first).await.unwrap();
+        let version = inspect("GetSecretValue");
+        assert_eq!(version["SecretString"], r#"{"k":"<v>"}"#);
+        assert_eq!(inspect("GetResourcePolicy")["ResourcePolicy"], r#"{"Statement":[]}"#);
+        let second = json!({"tags": {"env": "prod"}, "replicationLocations": ["us-west-2"]});
+        push_secret(&clients, "app/full", &[("k", "<v>")], second).await.unwrap();
+        assert_eq!(inspect("GetSecretValue")["VersionId"], version["VersionId"]);
+        assert_eq!(inspect("GetResourcePolicy")["ResourcePolicy"], Json::Null);
+        assert_eq!(inspect("DescribeSecret")["ReplicationStatus"][0]["Region"], "us-west-2");
+        assert_found(&clients, "app/full", "app/").await;
+    }
+
+    async fn pushed_parameters_follow_their_metadata(&self) {
+        let clients = self.open("ParameterStore", json!({})).await;
+        push_secret(&clients, "/app/full", &[("k", "<v>")], json!({"tags": {"old": "1"}})).await.unwrap();
+        let second = json!({"tags": {"env": "prod"}, "encodeAsDecoded": true, "secretType": "SecureString"});
+        push_secret(&clients, "/app/full", &[("k", "<v>")], second).await.unwrap();
+        assert_eq!(read_version(&clients, "/app/full", "1").await.unwrap(), r#"{"k":"PHY+"}"#);
+        assert_eq!(
+            self.call("AmazonSSM.GetParameter", json!({"Name": "/app/full"}))["Parameter"]["Type"],
+            "SecureString"
+        );
+        assert_found(&clients, "/app/full", "/app").await;
+        assert_fails(push(&clients, &push_ref("binary", ""), b"\xff").await, "not valid UTF-8");
+    }
+
+    async fn a_role_limits_access(&self) {
+        let hop = self.moto.unchecked(|moto| moto.create_role("hop", &["sts:*"]));
+        let role = self
+            .moto
+            .unchecked(|moto| moto.create_role("lister", &["ssm:DescribeParameters", "ssm:GetParameter"]));
+        let clients = self.open("ParameterStore", json!({"additionalRoles": [hop], "role": role})).await;
+        assert_eq!(find(&clients, Some("irsa"), None, &[]).await.unwrap(), json!({"irsa": "value"}));
+        assert_fails(push(&clients, &push_ref("new", ""), b"v").await, "AccessDenied");
+    }
+
+    async fn certificates_are_imported_once(&self) {
+        let (key, remote) = (&SigningKey::shared().private_pem, push_ref("site", ""));
+        let listed =
+            || self.call("CertificateManager.ListCertificates", json!({}))["CertificateSummaryList"].clone();
+        for (certificate, tag) in [(&*CERTIFICATE, "old"), (&new_certificate(), "new")] {
+            let clients = self.open("CertificateManager", json!({})).await;
+            push_secret(
+                &clients,
+                "site",
+                &[("tls.crt", certificate), ("tls.key", key)],
+                json!({"tags": {tag: "1"}}),
+            )
+            .await
+            .unwrap();
+            let all = listed();
+            assert_eq!(all.as_array().unwrap().len(), 1);
+            let arn = json!({"CertificateArn": all[0]["CertificateArn"]});
+            assert_eq!(self.call("CertificateManager.GetCertificate", arn)["Certificate"], *certificate);
+        }
+        let writer = self.open("CertificateManager", json!({})).await.writer.unwrap();
+        assert_eq!(writer.exists(&remote).await, Ok(true));
+        writer.delete(&remote).await.unwrap();
+        assert_eq!((writer.exists(&remote).await, listed()), (Ok(false), json!([])));
+    }
+
+    async fn generators_return_credentials(&self) {
+        let spec = with(self.spec(""), json!({"requestParameters": {"sessionDuration": 900}}));
+        let login = generate(&self.world, "ECRAuthorizationToken", &spec).await.unwrap();
+        let expected = json!({
+            "username": "AWS", "password": "123456789012-auth-token", "expires_at": "1420070400",
+            "proxy_endpoint": "https://123456789012.dkr.ecr.eu-west-1.amazonaws.com",
+        });
+        assert_eq!(login, expected);
+        let session = generate(&self.world, "STSSessionToken", &spec).await.unwrap();
+        let keys: Vec<_> = session.as_object().unwrap().keys().collect();
+        assert_eq!(keys, ["access_key_id", "expiration", "secret_access_key", "session_token"]);
+        let expiry: i64 = session["expiration"].as_str().unwrap().parse().unwrap();
+        assert!(expiry <= self.world.context().clock().now().as_second() + 900);
+    }
+
+    fn spec(&self, service: &str) -> Json {
+        aws_spec(&self.world, service, &self.key.0, &self.key.1)
+    }
+
+    async fn open(&self, service: &str, changes: Json) -> Clients {
+        self.world.open("aws", &with(self.spec(service), changes)).await.unwrap()
+    }
+
+    fn call(&self, target: &str, input: Json) -> Json {
+        serde_json::from_str(&self.moto.unchecked(|moto| moto.call(target, &input)).body).unwrap()
+    }
+}
+
+async fn assert_found(clients: &Clients, key: &str, path: &str) {
+    assert_eq!(
+        read_metadata(clients, key, "").await.unwrap(),
+        r#"{"env":"prod","managed-by":"external-secrets"}"#
+    );
+    let expected = Ok(json!({key: r#"{"k":"<v>"}"#}));
+    assert_eq!(find(clients, None, None, &[("env", "prod")]).await, expected);
+    assert_eq!(find(clients, Some(".*"), Some(path), &[]).await, expected);
+    assert_fails(find(clients, None, Some(path), &[]).await, "unexpected find operator");
+}
+
+const FEATURES: &[Feature] = {
+    use Feature::*;
+    &[Binary, Read, Absent, Find, Push, Exists, Delete, Ownership]
+};
+
+struct Secrets<'a>(&'a Aws);
+
+impl Subject for Secrets<'_> {
+    fn key(&self) -> &'static str {
+        "aws"
+    }
+
+    fn features(&self) -> &'static [Feature] {
+        FEATURES
+    }
+
+    fn spec(&self) -> Json {
+        self.0.spec("SecretsManager")
+    }
+
+    fn seed(&self, name: &str, value: &[u8]) {
+        match std::str::from_utf8(value) {
+            Ok(text) => self.0.moto.unchecked(|moto| moto.write_secret(name, text)),
+            Err(_) => drop(self.0.call(
+                "secretsmanager.CreateSecret",
+                json!({"Name": name, "SecretBinary": BASE64_STANDARD.encode(value)}),
+            )),
+        }
+    }
+
+    fn stored(&self, name: &str) -> Option<Vec<u8>> {
+        let secret = self.0.call("secretsmanager.GetSecretValue", json!({"SecretId": name}));
+        secret["SecretString"]
+            .as_str()
+            .map(Into::into)
+            .or_else(|| BASE64_STANDARD.decode(secret["SecretBinary"].as_str()?).ok())
+    }
+}
+
+struct Parameters<'a>(&'a Aws);
+
+impl Subject for Parameters<'_> {
+    fn key(&self) -> &'static str {
+        "aws"
+    }
+
+    /// All but binary values.
+    fn features(&self) -> &'static [Feature] {
+        &FEATURES[1..]
+    }
+
+    fn spec(&self) -> Json {
+        self.0.spec("ParameterStore")
+    }
+
+    fn seed(&self, name: &str, value: &[u8]) {
+        self.0.moto.unchecked(|moto| moto.write_parameter(name, std::str::from_utf8(value).unwrap()));
+    }
+
+    fn stored(&self, name: &str) -> Option<Vec<u8>> {
+        let output = self.0.call("AmazonSSM.GetParameter", json!({"Name": name, "WithDecryption": true}));
+        output["Parameter"]["Value"].as_str().map(Into::into)
+    }
+}

@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use coffer_types::SecretBytes;
-use futures::future::BoxFuture;
 use serde_json::Value as Json;
 
-use super::TokenCache;
 use crate::client::{HttpClient, Options, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result};
 
@@ -19,7 +17,7 @@ const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 /// The lifetime of a ServiceAccount token that is exchanged at once.
 pub(crate) const SUBJECT_TOKEN_SECONDS: i64 = 900;
 
-/// An access token and its lifetime, as [`TokenCache`] takes them.
+/// An access token and its lifetime, as [`super::TokenCache`] takes them.
 pub(crate) type Grant = (SecretBytes, Option<Duration>);
 
 /// Sends a token request and reads the OAuth 2.0 response.
@@ -55,23 +53,6 @@ fn lifetime(seconds: Option<i64>) -> Duration {
     seconds.map_or(DEFAULT_LIFETIME, |seconds| {
         Duration::from_secs(seconds.try_into().unwrap_or(0)).min(MAX_LIFETIME)
     })
-}
-
-/// Sends `request` with the cached token, and once more with a new token after status 401.
-pub(crate) async fn send_authorized<'a>(
-    http: &HttpClient,
-    tokens: &TokenCache,
-    login: impl Fn() -> BoxFuture<'a, Result<Grant>>,
-    call: &'static str,
-    request: Request,
-) -> Result<Response> {
-    let token = tokens.get(login()).await?;
-    let response = http.send(call, request.clone().bearer(&token)).await?;
-    if response.status != 401 {
-        return Ok(response);
-    }
-    tokens.invalidate(&token).await;
-    http.send(call, request.bearer(&tokens.get(login()).await?)).await
 }
 
 /// A client for an instance's metadata service.

@@ -1,5 +1,6 @@
 //! Requests to a vault.
 
+use coffer_types::SecretBytes;
 use futures::FutureExt as _;
 use serde_json::Value as Json;
 
@@ -8,9 +9,9 @@ use crate::client::{HttpClient, Method, Options, PAGE_LIMIT, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::credentials::TokenCache;
 use crate::credentials::azure::LABEL;
-use crate::credentials::oauth::send_authorized;
 use crate::https::segment;
 use crate::stores::cloud::{list, malformed, string};
+use crate::stores::support::send_with_token;
 
 pub(super) struct Client {
     pub spec: Spec,
@@ -118,7 +119,8 @@ impl Client {
     }
 
     async fn send(&self, call: &'static str, request: Request) -> Result<Response> {
-        send_authorized(&self.http, &self.tokens, || self.log_in().boxed(), call, request).await
+        let send = |token: &SecretBytes| self.http.send(call, request.clone().bearer(token));
+        Ok(send_with_token(&self.tokens, || self.log_in().boxed(), send).await?.0)
     }
 
     fn url(&self, path: &str) -> String {

@@ -1,5 +1,6 @@
 //! Requests to Secret Manager.
 
+use coffer_types::SecretBytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
@@ -10,9 +11,10 @@ use crate::client::{PAGE_LIMIT, Request, Response};
 use crate::contract::{Document, ProviderContext, ProviderError, Result, config};
 use crate::credentials::TokenCache;
 use crate::credentials::gcp::Login;
-use crate::credentials::oauth::{Grant, is_host_label, send_authorized};
+use crate::credentials::oauth::{Grant, is_host_label};
 use crate::https::segment;
 use crate::stores::cloud::{self, malformed, string};
+use crate::stores::support::send_with_token;
 
 const NO_PROJECT: &str = "unable to find ProjectID in storeSpec";
 
@@ -68,7 +70,8 @@ impl Client {
     }
 
     pub(super) async fn send(&self, call: &'static str, request: Request) -> Result<Response> {
-        send_authorized(&self.login.http, &self.tokens, || self.log_in(), call, request).await
+        let send = |token: &SecretBytes| self.login.http.send(call, request.clone().bearer(token));
+        Ok(send_with_token(&self.tokens, || self.log_in(), send).await?.0)
     }
 
     /// A secret's labels and other settings.

@@ -32,7 +32,8 @@ fn new_certificate() -> String {
 fn openssl(arguments: &str, input: impl AsRef<[u8]>) -> Vec<u8> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, input).unwrap();
-    let output = Command::new(program("openssl")).args(arguments.split(' ')).arg(file.path()).output().unwrap();
+    let output =
+        Command::new(program("openssl")).args(arguments.split(' ')).arg(file.path()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     output.stdout
 }

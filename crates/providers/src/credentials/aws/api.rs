@@ -141,26 +141,36 @@ impl From<Failure> for ProviderError {
 }
 
 #[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
 struct Detail {
-    #[serde(rename = "__type", alias = "Code")]
     code: String,
-    #[serde(default, alias = "Message")]
     message: String,
 }
 
+/// Some services wrap `Error` in `Errors`.
 #[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
 struct XmlFailure {
-    #[serde(rename = "Error")]
+    error: Option<Detail>,
+    errors: Option<XmlErrors>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct XmlErrors {
     error: Detail,
 }
 
 impl Detail {
     fn parse(body: &SecretBytes) -> Option<Self> {
-        let detail: Self =
-            serde_json::from_slice(body.expose()).ok().or_else(|| Some(xml::<XmlFailure>(body)?.error))?;
+        let Ok(json) = serde_json::from_slice::<Json>(body.expose()) else {
+            let XmlFailure { error, errors } = xml(body)?;
+            return error.or(errors.map(|errors| errors.error));
+        };
         // The full form is `namespace#Code:URL`.
-        let code = detail.code.split(':').next()?.rsplit('#').next()?.to_owned();
-        Some(Self { code, ..detail })
+        let code = json["__type"].as_str()?.split(':').next()?.rsplit('#').next()?;
+        let message = json["message"].as_str().or(json["Message"].as_str()).unwrap_or_default();
+        Some(Self { code: code.to_owned(), message: message.to_owned() })
     }
 }
 

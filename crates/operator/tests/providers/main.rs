@@ -6,6 +6,8 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot continue fails at that line")]
 #![expect(clippy::print_stderr, reason = "the comparison is the output")]
 
+mod aws;
+mod azure;
 mod bitwarden;
 mod doppler;
 mod github;
@@ -16,6 +18,8 @@ mod webhook;
 
 fn main() -> std::process::ExitCode {
     harness::run(vec![
+        aws::scenario(),
+        azure::scenario(),
         bitwarden::scenario(),
         doppler::scenario(),
         github::scenario(),

@@ -9,7 +9,6 @@ use futures::{StreamExt as _, stream};
 use serde::de::IgnoredAny;
 use serde_json::Value as Json;
 
-use super::support;
 use crate::contract::{Document, Find, ProviderError, RemoteRef, Result, Scope, SecretMap, config};
 use crate::strategies::compile_name;
 use crate::{go_json, json, property, sjson};
@@ -66,6 +65,12 @@ pub(crate) fn malformed(field: &str) -> ProviderError {
     ProviderError::Retryable(format!("the response has no valid {field:?} field"))
 }
 
+/// A pushed value for a field that holds only strings. Replacing invalid bytes would corrupt it.
+pub(super) fn utf8(value: &SecretBytes) -> Result<&str> {
+    std::str::from_utf8(value.expose())
+        .map_err(|_| config("the value is not valid UTF-8 and cannot be stored as a string"))
+}
+
 pub(super) fn is_json(value: &SecretBytes) -> bool {
     serde_json::from_slice::<IgnoredAny>(value.expose()).is_ok()
 }
@@ -110,11 +115,11 @@ pub(super) fn with_property(
         return Ok(value);
     }
     let current = current.filter(|current| !current.is_empty());
-    let text = current.map_or(Ok("{}"), support::text).unwrap_or_default();
+    let text = current.map_or(Ok("{}"), utf8).unwrap_or_default();
     if !text.trim_start().starts_with(['{', '[']) || !current.is_none_or(is_json) {
         return Err(config("pushing a property requires a json secret"));
     }
-    Ok(sjson::set(if current.is_some() { text } else { "" }, path, support::text(&value)?)?.into())
+    Ok(sjson::set(if current.is_some() { text } else { "" }, path, utf8(&value)?)?.into())
 }
 
 /// Rejects a `find` that has neither a name nor tags.

@@ -14,7 +14,6 @@ use crate::client::Method;
 use crate::contract::{Push, PushRef, Result, SecretWriter, config};
 use crate::credentials::azure::certificates;
 use crate::stores::cloud::{self, Tags};
-use crate::stores::support;
 
 const NOT_MANAGED: &str = "not managed by external-secrets";
 
@@ -74,7 +73,7 @@ fn is_managed(bundle: &Json) -> bool {
 
 /// The request body, or `None` if `current` needs no new version.
 fn secret_change(current: &Json, value: &SecretBytes, metadata: &Metadata) -> Result<Option<Json>> {
-    let mut body = json!({"value": support::text(value)?, "attributes": {"enabled": true}});
+    let mut body = json!({"value": cloud::utf8(value)?, "attributes": {"enabled": true}});
     if !metadata.expiration_date.is_empty() {
         let expiry: Timestamp = metadata.expiration_date.parse().map_err(|_| {
             config(

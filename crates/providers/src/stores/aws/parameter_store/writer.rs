@@ -12,7 +12,6 @@ use crate::contract::{Push, PushRef, Result, SecretWriter, config};
 use crate::go_json;
 use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, tags};
 use crate::stores::cloud::{self, Tags};
-use crate::stores::support;
 
 const TAG_ACTIONS: tags::Actions =
     tags::Actions { add: "AddTagsToResource", remove: "RemoveTagsFromResource", removes_pairs: false };
@@ -42,7 +41,7 @@ impl SecretWriter for ParameterStore {
         let metadata: Metadata = push.metadata_spec()?;
         let (wanted_tags, value) = (cloud::managed_tags(&metadata.tags)?, value(push, &metadata)?);
         let name = format!("{}{}", self.prefix, push.remote.key);
-        let mut input = put_input(&name, support::text(&value)?, &metadata);
+        let mut input = put_input(&name, cloud::utf8(&value)?, &metadata);
         let Some(current) = self.read(name.clone(), true).await? else {
             input["Tags"] = tags::encode(&wanted_tags);
             self.api.call("PutParameter", &input).await?;

@@ -12,7 +12,6 @@ use super::SecretsManager;
 use crate::contract::{ProviderError, Push, PushRef, Result, SecretWriter, config};
 use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, check_deletion, tags};
 use crate::stores::cloud::{self, Tags, list, string};
-use crate::stores::support;
 
 const FIRST_VERSION: &str = "00000000-0000-0000-0000-000000000001";
 const TAG_ACTIONS: tags::Actions =
@@ -126,7 +125,7 @@ impl SecretsManager {
         match kind.as_str() {
             "ConfigMap" => self.context.config_map_key(Some(namespace), name, key).await,
             "Secret" => match self.context.secret_data(Some(namespace), name).await?.get(key) {
-                Some(policy) => Ok(support::text(policy)?.to_owned()),
+                Some(policy) => Ok(cloud::utf8(policy)?.to_owned()),
                 None => Err(config(format!("key {key} not found in Secret {namespace}/{name}"))),
             },
             _ => {
@@ -198,7 +197,7 @@ impl SecretsManager {
 fn value_input(metadata: &Metadata, value: &SecretBytes) -> Result<Json> {
     match metadata.secret_push_format.as_str() {
         "" | "binary" => Ok(json!({"SecretBinary": STANDARD.encode(value)})),
-        "string" => Ok(json!({"SecretString": support::text(value)?})),
+        "string" => Ok(json!({"SecretString": cloud::utf8(value)?})),
         other => Err(config(format!("invalid secret push format: {other}"))),
     }
 }

@@ -7,6 +7,9 @@ use tempfile::TempDir;
 
 use super::{Answer, Process, free_port, program, request};
 
+const JSON: (&str, &str) = ("Content-Type", "application/x-amz-json-1.1");
+const FORM: (&str, &str) = ("Content-Type", "application/x-www-form-urlencoded");
+
 /// A running moto. It accepts any access key until [`Moto::require_signatures`] is called.
 pub struct Moto {
     _process: Process,
@@ -34,9 +37,13 @@ impl Moto {
             &port,
         ]);
         let mut process = Process::start("moto", &mut command, directory.path());
-        process.wait_until(|| {
-            request(&url, "GET", "/moto-api/data.json", &[], "").is_some_and(|answer| answer.status == 200)
-        });
+        // moto loads a service at its first request, which can outlast a request's timeout.
+        for (service, target) in
+            [("secretsmanager", "secretsmanager.ListSecrets"), ("ssm", "AmazonSSM.DescribeParameters")]
+        {
+            process.wait_until(|| send(&url, service, &[("X-Amz-Target", target), JSON], "{}").is_some());
+        }
+        process.wait_until(|| send(&url, "iam", &[FORM], "Version=2010-05-08&Action=ListUsers").is_some());
         Self { _process: process, _directory: directory, url }
     }
 
@@ -94,7 +101,7 @@ impl Moto {
             "CertificateManager" => "acm",
             other => other,
         };
-        let headers = [("X-Amz-Target", target), ("Content-Type", "application/x-amz-json-1.1")];
+        let headers = [("X-Amz-Target", target), JSON];
         self.post(service, &headers, &input.to_string())
     }
 
@@ -143,17 +150,21 @@ impl Moto {
     }
 
     fn iam(&self, action: &str) -> String {
-        let headers = [("Content-Type", "application/x-www-form-urlencoded")];
+        let headers = [FORM];
         accepted(self.post("iam", &headers, &format!("Version=2010-05-08&Action={action}")))
     }
 
     fn post(&self, service: &str, headers: &[(&str, &str)], body: &str) -> Answer {
-        // moto selects the service and the region by the credential scope.
-        let scope = format!("setup/20260101/{}/{service}/aws4_request", Self::REGION);
-        let authorization = format!("AWS4-HMAC-SHA256 Credential={scope}, SignedHeaders=host, Signature=0");
-        let headers = [headers, &[("Authorization", &authorization)]].concat();
-        request(&self.url, "POST", "/", &headers, body).expect("moto responds")
+        send(&self.url, service, headers, body).expect("moto responds")
     }
+}
+
+fn send(url: &str, service: &str, headers: &[(&str, &str)], body: &str) -> Option<Answer> {
+    // moto selects the service and the region by the credential scope.
+    let scope = format!("setup/20260101/{}/{service}/aws4_request", Moto::REGION);
+    let authorization = format!("AWS4-HMAC-SHA256 Credential={scope}, SignedHeaders=host, Signature=0");
+    let headers = [headers, &[("Authorization", &authorization)]].concat();
+    request(url, "POST", "/", &headers, body)
 }
 
 fn policy(actions: &[&str]) -> Value {

@@ -12,6 +12,9 @@ const SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
 const EXCHANGE: &str = "urn:ietf:params:oauth:grant-type:token-exchange";
 const PAGE: usize = 2;
 
+/// The values of a secret; `None` is a disabled version.
+pub type Versions = Vec<Option<Vec<u8>>>;
+
 /// One project. An access token is `google-token-` and the method that issued it.
 #[derive(Default)]
 pub struct Google {
@@ -19,8 +22,8 @@ pub struct Google {
     pub public_key: Vec<u8>,
     /// The token that both exchanges accept.
     pub subject_token: String,
-    /// Secrets by `[locations/REGION/]secrets/NAME`, each with its versions. `None` is a disabled version.
-    pub secrets: BTreeMap<String, (Value, Vec<Option<Vec<u8>>>)>,
+    /// Secrets by `[locations/REGION/]secrets/NAME`, each with its versions.
+    pub secrets: BTreeMap<String, (Value, Versions)>,
 }
 
 impl Google {

@@ -15,6 +15,7 @@ mod helm;
 mod interchange;
 mod kms;
 mod kubectl;
+mod manual;
 mod masks;
 mod memory;
 mod metrics;

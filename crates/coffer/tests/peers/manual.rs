@@ -1,0 +1,131 @@
+//! The manual is true: its examples run, its links resolve and its generated references are current.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use coffer_sim::pages;
+use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, Process, program, run, until};
+use regex::Regex;
+
+use crate::{loud, quiet};
+
+const README: &str = include_str!("../../../../README.md");
+
+fn readme_block(language: &str) -> &'static str {
+    let (_, rest) = README.split_once(&format!("```{language}\n")).expect("a code block");
+    rest.split_once("```").expect("its end").0
+}
+
+#[test]
+fn the_readme_example_syncs_a_secret_on_kube_apiserver() {
+    let etcd = Etcd::start();
+    let server = KubeApiserver::start(&etcd, &ApiserverOptions::default());
+    let directory = tempfile::tempdir().expect("a directory");
+    let home = directory.path();
+    std::fs::write(home.join("app.yaml"), readme_block("yaml")).expect("written");
+    std::os::unix::fs::symlink(quiet().get_program(), home.join("coffer")).expect("linked");
+    std::os::unix::fs::symlink(program("kubectl"), home.join("kubectl")).expect("linked");
+    let shell = |line: &str| {
+        let mut command = Command::new("bash");
+        command.args(["-o", "pipefail", "-c", line]).current_dir(home).env_clear().env("HOME", home);
+        command
+            .env("PATH", format!("{}:/usr/bin:/bin", home.display()))
+            .env("KUBECONFIG", server.kubeconfig());
+        command
+    };
+    let (mut background, mut printed, mut compared) = (Vec::new(), String::new(), 0);
+    for line in readme_block("console").lines() {
+        let Some(line) = line.strip_prefix("$ ") else {
+            assert_eq!(printed.trim(), line);
+            compared += 1;
+            continue;
+        };
+        if let Some(line) = line.strip_suffix(" &") {
+            let process = Process::start("background", &mut shell(&format!("exec {line}")), home);
+            until("its first line", || process.log().contains('\n').then_some(()));
+            background.push(process);
+        } else {
+            let output = run(&mut shell(line));
+            assert_eq!(output.code, 0, "{line}: {}{}", output.stdout, output.stderr);
+            printed = output.stdout;
+        }
+    }
+    assert!(compared > 0, "the example shows no output");
+}
+
+#[test]
+fn the_first_readme_command_runs() {
+    let arguments = readme_block("sh").strip_prefix("cargo run --release -- ").expect("the first command");
+    let arguments = arguments.split_whitespace().take_while(|word| *word != "#");
+    let output = run(quiet().args(arguments).arg("--once"));
+    assert_eq!(output.code, 0, "{}{}", output.stdout, output.stderr);
+}
+
+fn markdown_files(directory: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(directory).expect("a directory");
+    let paths = entries.map(|entry| entry.expect("an entry").path());
+    paths.filter(|path| path.extension().is_some_and(|extension| extension == "md")).collect()
+}
+
+#[test]
+fn links_between_pages_resolve() {
+    let link = Regex::new(r"\]\(([\w./-]+)(#[\w-]*)?\)").expect("a pattern");
+    for directory in ["", "docs", "docs/reference", "docs/providers"].map(pages::path) {
+        for page in markdown_files(&directory) {
+            for found in link.captures_iter(&std::fs::read_to_string(&page).expect("a page")) {
+                assert!(directory.join(&found[1]).exists(), "{}: {}", page.display(), &found[1]);
+            }
+        }
+    }
+}
+
+/// The reference includes the flags of every feature.
+#[cfg(feature = "pkcs11")]
+#[test]
+fn the_command_reference_is_current() {
+    fn describe(command: &str, page: &mut String) {
+        let help = run(quiet().env_clear().args(command.split(' ').skip(1)).arg("-h")).stdout;
+        page.push_str(&format!("\n## {command}\n\n```text\n{help}```\n"));
+        let section =
+            help.lines().skip_while(|line| *line != "Commands:").take_while(|line| !line.is_empty());
+        let names = section.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+        for name in names.filter(|name| !matches!(*name, "" | "help")) {
+            describe(&format!("{command} {name}"), page);
+        }
+    }
+    let mut page =
+        "# Commands\n\nGenerated from each command's help; `--help` and `coffer man COMMAND` add details.\n\
+        The `--pkcs11-*` flags need a build with `--features pkcs11`.\n"
+            .to_owned();
+    describe("coffer", &mut page);
+    pages::assert_current("docs/reference/cli.md", &page);
+}
+
+#[test]
+fn the_metrics_reference_is_current() {
+    let policy = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&policy, "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{level: None}]")
+        .expect("written");
+    let flag = format!("--audit-policy-file={}", policy.path().display());
+    let mut coffer = Coffer::up(loud, &[&flag, "--audit-log-path=-"]);
+    // A synced Secret shows that every component has started.
+    coffer.kubectl().apply(readme_block("yaml"));
+    coffer.kubectl().ok(&["wait", "--for=condition=Ready", "externalsecret/app", "--timeout=2m"]);
+    coffer.end();
+    let line = r#"registered a metric name="(\w+)" kind=(\w+).* labels="(.*)" help="(.*)""#;
+    let rows: BTreeSet<String> = Regex::new(line)
+        .expect("a pattern")
+        .captures_iter(&coffer.log())
+        .map(|found| {
+            format!("| `{}` | {} | {} | {} |\n", &found[1], found[2].to_lowercase(), &found[3], &found[4])
+        })
+        .collect();
+    let mut page = "# Metrics\n\nGenerated from the metrics that the components register.\n\
+        The API server serves `/metrics` on its HTTPS port, and the operator on `--metrics-addr`.\n\
+        Names without the prefix `coffer_` are upstream's. A metric with labels appears after its first use.\n\n\
+        | Name | Type | Labels | Description |\n|---|---|---|---|\n"
+        .to_owned();
+    page.extend(rows);
+    pages::assert_current("docs/reference/metrics.md", &page);
+}

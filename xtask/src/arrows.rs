@@ -257,7 +257,7 @@ mod tests {
         let good: String = ARROWS.iter().map(row).collect();
         assert!(documented(&good).is_empty(), "{:?}", documented(&good));
         assert!(documented(&good.replace("| `sim`", "| `sym`"))[0].contains("no row for sim"));
-        let other = good.replacen("types, crypto |", "types |", 1);
+        let other = good.replacen("| types |", "| lang |", 1);
         assert!(documented(&other)[0].contains("may use"), "{:?}", documented(&other));
     }
 

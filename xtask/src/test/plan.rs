@@ -17,7 +17,8 @@ const WAITING: Selection = &[
     // kube-apiserver reads its encryption configuration once a minute.
     ("coffer/peers", "reload::k7_"),
     // Servers cache the status of a KMS plugin for 20 seconds.
-    ("coffer/peers", "kms::"),
+    ("coffer/peers", "kms::a_stock_apiserver_uses_our_plugin"),
+    ("coffer/peers", "kms::coffer_uses_an_independent_plugin"),
 ];
 
 /// Long variants of tests that the gate has. Only `cargo xtask conformance differential` runs them.

@@ -86,7 +86,13 @@ fn released_commands_and_flags_still_exist() {
         let output = release.run(&format!("{command} -h"));
         assert_eq!(output.code, 0, "{command}: {}", output.stderr);
         let released = flags(help);
-        assert_kept(command, &released, &flags(&output.stdout));
+        let mut current = flags(&output.stdout);
+        // A value need not be listed, as long as it is accepted.
+        let unlisted = (&released - &current).into_iter().filter(|entry| entry.contains(" possible "));
+        current.extend(unlisted.filter(|entry| {
+            release.run(&format!("{command} {} -h", entry.replace(" possible ", "="))).code == 0
+        }));
+        assert_kept(command, &released, &current);
         count += released.len();
     }
     assert!(200 < count, "only {count} flags and values");

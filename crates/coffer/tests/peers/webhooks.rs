@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use self::situations::{DIFFERENCES, SITUATIONS, Situation};
 use crate::audit_log::{Audited, WRITES};
 use crate::masks::Masks;
-use crate::requests::{Request, ask, client, compare};
+use crate::requests::{Request, ask, client, compare, managers_in_order};
 use crate::upstream::block_on;
 use crate::webhook::Webhook;
 
@@ -40,9 +40,19 @@ fn webhooks_are_asked_and_heard_as_by_kube_apiserver() {
     assert!(SITUATIONS.len() >= AT_LEAST, "only {} situations", SITUATIONS.len());
     let both = Audited::run("webhooks", WRITES, |kubeconfig| block_on(ask_all(kubeconfig)));
     let requests: Vec<Request> = requests().collect();
-    compare("webhooks.json", &requests, DIFFERENCES, &both.stock.responses, &both.coffer.responses);
+    let [theirs, ours] = [&both.stock, &both.coffer].map(|server| reviews_in_order(&server.responses));
+    compare("webhooks.json", &requests, DIFFERENCES, &theirs, &ours);
     // There upstream calls an object mutated of which only the kind or the encoding is another.
     both.compare_events(150, &["m-kind", "m-no-kind", "secrets"]);
+}
+
+/// Validating webhooks are called concurrently, so their reviews arrive in any order.
+fn reviews_in_order(responses: &[Value]) -> Vec<Value> {
+    let mut responses: Vec<Value> = responses.iter().cloned().map(managers_in_order).collect();
+    for reviews in responses.iter_mut().filter_map(|response| response.get_mut("reviews")?.as_array_mut()) {
+        reviews.sort_by_key(|review| (review["phase"] == "validating").then(|| review.to_string()));
+    }
+    responses
 }
 
 /// The requests of all situations, and after those of each what the webhook was told.
@@ -88,17 +98,28 @@ async fn ask_all(kubeconfig: &Path) -> Vec<Value> {
         let mut answers = Vec::new();
         for (method, path, kind, body) in situation.requests {
             let path: &'static str = Box::leak(situation.path(path).into_boxed_str());
+            if !matches!(*method, "GET" | "POST") {
+                await_cache(&client, path).await;
+            }
             answers.push(ask(&client, &(*method, path, *kind, *body), masks).await);
         }
         let told = reviews.lock().expect("unharmed").remove(situation.name).unwrap_or_default();
         let text = masks.apply(&Value::from(told).to_string());
-        let mut told: Vec<Value> = serde_json::from_str(&text).expect("JSON");
-        // Those that are asked together are asked in any order.
-        told.sort_by_key(|review| (review["phase"] == "validating").then(|| review.to_string()));
+        let told: Vec<Value> = serde_json::from_str(&text).expect("JSON");
         answers.push(json!({"reviews": told}));
         answers
     });
     join_all(answers).await.into_iter().flatten().collect()
+}
+
+/// A change that starts from a stale cached object is admitted twice. A consistent list waits for the cache.
+async fn await_cache(client: &Client, object: &str) {
+    let parts: Vec<&str> = object.split(['/', '?']).collect();
+    let plural = if parts[1] == "api" { 3 } else { 4 };
+    let is_namespaced =
+        parts[plural] == "namespaces" && parts.get(plural + 2).is_some_and(|part| !part.contains('='));
+    let collection = parts[..=plural + if is_namespaced { 2 } else { 0 }].join("/");
+    ask(client, &("GET", collection.leak(), "", ""), masks()).await;
 }
 
 /// The webhook, which notes what it is told.

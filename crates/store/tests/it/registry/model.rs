@@ -137,7 +137,9 @@ pub(crate) async fn concurrent_clients_agree_with_the_log(world: World) {
     run.done.store(true, Ordering::SeqCst);
     let log = log(&run.world, start, last).await;
     assert!(WRITES < log.len(), "too little happened: {}", log.len());
-    for listed in lister.await.expect("the lister") {
+    let lists = lister.await.expect("the lister");
+    assert!(!lists.is_empty(), "no list succeeded");
+    for listed in lists {
         check_list(seed, &log, &listed);
     }
     for watcher in watchers {
@@ -176,7 +178,7 @@ async fn lister(run: Arc<Run>, seed: u64) -> Vec<Listed> {
     let random = SeededRandom::new(seed);
     let mut lists = Vec::new();
     let mut known = 0;
-    while !run.done.load(Ordering::SeqCst) {
+    'lists: while !run.done.load(Ordering::SeqCst) {
         let namespace = ["", "a", "a-b", "b"][random.below(4) as usize];
         let select = SELECTIONS[random.below(3) as usize];
         let acknowledged = run.acknowledged.load(Ordering::SeqCst);
@@ -190,7 +192,11 @@ async fn lister(run: Arc<Run>, seed: u64) -> Vec<Listed> {
         let mut request = ListRequest { at, limit, predicate: Arc::new(select), ..list(namespace) };
         let mut items = Vec::new();
         let revision = loop {
-            let page = run.world.store.list(request).await.expect("a page");
+            let page = match run.world.store.list(request).await {
+                // Idle watchers advance the clock, which ends a wait for the cache. A client would retry.
+                Err(status) if status.code == 504 => continue 'lists,
+                page => page.expect("a page"),
+            };
             items.extend(show_list(&page));
             if page.continue_token.is_empty() {
                 break page.revision;

@@ -16,9 +16,16 @@ use coffer_types::time::Timestamp;
 
 use crate::exit::Failure;
 
-/// Resources that a generated configuration encrypts. A store of the provider `fake` holds values itself.
-const ENCRYPTED: [&str; 3] =
-    ["secrets", "secretstores.external-secrets.io", "clustersecretstores.external-secrets.io"];
+/// Resources that a generated configuration encrypts. Fake stores and generators contain their values,
+/// and a GeneratorState can identify a live credential.
+const ENCRYPTED: [&str; 6] = [
+    "secrets",
+    "secretstores.external-secrets.io",
+    "clustersecretstores.external-secrets.io",
+    "fakes.generators.external-secrets.io",
+    "clustergenerators.generators.external-secrets.io",
+    "generatorstates.generators.external-secrets.io",
+];
 
 /// The file with the admin's kubeconfig, in the directory.
 pub(crate) const KUBECONFIG: &str = "kubeconfig";

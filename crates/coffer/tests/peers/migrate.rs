@@ -255,6 +255,17 @@ fn k29_encryption_is_switched_off_by_rewriting_first() {
 }
 
 #[test]
+fn up_encrypts_the_values_of_a_fake_generator() {
+    let coffer = Coffer::up(quiet, &[]);
+    coffer.kubectl().apply(
+        "---\n{apiVersion: generators.external-secrets.io/v1alpha1, kind: Fake, metadata: {name: a}, spec: {data: {k: v}}}",
+    );
+    let key = "/registry/generators.external-secrets.io/fakes/default/a";
+    let output = coffer.ask(&["inspect", "--api-server", key]);
+    assert!(output.stdout.contains("decrypts with the write key"), "{output:?}");
+}
+
+#[test]
 fn a_killed_migration_goes_on_from_its_checkpoint() {
     let coffer = Coffer::up(quiet, &[]);
     let kubectl = coffer.kubectl();

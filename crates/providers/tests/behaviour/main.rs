@@ -3,6 +3,8 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot continue fails at that line")]
 
 mod bitwarden;
+#[cfg(feature = "peers")]
+mod cloud;
 mod contract;
 mod docs;
 mod doppler;
@@ -10,8 +12,6 @@ mod fake;
 mod github;
 #[cfg(feature = "peers")]
 mod kubernetes;
-#[cfg(feature = "peers")]
-mod cloud;
 mod local_generators;
 mod network;
 mod onepassword;

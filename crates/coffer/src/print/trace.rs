@@ -31,7 +31,7 @@ pub(crate) fn render(life: &Life, now: jiff::Timestamp, paint: Paint) -> String 
     let _ = writeln!(out, "\n{}", heading("Source"));
     match &life.source {
         None => {
-            let _ = writeln!(out, "  none: nothing outside the cluster owns the value");
+            let _ = writeln!(out, "  no ExternalSecret was found for it");
         }
         Some(source) => {
             let state = if source.ready { paint.green(&source.reason) } else { paint.red(&source.reason) };
@@ -49,7 +49,8 @@ pub(crate) fn render(life: &Life, now: jiff::Timestamp, paint: Paint) -> String 
                 .collect();
             out.push_str(&columns(&rows, "  "));
             if !source.not_asked.is_empty() {
-                let _ = writeln!(out, "  the source's current version was not checked: {}", source.not_asked);
+                let reason = source.not_asked.split_whitespace().collect::<Vec<_>>().join(" ");
+                let _ = writeln!(out, "  the source's current version was not checked: {reason}");
             }
         }
     }
@@ -94,7 +95,11 @@ pub(crate) fn render(life: &Life, now: jiff::Timestamp, paint: Paint) -> String 
     }
     out.push('\n');
     if life.broken.is_empty() {
-        let _ = writeln!(out, "{}", paint.green("Everything that was traced is current."));
+        let summary = match unchecked(life).as_slice() {
+            [] => paint.green("Everything that was traced is current."),
+            parts => format!("No problem was found. Not checked: {}.", parts.join(", ")),
+        };
+        let _ = writeln!(out, "{summary}");
     } else {
         for line in &life.broken {
             let _ = writeln!(out, "{} {line}", paint.red("✗"));
@@ -103,12 +108,24 @@ pub(crate) fn render(life: &Life, now: jiff::Timestamp, paint: Paint) -> String 
     out
 }
 
+/// The parts of the report whose state was not established.
+fn unchecked(life: &Life) -> Vec<&'static str> {
+    let mut entries = life.source.iter().flat_map(|source| &source.entries);
+    let source = entries.any(|entry| entry.version.is_empty() || entry.current.is_empty());
+    let pods = life.consumers.iter().any(|consumer| consumer.state == State::Unknown);
+    let at_rest = matches!(life.at_rest, AtRest::Unknown { .. });
+    [(source, "the source's value"), (at_rest, "encryption at rest"), (pods, "the values that pods hold")]
+        .into_iter()
+        .filter_map(|(unknown, part)| unknown.then_some(part))
+        .collect()
+}
+
 /// What the last sync took, and what the source holds now.
 fn versions(entry: &Entry) -> String {
     match (entry.version.as_str(), entry.current.as_str()) {
         _ if entry.gone => "deleted at its source".to_owned(),
         ("", "") => String::new(),
-        ("", current) => format!("the source has version {current}"),
+        ("", current) => format!("synced version unknown, the source has version {current}"),
         (version, "") => format!("version {version}"),
         (version, current) if version == current => format!("version {version}, the newest"),
         (version, current) => format!("version {version}, the source has {current}"),

@@ -85,7 +85,8 @@ const HABITS: &[(&str, &[&str], &str)] = &[
     ("Zoned::now", &["runtime"], "time comes in through Clock"),
     ("tokio::time", &["runtime", "sim"], "time comes in through Clock"),
     ("getrandom::", &["runtime"], "randomness comes in through Random"),
-    ("aws_lc_rs::rand", &["crypto", "auth"], "randomness comes in through Random"),
+    // Signing a JWT requires a value of this module, which the library does not read.
+    ("aws_lc_rs::rand", &["crypto", "auth", "providers"], "randomness comes in through Random"),
     ("rand::rng", &[], "randomness comes in through Random"),
     ("thread_rng", &[], "randomness comes in through Random"),
     // Field case S19: a controller of one namespace must not list all of them.

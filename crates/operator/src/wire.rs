@@ -36,11 +36,7 @@ pub(crate) type Events<K> = Source<BoxStream<'static, watcher::Result<watcher::E
 impl<const METADATA_ONLY: bool> Object<METADATA_ONLY> {
     /// Lists and then watches `resource` in `namespace`, or in all namespaces if that is empty.
     pub(crate) fn watch(client: &kube::Client, resource: &Resource, namespace: &str) -> Events<Self> {
-        let api = if namespace.is_empty() || !resource.namespaced {
-            kube::Api::all_with(client.clone(), &resource.api_resource())
-        } else {
-            kube::Api::namespaced_with(client.clone(), namespace, &resource.api_resource())
-        };
+        let api = coffer_runtime::informer::dynamic(client.clone(), resource, namespace);
         let events = watcher::watcher(api, watcher::Config::default().page_size(PAGE_SIZE)).boxed();
         Source { plural: resource.plural, events }
     }

@@ -304,7 +304,8 @@ pub fn metadata(
     Source { plural: resource.plural, events }
 }
 
-fn dynamic<K>(client: kube::Client, resource: &Resource, namespace: &str) -> kube::Api<K>
+/// The API of `resource` in `namespace`, or in all namespaces if that is empty.
+pub fn dynamic<K>(client: kube::Client, resource: &Resource, namespace: &str) -> kube::Api<K>
 where
     K: kube::Resource<DynamicType = kube::core::ApiResource, Scope = kube::core::DynamicResourceScope>,
 {

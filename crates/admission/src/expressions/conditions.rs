@@ -86,12 +86,12 @@ impl ConditionMetrics {
             ),
             exclusions: registry.counter(
                 "apiserver_admission_match_condition_exclusions_total",
-                "Requests that a match condition kept from its webhook.",
+                "Requests that a match condition excluded from its webhook.",
                 LABELS,
             ),
             durations: registry.histogram(
                 "apiserver_admission_match_condition_evaluation_seconds",
-                "Time of match conditions that said no or failed.",
+                "Duration of match conditions that were false or failed.",
                 LABELS,
                 &[0.001, 0.005, 0.01, 0.025, 0.1, 0.2, 0.25],
             ),

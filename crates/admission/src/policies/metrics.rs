@@ -44,7 +44,7 @@ impl Checks {
             ),
             durations: registry.histogram(
                 "apiserver_validating_admission_policy_check_duration_seconds",
-                "Time of the policy that such a validation is part of.",
+                "Duration of policies that denied a request or failed.",
                 LABELS,
                 SECONDS,
             ),

@@ -53,7 +53,7 @@ impl WebhookMetrics {
             ),
             rejections: registry.counter(
                 "apiserver_admission_webhook_rejection_count",
-                "Requests that a webhook stood in the way of, by why; codes above 600 count as 600.",
+                "Requests rejected by a webhook, by error type; codes above 600 count as 600.",
                 &["name", "type", "operation", "error_type", "rejection_code"],
             ),
             failed_open: registry.counter(

@@ -178,10 +178,10 @@ fn counters(registry: &Registry) -> Families {
         ),
         counter(
             "apiserver_watch_cache_events_dispatched_total",
-            "Changes, and reports of progress, that the watch cache has handed on.",
+            "Events and progress notifications dispatched by the watch cache.",
             |cache| cache.dispatched + cache.progress_reports,
         ),
-        counter("etcd_bookmark_total", "Reports of progress that came from the store.", |cache| {
+        counter("etcd_bookmark_total", "Progress notifications received from the store.", |cache| {
             cache.progress_reports
         }),
         counter(
@@ -191,10 +191,10 @@ fn counters(registry: &Registry) -> Families {
         ),
         counter(
             "apiserver_watch_cache_initialization_errors_total",
-            "How often filling or following the store has failed.",
+            "Failures to list or watch the store.",
             |cache| cache.initialization_errors,
         ),
-        counter("apiserver_init_events_total", "Objects sent to watches as their first state.", |cache| {
+        counter("apiserver_init_events_total", "Initial events sent to watches.", |cache| {
             cache.initial_events
         }),
         counter(
@@ -204,7 +204,7 @@ fn counters(registry: &Registry) -> Families {
         ),
         counter(
             "apiserver_storage_decode_errors_total",
-            "Stored values that were no objects after decryption, each time that one was read.",
+            "Reads of stored values that decrypted but did not decode.",
             |cache| cache.decode_errors,
         ),
     ]
@@ -298,7 +298,7 @@ fn requests(registry: &Registry) -> Families {
         (
             registry.counter(
                 "apiserver_storage_consistency_checks_total",
-                "Comparisons of the watch cache with the store, by how they went.",
+                "Comparisons of the watch cache with the store, by result.",
                 &["group", "resource", "status"],
             ),
             Show::Series(|cache, counted| {

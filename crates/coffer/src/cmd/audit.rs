@@ -165,7 +165,7 @@ mod tests {
                     "details": {"retryAfterSeconds": 5}, "code": 429,
                 })
                 .to_string(),
-                "URL refused: an audit is already running\n  run it again in 5 s",
+                "URL rejected the request: an audit is already running\n  run it again in 5 s",
             ),
         ] {
             assert_eq!(told(head, &body).await, Err(expected.to_owned()));

@@ -67,7 +67,7 @@ fn what_keeps_it_from_starting() {
             &listen,
         ],
         2,
-        "coffer: --transit-key \"../x\" is no name\n  names are made of letters, digits, '-', '_', '.' and '/'\n",
+        "coffer: --transit-key \"../x\" is not a valid name\n  use only letters, digits, '-', '_', '.' and '/'\n",
     );
     check(
         &["--transit-address=http://localhost:1", "--transit-key=k", "--transit-token-file=missing", &listen],

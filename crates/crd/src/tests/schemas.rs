@@ -80,7 +80,7 @@ fn nested_schemas_hold_rules_only() {
     field(
         r#"{"type":"string","not":{"pattern":"("}}"#,
         &[
-            "s.properties[x].not.pattern: Invalid value: \"(\": must be a valid regular expression, but isn't: error parsing regexp: `(`",
+            "s.properties[x].not.pattern: Invalid value: \"(\": must be a valid regular expression, but isn't: error parsing regexp: missing closing ): `(`",
         ],
     );
     structure(r#"{"type":"object","anyOf":[{"required":["a"]},{"required":["b"]}]}"#, &[]);

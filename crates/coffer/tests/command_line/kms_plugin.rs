@@ -72,7 +72,7 @@ fn what_keeps_it_from_starting() {
     check(
         &["--transit-address=http://localhost:1", "--transit-key=k", "--transit-token-file=missing", &listen],
         3,
-        &format!("{missing}--transit-token-file\n"),
+        "coffer: cannot read missing: No such file or directory (os error 2)\n  set --transit-token-file to a readable file\n",
     );
     let in_use =
         "coffer: another plugin serves DIR/kms.sock\n  stop it, or specify another path with --listen\n";

@@ -250,6 +250,8 @@ pub(crate) async fn list_inconsistent_continuation(world: World) {
 // TestRetryAfterForUnreadyCache, TestWatchNotHangingOnStartupFailure, and what is served nevertheless.
 pub(crate) async fn an_unready_cache_answers_429(engine: Engine) {
     let world = World::unready(engine, 0);
+    // Created first: once the cache is filled, a read at any revision may miss a later write.
+    let created = world.create(&pod("ns", "a")).await;
     world.probe.unavailable.store(true, Ordering::SeqCst);
     // The first list of the cache fails, or has just come through.
     let world = {
@@ -267,7 +269,6 @@ pub(crate) async fn an_unready_cache_answers_429(engine: Engine) {
     let error = world.in_time(world.store.watch(watch("", None))).await.err().expect("not ready");
     assert_eq!(error.code, 429);
     world.probe.unavailable.store(false, Ordering::SeqCst);
-    let created = world.create(&pod("ns", "a")).await;
     // Bounded lists and gets go to the engine meanwhile.
     let bounded = world.store.list(ListRequest { limit: 5, ..list("") }).await.expect("a list");
     assert_eq!(show_list(&bounded), [show_stored(&created)]);

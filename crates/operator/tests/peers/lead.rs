@@ -21,7 +21,8 @@ async fn o9_one_leads_and_the_other_follows() {
             identity: identity.to_owned(),
             lease_duration: Duration::from_secs(3600),
             renew_deadline: Duration::from_secs(600),
-            retry_period: Duration::from_millis(50),
+            // The leader has one retry period to release the Lease, so its period is long.
+            retry_period: Duration::from_millis(if identity == "one" { 60_000 } else { 50 }),
         };
         let (stop, sender) = (CancellationToken::new(), sender.clone());
         let election = Election::new(config, api, Arc::new(SystemClock::new()));

@@ -1,0 +1,69 @@
+//! The flags of `coffer audit` and `coffer inspect`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::EtcdFlags;
+
+/// The store that is looked at. Nothing is written to it, and one that does not exist is not made.
+#[derive(Debug, Clone, Args)]
+#[command(group = clap::ArgGroup::new("store").args(["etcd_servers", "snapshot", "data_dir", "api_server"]))]
+#[command(mut_arg("etcd_prefix", |argument| argument.conflicts_with("api_server")))]
+pub(crate) struct StoreFlags {
+    #[command(flatten)]
+    pub(crate) etcd: EtcdFlags,
+
+    /// Snapshot from `etcdctl snapshot save`, or member/snap/db of a stopped member
+    #[arg(long, value_name = "FILE")]
+    pub(crate) snapshot: Option<PathBuf>,
+
+    /// Directory of an embedded store. If coffer up is using it, that process is queried instead
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data_dir: Option<PathBuf>,
+
+    /// Query the Coffer API server of the kubeconfig. It reads its store with its loaded
+    /// keys and returns no values
+    #[arg(long)]
+    pub(crate) api_server: bool,
+}
+
+/// `coffer audit`.
+#[derive(Debug, Clone, Args)]
+#[command(mut_group("store", |group| group.required(true)))]
+pub(crate) struct Audit {
+    #[command(flatten)]
+    pub(crate) store: StoreFlags,
+
+    /// EncryptionConfiguration whose keys are used to decrypt every value
+    #[arg(long, value_name = "FILE", conflicts_with = "api_server")]
+    pub(crate) config: Option<PathBuf>,
+
+    /// Do not check the hash at the end of the snapshot
+    #[arg(long, requires = "snapshot")]
+    pub(crate) skip_hash_check: bool,
+}
+
+/// `coffer inspect`.
+#[derive(Debug, Clone, Args)]
+#[command(mut_group("store", |group| group.required(true)))]
+pub(crate) struct Inspect {
+    /// Key in etcd, such as /registry/secrets/NAMESPACE/NAME
+    #[arg(value_name = "KEY")]
+    pub(crate) key: Option<String>,
+
+    #[command(flatten)]
+    pub(crate) store: StoreFlags,
+
+    /// File with the raw value instead of a store; - for standard input
+    #[arg(long, value_name = "FILE", group = "store")]
+    pub(crate) file: Option<PathBuf>,
+
+    /// EncryptionConfiguration whose keys are used to decrypt the value
+    #[arg(long, value_name = "FILE", conflicts_with = "api_server")]
+    pub(crate) config: Option<PathBuf>,
+
+    /// Print the object itself, secret values included
+    #[arg(long, conflicts_with = "api_server")]
+    pub(crate) reveal: bool,
+}

@@ -1,0 +1,25 @@
+//! The flags of `coffer demo`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+/// `coffer demo`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Demo {
+    /// Exit after the demo, with code 0 if every step succeeded
+    #[arg(long)]
+    pub(crate) once: bool,
+
+    /// Data directory, which must be empty or absent; defaults to a temporary one
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data_dir: Option<PathBuf>,
+
+    /// Read the credential from this OpenBao or Vault instead of the built-in store
+    #[arg(long, value_name = "URL", requires = "vault_token_file")]
+    pub(crate) vault_addr: Option<String>,
+
+    /// File with the OpenBao or Vault token
+    #[arg(long, value_name = "FILE", requires = "vault_addr")]
+    pub(crate) vault_token_file: Option<PathBuf>,
+}

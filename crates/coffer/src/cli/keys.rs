@@ -1,0 +1,86 @@
+//! The flags of `coffer keys`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+/// `coffer keys`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct KeysCommand {
+    #[command(subcommand)]
+    pub(crate) command: KeysSubcommand,
+}
+
+/// What to do with keys.
+#[derive(Debug, Clone, Subcommand)]
+pub(crate) enum KeysSubcommand {
+    /// Derive one key from a root secret and a seed bundle; needs no cluster
+    ///
+    /// Prints the key in base64, the form that an EncryptionConfiguration uses.
+    /// The check value reveals nothing about the key and is safe to share: equal
+    /// values on two clusters mean equal keys.
+    Derive(Derive),
+    /// Re-encrypt stored objects with the current write key
+    ///
+    /// Sends an empty patch for each object, which makes the server rewrite stale
+    /// data. Values are never fetched. Run it after every API server has
+    /// loaded the configuration that lists the new key first.
+    Migrate(Migrate),
+}
+
+/// `coffer keys migrate`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Migrate {
+    /// Resources to rewrite: secrets, deployments.apps, '*.apps', '*.*'; defaults to Secrets and every resource that a Coffer server encrypts
+    #[arg(value_name = "RESOURCE")]
+    pub(crate) resources: Vec<String>,
+
+    /// Maximum rewrites per second
+    #[arg(long, value_name = "N", default_value = "20")]
+    pub(crate) rate: std::num::NonZeroU32,
+
+    /// Save progress to this file and resume from it; it is removed on completion
+    #[arg(long, value_name = "FILE")]
+    pub(crate) checkpoint: Option<PathBuf>,
+
+    /// Send server-side dry-run requests; nothing is written
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+/// `coffer keys derive`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Derive {
+    /// File with the root secret: 32 bytes, readable by its owner only
+    #[arg(long, value_name = "FILE")]
+    pub(crate) root_file: PathBuf,
+
+    /// Seed of the bundle: 64 hexadecimal digits
+    #[arg(long, value_name = "HEX")]
+    pub(crate) seed: String,
+
+    /// Replication group ID
+    #[arg(long, value_name = "GROUP")]
+    pub(crate) group: String,
+
+    /// Dimension: the lineage of keys inside the group
+    #[arg(long, value_name = "DIMENSION", default_value = "default")]
+    pub(crate) dimension: String,
+
+    /// Revision, from 0 to 18446744073709551615
+    #[arg(long, value_name = "N")]
+    pub(crate) revision: u64,
+
+    /// hkdf-sha512-v1 or hkdf-sha256-v1
+    #[arg(long, value_name = "ALGORITHM", default_value = "hkdf-sha512-v1")]
+    pub(crate) algorithm: String,
+
+    /// Byte encoding of the inputs, as LENGTH-REVISION-SEED, chosen from
+    /// uint16be|uint16le, u64be|u64le|decimal|varint, raw|hexascii
+    #[arg(long, value_name = "PROFILE", default_value = coffer_crypto::derive::DEFAULT_PROFILE)]
+    pub(crate) profile: String,
+
+    /// Print the check value instead of the key
+    #[arg(long)]
+    pub(crate) check_only: bool,
+}

@@ -1,0 +1,30 @@
+//! The flags of `coffer up`.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::{AuditLogFlags, EtcdFlags};
+
+/// `coffer up`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Up {
+    /// Directory for keys, certificates, the kubeconfig and the embedded store
+    #[arg(long, value_name = "DIR", default_value = "coffer-data")]
+    pub(crate) data_dir: PathBuf,
+
+    /// Address of the API server; port 0 selects a free port
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:6443")]
+    pub(crate) listen: SocketAddr,
+
+    #[command(flatten)]
+    pub(crate) etcd: EtcdFlags,
+
+    /// Name of the built-in node
+    #[arg(long, value_name = "NAME", default_value = "coffer")]
+    pub(crate) node_name: String,
+
+    #[command(flatten)]
+    pub(crate) audit_log: AuditLogFlags,
+}

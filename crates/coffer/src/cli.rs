@@ -38,7 +38,7 @@ pub(crate) use self::up::*;
 #[command(name = "coffer", bin_name = "coffer", version, max_term_width = 100)]
 #[command(after_help = "Start with: coffer demo\n\n\
     Exit codes: 0 success, 1 a problem was found or the operation failed, 2 invalid usage,\n\
-    3 a server or file could not be reached or read, 124 timed out.")]
+    3 a server or file could not be reached or read, 4 the result is undetermined, 124 timed out.")]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) global: Global,

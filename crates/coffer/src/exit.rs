@@ -14,6 +14,8 @@ pub(crate) enum Exit {
     Usage = 2,
     /// Could not reach or read what was named.
     Unreachable = 3,
+    /// Could not determine the result.
+    Undetermined = 4,
     /// Out of time.
     TimedOut = 124,
 }

@@ -9,3 +9,4 @@ pub mod kms_plugin;
 pub mod migrate;
 mod pages;
 mod place;
+pub mod sync;

@@ -1,0 +1,3 @@
+//! The etcd replicator of a disaster-recovery pair.
+
+pub mod pair;

@@ -1,0 +1,179 @@
+//! What the two sites of a pair publish about their keys, and the rule that admits a value to the Standby.
+//!
+//! Everything here is pure, and contains check values but no key.
+
+use coffer_crypto::{ENCRYPTED_PREFIX, describe};
+use serde::{Deserialize, Serialize};
+
+/// The namespace of the marker and of the Standby's report.
+pub const NAMESPACE: &str = "kube-public";
+/// The ConfigMap whose presence makes a cluster the Standby.
+pub const MARKER: &str = "etcd-sync";
+/// The ConfigMap on the Active that contains the [`StandbyReport`].
+pub const REPORT: &str = "etcd-encryption-standby-status";
+/// The data key of both ConfigMaps.
+pub const DATA_KEY: &str = "status.json";
+/// The Lease of the replicator, in `kube-system`.
+pub const LEASE: &str = "etcd-sync-mirror";
+
+/// The keys of one site: `status.keyring` of its EtcdEncryptionConfig.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Keyring {
+    /// The replication group; empty with random keys.
+    pub group: String,
+    /// The dimension; empty with random keys.
+    pub dimension: String,
+    /// The check value of the root; empty if there is no usable root.
+    pub root_check_value: String,
+    /// The encrypted resources, as an EncryptionConfiguration names them.
+    pub resources: Vec<String>,
+    /// Every key of the configuration.
+    pub keys: Vec<PublishedKey>,
+    /// The prefix of the write key.
+    pub write_prefix: String,
+    /// The number of API servers that have loaded the current configuration.
+    pub nodes_loaded: u32,
+    /// The number of API servers.
+    pub nodes_total: u32,
+}
+
+/// One key of a [`Keyring`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PublishedKey {
+    /// The start of its stored values, such as `k8s:enc:aesgcm:v1:key_3:`; empty for identity.
+    pub prefix: String,
+    /// Equal for equal keys; empty for identity and KMS.
+    pub check_value: String,
+    /// Whether every API server has loaded the key, and it is not about to be dropped.
+    pub loaded: bool,
+}
+
+impl Keyring {
+    /// Whether every API server has loaded this key.
+    pub fn holds(&self, prefix: &str, check_value: &str) -> bool {
+        self.keys.iter().any(|key| key.loaded && key.prefix == prefix && key.check_value == check_value)
+    }
+}
+
+/// The reason for holding values back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Reason {
+    /// The sites have different roots, or different keys of one name.
+    KeyCheckMismatch,
+    /// The sites have different replication groups.
+    GroupMismatch,
+    /// The Standby lacks the seed bundle of a key.
+    BundleMissing,
+    /// Some API server of the Standby has not loaded a key.
+    KeyNotLoaded,
+    /// A site does not publish the key, so the two cannot be compared.
+    KeyUnknown,
+}
+
+/// A reason with its details.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{reason:?}: {message}")]
+pub struct Problem {
+    /// The reason.
+    pub reason: Reason,
+    /// The details, and what to do.
+    pub message: String,
+}
+
+/// The content of the marker.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct MarkerStatus {
+    /// The Active's keys, as last seen.
+    pub source: Option<Keyring>,
+    /// The namespaces that are not replicated.
+    pub local_namespaces: Vec<String>,
+    /// The reason for which values are, or will be, held back.
+    pub problem: Option<Problem>,
+}
+
+/// The Standby's report to the Active.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StandbyReport {
+    /// The Standby's keys.
+    pub keyring: Keyring,
+    /// The time of the report on the Standby's clock, in RFC 3339.
+    pub observed_at: String,
+    /// The reason for which values are, or will be, held back.
+    pub problem: Option<Problem>,
+}
+
+/// Finds a difference that makes the sites derive different keys.
+pub fn mismatch(active: &Keyring, standby: &Keyring) -> Option<Problem> {
+    let differ = |one: &str, other: &str| !one.is_empty() && !other.is_empty() && one != other;
+    if differ(&active.group, &standby.group) || differ(&active.dimension, &standby.dimension) {
+        let message = format!(
+            "the Active has group {:?} and dimension {:?}, the Standby {:?} and {:?}; \
+             correct spec.deterministic on the Standby",
+            active.group, active.dimension, standby.group, standby.dimension
+        );
+        return Some(Problem { reason: Reason::GroupMismatch, message });
+    }
+    differ(&active.root_check_value, &standby.root_check_value).then(|| Problem {
+        reason: Reason::KeyCheckMismatch,
+        message: format!(
+            "the root has check value {} on the Active and {} on the Standby; \
+             install the Active's root file on the Standby",
+            active.root_check_value, standby.root_check_value
+        ),
+    })
+}
+
+/// Admits plaintext, and ciphertext whose key all of the Standby's API servers have loaded.
+///
+/// Several keys can share a name. The value may be under any of them, so the Standby needs them all.
+///
+/// # Errors
+/// The reason for holding the value back.
+pub fn admit(value: &[u8], active: &Keyring, standby: &Keyring) -> Result<(), Problem> {
+    if !value.starts_with(ENCRYPTED_PREFIX) {
+        return Ok(());
+    }
+    let fits = |key: &&PublishedKey| !key.prefix.is_empty() && value.starts_with(key.prefix.as_bytes());
+    let mut candidates = active.keys.iter().filter(fits).peekable();
+    if candidates.peek().is_none() {
+        let message = format!("the Active does not list {}", key_label(value));
+        return Err(Problem { reason: Reason::KeyUnknown, message });
+    }
+    match candidates.find(|key| !standby.holds(&key.prefix, &key.check_value)) {
+        None => Ok(()),
+        Some(key) => Err(mismatch(active, standby).unwrap_or_else(|| lacking(key, standby))),
+    }
+}
+
+fn lacking(key: &PublishedKey, standby: &Keyring) -> Problem {
+    let label = key_label(key.prefix.as_bytes());
+    let mut named = standby.keys.iter().filter(|other| other.prefix == key.prefix);
+    let loading = named.clone().any(|other| other.check_value == key.check_value);
+    match named.next().filter(|_| !loading) {
+        Some(other) => Problem {
+            reason: Reason::KeyCheckMismatch,
+            message: format!(
+                "{label} has check value {} on the Active and {} on the Standby",
+                key.check_value, other.check_value
+            ),
+        },
+        None => Problem {
+            reason: Reason::KeyNotLoaded,
+            message: format!("the Standby's API servers have not all loaded {label}"),
+        },
+    }
+}
+
+/// Names the key of a stored value, for messages.
+pub(super) fn key_label(value: &[u8]) -> String {
+    match describe(value, &[]) {
+        Some(under) if under.key_name.is_empty() => "the identity provider".to_owned(),
+        Some(under) => format!("{} key {:?}", under.provider, under.key_name),
+        None => "a key of an unknown provider".to_owned(),
+    }
+}

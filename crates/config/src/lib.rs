@@ -8,6 +8,7 @@
 //! ([`encryption::reload`]) that callers act on.
 
 pub mod audit;
+pub mod document;
 pub mod encryption;
 mod error;
 mod strict;

@@ -113,7 +113,8 @@ impl Strict {
         }
     }
 
-    fn mismatch<T>(&mut self, value: &Value, at: &At, go_type: &str) -> Option<T> {
+    /// Records a value of the wrong type.
+    pub(crate) fn mismatch<T>(&mut self, value: &Value, at: &At, go_type: &str) -> Option<T> {
         self.mismatched(value.json_kind(), at, go_type)
     }
 

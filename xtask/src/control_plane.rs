@@ -13,6 +13,8 @@ use crate::port::free_port;
 
 /// How long a server may take until it is there, on a busy machine.
 const START: Duration = Duration::from_secs(120);
+/// The variable that names a `coffer` executable to use instead of building one.
+pub(crate) const BINARY: &str = "COFFER_BINARY";
 /// Name of the node.
 pub(crate) const NODE: &str = "n1";
 /// Address of the node, in a network namespace of its own.
@@ -38,7 +40,9 @@ const OURS: [&str; 8] = [
 pub(crate) struct Options<'a> {
     /// Whether kube-controller-manager runs, too.
     pub(crate) controllers: bool,
-    /// The network namespace that everything runs in, by the process that holds it.
+    /// Whether kube-apiserver and etcd replace Coffer's API server.
+    pub(crate) upstream: bool,
+    /// The process that holds the network and mount namespaces in which everything runs.
     pub(crate) namespace: Option<u32>,
     /// Addresses and names of the server besides loopback.
     pub(crate) names: &'a [&'a str],
@@ -87,11 +91,9 @@ impl ControlPlane {
             "" => "https://kubernetes.default.svc.cluster.local",
             issuer => issuer,
         };
+        let mut command = plane.server_with_store(options)?;
         let pki = &plane.pki;
-        let mut command = inside(options.namespace, &target_directory()?.join("debug/coffer"));
         command
-            .arg("apiserver")
-            .arg(format!("--data-dir={}", directory.join("data").display()))
             .arg(format!("--secure-port={port}"))
             .arg(format!(
                 "--bind-address={}",
@@ -116,18 +118,39 @@ impl ControlPlane {
                 .arg(format!("--advertise-address={NODE_ADDRESS}"))
                 .arg("--kubelet-preferred-address-types=InternalIP");
         }
-        plane.run("coffer", command)?;
-        plane.until("coffer", |plane| plane.kubectl(options, &["get", "--raw", "/readyz"]))?;
+        plane.run("apiserver", command)?;
+        plane.until("apiserver", |plane| plane.kubectl(options, &["get", "--raw", "/readyz"]))?;
         if options.controllers {
             plane.start_controllers(options, &url)?;
         }
         Ok(plane)
     }
 
+    /// The API server's command with its storage flags. Starts etcd if the server needs it.
+    fn server_with_store(&mut self, options: &Options<'_>) -> anyhow::Result<Command> {
+        let data = format!("--data-dir={}", self.directory.join("data").display());
+        if !options.upstream {
+            let mut command = inside(options.namespace, &coffer()?);
+            command.args(["apiserver", &data]);
+            return Ok(command);
+        }
+        let [clients, peers] = [free_port(), free_port()].map(|port| format!("http://127.0.0.1:{port}"));
+        let mut etcd = inside(options.namespace, &program("etcd")?);
+        etcd.args([&data, "--listen-client-urls", &clients, "--advertise-client-urls", &clients])
+            .args(["--listen-peer-urls", &peers]);
+        self.run("etcd", etcd)?;
+        let mut command = inside(options.namespace, &program("kube-apiserver")?);
+        command
+            .args(["--etcd-servers", &clients, "--allow-privileged", "--enable-aggregator-routing"])
+            .arg("--enable-admission-plugins=NodeRestriction");
+        Ok(command)
+    }
+
     fn start_controllers(&mut self, options: &Options<'_>, url: &str) -> anyhow::Result<()> {
         let pki = &self.pki;
         let kubeconfig = pki.kubeconfig("controllers", url)?;
-        let ours: String = OURS.iter().map(|name| format!(",-{name}")).collect();
+        let ours: String =
+            OURS.iter().filter(|_| !options.upstream).map(|name| format!(",-{name}")).collect();
         let mut command = inside(options.namespace, &program("kube-controller-manager")?);
         command
             .arg(format!("--kubeconfig={}", kubeconfig.display()))
@@ -163,8 +186,29 @@ impl ControlPlane {
             .stderr(log)
             .spawn()
             .with_context(|| format!("cannot start {name}"))?;
-        self.processes.insert(0, Process { name: name.to_owned(), child });
+        let id = child.id().to_string();
+        self.processes.insert(0, Process { name: name.to_owned(), command, child });
+        Ok(std::fs::write(self.directory.join(format!("{name}.pid")), id)?)
+    }
+
+    /// Starts each process that has ended again, unless the file `NAME.hold` exists.
+    pub(crate) fn revive(&mut self) -> anyhow::Result<()> {
+        for Process { name, command, child } in &mut self.processes {
+            let file = |extension: &str| self.directory.join(format!("{name}.{extension}"));
+            if child.try_wait()?.is_some() && !file("hold").exists() {
+                eprintln!("xtask: starting {name} again");
+                *child = command.spawn()?;
+                std::fs::write(file("pid"), child.id().to_string())?;
+            }
+        }
         Ok(())
+    }
+
+    /// Kills one process.
+    pub(crate) fn kill(&mut self, name: &str) {
+        for process in self.processes.iter_mut().filter(|process| process.name == name) {
+            drop(process.child.kill());
+        }
     }
 
     /// Waits until something holds, and fails with the log's end when the process has ended or time is up.
@@ -210,6 +254,7 @@ impl Drop for ControlPlane {
 
 struct Process {
     name: String,
+    command: Command,
     child: Child,
 }
 
@@ -218,20 +263,28 @@ pub(crate) fn program(name: &str) -> anyhow::Result<PathBuf> {
     Ok(cache()?.join("bin").join(name))
 }
 
-/// A command, in the network namespace of a process if one is named.
+/// A command, in the network and mount namespaces of a process if one is named.
 pub(crate) fn inside(namespace: Option<u32>, program: &Path) -> Command {
     match namespace {
         None => Command::new(program),
         Some(holder) => {
             let mut command = Command::new("nsenter");
-            command.arg(format!("--net=/proc/{holder}/ns/net")).arg(program);
+            command.args(["--net", "--mount", "--target", &holder.to_string()]).arg(program);
             command
         }
     }
 }
 
+/// The executable in [`BINARY`], or else the debug build.
+pub(crate) fn coffer() -> anyhow::Result<PathBuf> {
+    match std::env::var_os(BINARY) {
+        Some(named) => Ok(std::path::absolute(named)?),
+        None => Ok(target_directory()?.join("debug/coffer")),
+    }
+}
+
 /// Where cargo builds.
-fn target_directory() -> anyhow::Result<PathBuf> {
+pub(crate) fn target_directory() -> anyhow::Result<PathBuf> {
     let output = cargo().args(["metadata", "--no-deps", "--format-version=1"]).output()?;
     let metadata: serde_json::Value = serde_json::from_slice(&output.stdout)?;
     Ok(PathBuf::from(metadata["target_directory"].as_str().context("cargo names no target directory")?))

@@ -3,6 +3,7 @@
 mod arrows;
 mod bench;
 mod citations;
+mod cluster;
 mod conformance;
 mod control_plane;
 mod crds;
@@ -39,6 +40,8 @@ Checks:
   lint                   Run ruff, mypy, gofmt and go vet
   generate [--check]     Regenerate the generated files, or fail if one is stale
   peers [NAME ...]       Install peers (default: those that the tests need)
+  cluster [--coffer-server] [--coffer-node] [--node-config LINES] -- COMMAND
+                         Run a command in a private cluster with containerd (needs root)
   fuzz [TARGET ...] [--seconds N]
                          Fuzz the named targets, or all, for N seconds each (default: 20)
   fuzz TARGET --input FILE
@@ -118,6 +121,7 @@ fn main() -> ExitCode {
         ["generate"] => generate::write(),
         ["generate", "--check"] => generate::check(),
         ["peers", names @ ..] => peers::install(names),
+        ["cluster", arguments @ ..] => cluster::task(arguments),
         ["fuzz", target, "--input", input] => fuzz::again(target, input),
         ["fuzz", names @ .., "--seconds", seconds] => {
             number(seconds).and_then(|seconds| fuzz::run(names, seconds))

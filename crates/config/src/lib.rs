@@ -12,5 +12,6 @@ pub mod document;
 pub mod encryption;
 mod error;
 mod strict;
+pub mod text;
 
 pub use error::{ConfigError, Problem};

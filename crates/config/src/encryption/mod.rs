@@ -103,6 +103,8 @@ pub fn parse(file: &str, bytes: &[u8], reload: Reload) -> Result<EncryptionConfi
     if bytes.is_empty() {
         return Err(refused(Problem::Empty));
     }
+    let text = crate::text::utf8(bytes).map_err(|text| refused(Problem::Decode(text)))?;
+    let bytes = text.expose();
     let decoded = if bytes.trim_ascii_start().starts_with(b"{") {
         json::decode_untyped(bytes)
             .map_err(|error| format!("couldn't get version/kind; json parse error: {error}"))

@@ -9,4 +9,5 @@ pub mod kms_plugin;
 pub mod migrate;
 mod pages;
 mod place;
+pub mod rotation;
 pub mod sync;

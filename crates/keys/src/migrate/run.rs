@@ -139,7 +139,7 @@ async fn rewrite_page(
         }
     });
     // Turns are given out as the calls are taken up, so this is all that is in memory.
-    let mut answers = futures::stream::iter(calls).buffer_unordered(AT_ONCE);
+    let mut answers = futures::stream::iter(calls).buffer_unordered(AT_ONCE).boxed();
     let mut forbidden = None;
     while let Some((object, answer)) = answers.next().await {
         match answer {

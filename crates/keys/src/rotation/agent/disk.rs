@@ -1,0 +1,146 @@
+//! The configuration file of one node, with its history and backups.
+
+use std::fs::{DirBuilder, File, Metadata, OpenOptions};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::path::{Path, PathBuf};
+
+use coffer_types::SecretBytes;
+use coffer_types::time::Timestamp;
+
+use crate::rotation::Error;
+use crate::rotation::file::KeyFile;
+use crate::rotation::layout::{KeyId, Rule, distinct};
+
+/// A history of hourly rotations reaches this size after ten years.
+const LARGEST_FILE: u64 = 16 << 20;
+
+/// A node's file as it was read.
+#[derive(Debug)]
+pub struct NodeFile {
+    path: PathBuf,
+    metadata: Metadata,
+    /// The file's bytes.
+    pub content: SecretBytes,
+    /// Its rules, with the keys of the file and of its history.
+    pub keys: KeyFile,
+    /// The keys that the history has.
+    recorded: Vec<KeyId>,
+    history_is_torn: bool,
+}
+
+impl NodeFile {
+    /// Reads and validates the file, following symbolic links.
+    pub fn read(path: &Path) -> Result<Self, Error> {
+        let path = path.canonicalize().map_err(failed("read", path))?;
+        let content = read_bounded(&path).map_err(failed("read", &path))?;
+        let metadata = path.metadata().map_err(failed("read", &path))?;
+        let mut keys = KeyFile::parse(&path.display().to_string(), content.expose())?;
+        let history_path = sibling(&path, "history.bak");
+        let history = match read_bounded(&history_path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => SecretBytes::default(),
+            other => other.map_err(failed("read", &history_path))?,
+        };
+        let recorded = keys.add_history(history.expose());
+        let history_is_torn = history.expose().last().is_some_and(|byte| *byte != b'\n');
+        Ok(Self { path, metadata, content, keys, recorded, history_is_torn })
+    }
+
+    /// The time of the last change, in Unix seconds. Unlike the modification time, a copy cannot preserve it.
+    pub(super) fn changed_at(&self) -> i64 {
+        self.metadata.ctime()
+    }
+
+    /// Replaces the file atomically, after the history has every key and a backup has the old content.
+    pub fn write(self, rules: &[Rule], generation: u64, now: Timestamp) -> Result<Self, Error> {
+        // The generation makes each hash unique, so that an earlier load is never taken for this one.
+        let comment = format!("Managed by coffer keys, generation {generation}.");
+        let content = self.keys.render(&self.path.display().to_string(), rules, &comment)?;
+        if content == self.content {
+            return Ok(self);
+        }
+        let (history, backups) = (sibling(&self.path, "history.bak"), sibling(&self.path, "bak"));
+        self.append_history(&history, rules, now).map_err(failed("write", &history))?;
+        self.back_up(&backups, generation, now).map_err(failed("write to", &backups))?;
+        self.replace(&self.path, &content).map_err(failed("replace", &self.path))?;
+        tracing::info!(file = %self.path.display(), generation, "wrote the encryption configuration");
+        Self::read(&self.path)
+    }
+
+    fn append_history(&self, path: &Path, rules: &[Rule], now: Timestamp) -> io::Result<()> {
+        let keys = self.keys.rules.iter().chain(rules).flat_map(|rule| &rule.keys);
+        let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(path)?;
+        if self.history_is_torn {
+            file.write_all(b"\n")?;
+        }
+        for key in distinct(keys.filter(|key| !self.recorded.contains(key))) {
+            file.write_all(self.keys.history_line(&key, now).unwrap_or_default().expose())?;
+        }
+        file.sync_all()?;
+        sync_parent(path)
+    }
+
+    fn back_up(&self, directory: &Path, generation: u64, now: Timestamp) -> io::Result<()> {
+        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+        // The name depends on the old file, so that retries of a failing write do not fill the disk.
+        let written = Timestamp::from_second(self.metadata.mtime()).unwrap_or(now);
+        let mut name = self.path.file_name().unwrap_or_default().to_owned();
+        name.push(format!(".{}.{}", generation.saturating_sub(1), written.strftime("%Y%m%dT%H%M%SZ")));
+        self.replace(&directory.join(name), &self.content)
+    }
+
+    fn replace(&self, path: &Path, content: &SecretBytes) -> io::Result<()> {
+        let temporary = sibling(path, "coffer.tmp");
+        // A crash can leave one behind. If it cannot be removed, the next call reports that.
+        let _ = std::fs::remove_file(&temporary);
+        let file = create_private(&temporary, content)?;
+        // The API server may run as the file's owner and not as this user.
+        if file.metadata()?.uid() != self.metadata.uid() {
+            fchown(&file, Some(self.metadata.uid()), Some(self.metadata.gid()))?;
+        }
+        std::fs::rename(&temporary, path)?;
+        sync_parent(path)
+    }
+}
+
+/// Writes a new file of mode 0600 durably. Fails if the file exists.
+pub fn create_private(path: &Path, content: &SecretBytes) -> io::Result<File> {
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    file.write_all(content.expose())?;
+    file.sync_all()?;
+    sync_parent(path).map(|()| file)
+}
+
+/// Reads a file of at most 16 MiB.
+pub fn read_bounded(path: &Path) -> io::Result<SecretBytes> {
+    let mut content = Vec::new();
+    let length = File::open(path)?.take(LARGEST_FILE + 1).read_to_end(&mut content)?;
+    let content = SecretBytes::from(content);
+    if length as u64 <= LARGEST_FILE {
+        Ok(content)
+    } else {
+        Err(io::Error::other("it is larger than 16 MiB"))
+    }
+}
+
+/// `encryption-provider-<suffix>` for `encryption-provider.conf`.
+fn sibling(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.file_stem().unwrap_or_default().to_owned();
+    name.push(format!("-{suffix}"));
+    path.with_file_name(name)
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    File::open(path.with_file_name("."))?.sync_all()
+}
+
+fn failed(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> Error + use<> {
+    let action = format!("cannot {verb} {}", path.display());
+    move |error| {
+        let mounted = error.kind() == io::ErrorKind::ResourceBusy;
+        Error::Rejected(format!(
+            "{action}: {error}{}",
+            if mounted { "; mount its directory, not the file" } else { "" }
+        ))
+    }
+}

@@ -1,0 +1,162 @@
+//! Converts between configuration files and their [`Rule`]s, and reads and writes the history of keys.
+
+use std::collections::BTreeMap;
+
+use coffer_config::encryption::{
+    self, EncryptionConfiguration, Key, Keys, ProviderRule, Reload, ResourceRule,
+};
+use coffer_crypto::Provider;
+use coffer_types::SecretBytes;
+use coffer_types::go::duration;
+use coffer_types::time::{Timestamp, rfc3339};
+use serde_json::{Value as Json, json};
+
+use super::Error;
+use super::layout::{KeyId, Rule};
+
+/// The rules of a file, and the keys from which other files can be rendered.
+#[derive(Debug, Clone, Default)]
+pub struct KeyFile {
+    /// The rules that were parsed.
+    pub rules: Vec<Rule>,
+    /// Each value is a provider with at most one key.
+    providers: BTreeMap<KeyId, ProviderRule>,
+}
+
+impl KeyFile {
+    /// Parses and validates an EncryptionConfiguration. Errors call it `name`.
+    pub fn parse(name: &str, content: &[u8]) -> Result<Self, Error> {
+        let mut file = Self::default();
+        for rule in encryption::parse(name, content, Reload::Never).map_err(Error::rejected)?.resources {
+            let singles = rule.providers.iter().flat_map(|provider| match local_keys(provider) {
+                Some((kind, keys)) => keys.iter().map(|key| single(kind, key.clone())).collect(),
+                None => vec![provider.clone()],
+            });
+            let keys = singles.map(|provider| file.insert(provider)).collect();
+            file.rules.push(Rule { resources: rule.resources, keys });
+        }
+        Ok(file)
+    }
+
+    /// Adds `key_<revision>`, given in base64.
+    pub fn add_revision(&mut self, revision: u64, secret: &SecretBytes) -> KeyId {
+        self.insert(single(Provider::AesGcm, Key { name: format!("key_{revision}"), secret: secret.clone() }))
+    }
+
+    /// Adds the keys of a history file and returns them. A line that a crash cut short is skipped.
+    pub fn add_history(&mut self, content: &[u8]) -> Vec<KeyId> {
+        let content = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content);
+        let entries = content.split(|byte| b"\r\n".contains(byte)).filter_map(|line| {
+            let entry: Json = serde_json::from_slice(line).ok()?;
+            let kinds = [Provider::AesGcm, Provider::AesCbc, Provider::Secretbox];
+            let kind = kinds.into_iter().find(|kind| entry["type"] == kind.name())?;
+            let secret = entry["secretBase64"].as_str()?.to_owned().into();
+            Some(single(kind, Key { name: entry["keyName"].as_str()?.to_owned(), secret }))
+        });
+        entries.map(|provider| self.insert(provider)).collect()
+    }
+
+    /// The history file's line for a local key.
+    pub(super) fn history_line(&self, id: &KeyId, now: Timestamp) -> Option<SecretBytes> {
+        let (kind, [key]) = local_keys(self.providers.get(id)?)? else { return None };
+        let entry = json!({
+            "revision": id.revision(), "type": kind.name(), "keyName": key.name, "checkValue": id.check_value,
+            "secretBase64": String::from_utf8_lossy(key.secret.expose()), "createdAt": rfc3339(now),
+        });
+        Some(format!("{entry}\n").into())
+    }
+
+    /// Every known key.
+    pub fn keys(&self) -> impl Iterator<Item = &KeyId> {
+        self.providers.keys()
+    }
+
+    /// Whether a file with this key can be rendered.
+    pub fn has(&self, key: &KeyId) -> bool {
+        key.is_identity() || self.providers.contains_key(key)
+    }
+
+    /// Renders `rules` as YAML, and verifies the result with the API server's loader.
+    /// Equal arguments give equal bytes.
+    pub fn render(&self, name: &str, rules: &[Rule], comment: &str) -> Result<SecretBytes, Error> {
+        let mut yaml = format!(
+            "# {comment}\napiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources:\n"
+        );
+        for rule in rules {
+            yaml += &format!("- resources: {}\n  providers:\n", json!(rule.resources));
+            self.render_providers(&rule.keys, &mut yaml)?;
+        }
+        let content = SecretBytes::from(yaml);
+        match Self::parse(name, content.expose())?.rules == rules {
+            true => Ok(content),
+            false => Err(Error::Rejected(format!("{name}: the new content does not have the intended keys"))),
+        }
+    }
+
+    fn render_providers(&self, keys: &[KeyId], yaml: &mut String) -> Result<(), Error> {
+        let mut open_block = None;
+        for (index, id) in keys.iter().enumerate() {
+            let provider = self.providers.get(id);
+            let previous = open_block.take();
+            if let Some((kind, [key])) = provider.and_then(local_keys) {
+                // Two keys of one name go into separate blocks, and the server tries both.
+                if previous != Some(kind) || keys[..index].iter().any(|other| other.prefix == id.prefix) {
+                    *yaml += &format!("  - {kind}:\n      keys:\n");
+                }
+                let secret = json!(String::from_utf8_lossy(key.secret.expose()));
+                *yaml += &format!("      - name: {}\n        secret: {secret}\n", json!(key.name));
+                open_block = Some(kind);
+            } else if let Some(kms) = provider.and_then(|provider| provider.kms.as_ref()) {
+                let mut fields = json!({
+                    "apiVersion": kms.api_version, "name": kms.name, "endpoint": kms.endpoint,
+                    "timeout": duration::format(kms.timeout),
+                });
+                if let Some(size) = kms.cache_size {
+                    fields["cachesize"] = size.into();
+                }
+                *yaml += &format!("  - kms: {fields}\n");
+            } else if id.is_identity() {
+                *yaml += "  - identity: {}\n";
+            } else {
+                return Err(Error::Rejected(format!(
+                    "{id} with check value {} is not in a key Secret, the file or its history; copy the file from another node",
+                    id.check_value
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn insert(&mut self, provider: ProviderRule) -> KeyId {
+        let rule = ResourceRule { resources: Vec::new(), providers: vec![provider.clone()] };
+        let shown = EncryptionConfiguration { resources: vec![rule] }.shown();
+        let id = shown.iter().flat_map(|rule| &rule.providers).find_map(|shown| {
+            let key = shown.keys.first()?;
+            Some(KeyId {
+                prefix: format!("{}{}:", shown.provider.prefix(), key.name),
+                check_value: key.check_value.clone(),
+            })
+        });
+        let id = id.unwrap_or_default();
+        self.providers.entry(id.clone()).or_insert(provider);
+        id
+    }
+}
+
+fn local_keys(provider: &ProviderRule) -> Option<(Provider, &[Key])> {
+    match provider {
+        ProviderRule { aes_gcm: Some(list), .. } => Some((Provider::AesGcm, &list.keys)),
+        ProviderRule { aes_cbc: Some(list), .. } => Some((Provider::AesCbc, &list.keys)),
+        ProviderRule { secretbox: Some(list), .. } => Some((Provider::Secretbox, &list.keys)),
+        _ => None,
+    }
+}
+
+fn single(kind: Provider, key: Key) -> ProviderRule {
+    let keys = Some(Keys { keys: vec![key] });
+    match kind {
+        Provider::AesCbc => ProviderRule { aes_cbc: keys, ..ProviderRule::default() },
+        Provider::Secretbox => ProviderRule { secretbox: keys, ..ProviderRule::default() },
+        _ => ProviderRule { aes_gcm: keys, ..ProviderRule::default() },
+    }
+}

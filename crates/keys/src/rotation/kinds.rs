@@ -1,0 +1,142 @@
+//! The API objects of key rotation, and access to them.
+
+use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource, percent_encode};
+use coffer_types::codec::json;
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+
+use super::Error;
+use super::machine::Request;
+use super::spec::Spec;
+use super::status::{NodeStatus, Status};
+
+/// The three CRDs, as YAML documents.
+pub const CRDS: &str = include_str!("crds.yaml");
+/// The default name of the root Secret.
+pub const ROOT_SECRET: &str = "etcd-derivation-root";
+
+pub(super) const GROUP: &str = "cluster.alauda.io";
+pub(super) const CONFIGS: Resource =
+    Resource::cluster(GROUP, "v1alpha1", "etcdencryptionconfigs", "EtcdEncryptionConfig");
+pub(super) const BUNDLES: Resource =
+    Resource::cluster(GROUP, "v1alpha1", "etcdkeyseedbundles", "EtcdKeySeedBundle");
+pub(super) const STATES: Resource =
+    Resource::cluster(GROUP, "v1alpha1", "etcdkeyseedbundlestates", "EtcdKeySeedBundleState");
+pub(super) const DEFINITIONS: Resource =
+    Resource::cluster("apiextensions.k8s.io", "v1", "customresourcedefinitions", "CustomResourceDefinition");
+
+pub(super) const CONFIG_CRD: &str = "etcdencryptionconfigs.cluster.alauda.io";
+/// The other site of a pair reads these before it has a key.
+pub(super) const PLAINTEXT_RESOURCES: [&str; 2] = ["etcdkeyseedbundles.cluster.alauda.io", CONFIG_CRD];
+
+pub(super) const CONFIG_NAME: &str = "default";
+pub(super) const NAMESPACE: &str = "kube-system";
+pub(super) const PAUSE: &str = "coffer.dev/pause";
+pub(super) const REQUEST: &str = "coffer.dev/request";
+const FIELD_MANAGER: &str = "coffer-keys";
+
+/// The EtcdEncryptionConfig.
+pub(super) struct Config {
+    pub(super) object: Json,
+    pub(super) spec: Spec,
+    pub(super) status: Status,
+}
+
+impl Config {
+    pub(super) async fn get(api: &Api) -> Result<Self, Error> {
+        let object: Json =
+            api.get(&CONFIGS, &ObjectKey::new("", CONFIG_NAME)).await?.ok_or(Error::NotConfigured)?;
+        let invalid = |error| Error::Rejected(format!("cannot decode the EtcdEncryptionConfig: {error}"));
+        let spec = Spec::deserialize(&object["spec"]).map_err(invalid)?;
+        let status = Option::<Status>::deserialize(&object["status"]).map_err(invalid)?.unwrap_or_default();
+        Ok(Self { object, spec, status })
+    }
+
+    /// The agents' reports. A garbled one proves nothing, but its node still counts.
+    pub(super) fn nodes(&self) -> Vec<(String, NodeStatus)> {
+        let reports = self.object["status"]["deployStatus"].as_object().into_iter().flatten();
+        reports
+            .map(|(name, report)| (name.clone(), NodeStatus::deserialize(report).unwrap_or_default()))
+            .collect()
+    }
+
+    pub(super) fn uid(&self) -> &str {
+        text(&self.object, "/metadata/uid")
+    }
+
+    pub(super) fn generation(&self) -> u64 {
+        self.object["metadata"]["generation"].as_u64().unwrap_or(0)
+    }
+
+    pub(super) fn paused(&self) -> bool {
+        !matches!(annotation(&self.object, PAUSE), "" | "false")
+    }
+
+    /// The request annotation: `rotate/ID`, `emergency/ID` or `rollback/REVISION/ID`.
+    pub(super) fn request(&self) -> Option<(&str, Request)> {
+        let id = annotation(&self.object, REQUEST);
+        let mut parts = id.split('/');
+        let request = match parts.next()? {
+            "rotate" => Request::Rotate,
+            "emergency" => Request::Emergency,
+            "rollback" => Request::Rollback(parts.next()?.parse().ok()?),
+            _ => return None,
+        };
+        Some((id, request))
+    }
+
+    /// Merges into the status, unless the object has changed since it was read.
+    pub(super) async fn patch_status(&self, api: &Api, status: Json) -> Result<(), ApiError> {
+        let version = &self.object["metadata"]["resourceVersion"];
+        let body = json!({"metadata": {"resourceVersion": version}, "status": status});
+        patch(api, &CONFIGS, CONFIG_NAME, "status", &body).await
+    }
+}
+
+/// Creates an object; a namespaced one in `kube-system`.
+pub(super) async fn create(api: &Api, resource: &Resource, mut body: Json) -> Result<(), ApiError> {
+    body["apiVersion"] = resource.api_version().into();
+    body["kind"] = resource.kind.into();
+    api.create::<Json>(resource, &ObjectKey::new(NAMESPACE, ""), "", &body, FIELD_MANAGER).await.map(drop)
+}
+
+/// Applies a merge patch to a cluster-scoped object.
+pub(super) async fn patch(
+    api: &Api,
+    resource: &Resource,
+    name: &str,
+    subresource: &str,
+    body: &Json,
+) -> Result<(), ApiError> {
+    api.merge_patch::<Json>(resource, &ObjectKey::new("", name), subresource, body, FIELD_MANAGER)
+        .await
+        .map(drop)
+}
+
+/// Lists objects by label; namespaced ones in `kube-system`.
+pub(super) async fn list(api: &Api, resource: &Resource, selector: &str) -> Result<Vec<Json>, ApiError> {
+    let mut path = resource.path(NAMESPACE, "", "") + "?labelSelector=";
+    percent_encode(selector, &mut path);
+    match api.request::<Json>(get_request(&path)?).await?.get_mut("items").map(Json::take) {
+        Some(Json::Array(items)) => Ok(items),
+        _ => Err(ApiError::unreachable(format!("the response is not a list of {}", resource.plural))),
+    }
+}
+
+pub(super) fn get_request(path: &str) -> Result<http::Request<Vec<u8>>, ApiError> {
+    http::Request::get(path).body(Vec::new()).map_err(|error| ApiError::unreachable(error.to_string()))
+}
+
+pub(super) fn text<'a>(object: &'a Json, pointer: &str) -> &'a str {
+    object.pointer(pointer).and_then(Json::as_str).unwrap_or_default()
+}
+
+pub(super) fn annotation<'a>(object: &'a Json, name: &str) -> &'a str {
+    object["metadata"]["annotations"][name].as_str().unwrap_or_default()
+}
+
+pub(super) fn to_json(value: &coffer_types::Value) -> Json {
+    let mut encoded = Vec::new();
+    json::encode_untyped(value, &mut encoded);
+    serde_json::from_slice(&encoded).unwrap_or_default()
+}

@@ -1,0 +1,182 @@
+//! An EncryptionConfiguration without its secrets, and the plan that changes it.
+
+use std::fmt;
+
+use coffer_crypto::{ENCRYPTED_PREFIX, describe};
+use serde::{Deserialize, Serialize};
+
+const MANAGED_PREFIX: &str = "k8s:enc:aesgcm:v1:key_";
+
+/// Identifies a key, a KMS plugin or, as the default, the identity provider.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct KeyId {
+    /// The start of its stored values; empty for identity.
+    pub prefix: String,
+    /// Equal for equal keys; empty for identity and KMS.
+    pub check_value: String,
+}
+
+impl KeyId {
+    /// The AES-GCM key `key_<revision>`.
+    pub fn managed(revision: u64, check_value: String) -> Self {
+        Self { prefix: format!("{MANAGED_PREFIX}{revision}:"), check_value }
+    }
+
+    /// The revision in its name. Adopted keys have none.
+    pub fn revision(&self) -> Option<u64> {
+        revision_of(&self.prefix)
+    }
+
+    /// Whether this stands for plaintext.
+    pub fn is_identity(&self) -> bool {
+        self.prefix.is_empty()
+    }
+
+    pub(super) fn is_kms(&self) -> bool {
+        self.prefix.starts_with("k8s:enc:kms:")
+    }
+}
+
+impl fmt::Display for KeyId {
+    /// `key_3`, `aescbc/key1` or `identity`.
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let rest = self.prefix.get(ENCRYPTED_PREFIX.len()..).and_then(|rest| rest.strip_suffix(':'));
+        match rest.unwrap_or_default().splitn(3, ':').collect::<Vec<_>>()[..] {
+            [_, _, name] if self.revision().is_some() => formatter.write_str(name),
+            [provider, _, name] => write!(formatter, "{provider}/{}", name.escape_debug()),
+            _ if self.is_identity() => formatter.write_str("identity"),
+            _ => formatter.write_str("unknown"),
+        }
+    }
+}
+
+pub(super) fn revision_of(prefix: &str) -> Option<u64> {
+    prefix.strip_prefix(MANAGED_PREFIX)?.strip_suffix(':')?.parse().ok()
+}
+
+/// The [`KeyId::prefix`] of a stored value. Key names can contain a colon, so the longest held prefix wins.
+pub(super) fn prefix_of(value: &[u8], held: &[KeyId]) -> String {
+    if !value.starts_with(ENCRYPTED_PREFIX) {
+        return String::new();
+    }
+    let fitting = held.iter().filter(|key| !key.is_identity() && value.starts_with(key.prefix.as_bytes()));
+    match (fitting.max_by_key(|key| key.prefix.len()), describe(value, &[])) {
+        (Some(key), _) => key.prefix.clone(),
+        (None, Some(under)) => format!("{}{}:", under.provider.prefix(), under.key_name),
+        (None, None) => String::from_utf8_lossy(ENCRYPTED_PREFIX).into_owned(),
+    }
+}
+
+/// One entry of a configuration's `resources`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rule {
+    /// Resource names and wildcards.
+    pub resources: Vec<String>,
+    /// All keys read, and the first one writes.
+    pub keys: Vec<KeyId>,
+}
+
+/// The changes that every node makes to its file. A key that the plan does not mention stays.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Plan {
+    /// Increases with each change. At 0, nodes only report their files.
+    pub generation: u64,
+    /// Selects the rules to change.
+    pub resources: Vec<String>,
+    /// The keys to hold, newest first.
+    pub keys: Vec<KeyId>,
+    /// The write key. Without one, each rule keeps its own.
+    pub write: Option<KeyId>,
+    /// The keys to remove.
+    pub remove: Vec<KeyId>,
+}
+
+impl Plan {
+    /// Returns the rules after the change. Applying a plan twice changes nothing more.
+    pub fn apply(&self, rules: &[Rule]) -> Vec<Rule> {
+        let mut rules = rules.to_vec();
+        add_plaintext_rules(&mut rules, &self.resources);
+        let change = |rule: &Rule| {
+            if !is_managed(rule, &rules, &self.resources) {
+                return rule.clone();
+            }
+            let write = self.write.as_ref().or(rule.keys.first());
+            let kept = rule.keys.iter().filter(|key| !self.remove.contains(key));
+            Rule {
+                resources: rule.resources.clone(),
+                keys: distinct(write.into_iter().chain(&self.keys).chain(kept)),
+            }
+        };
+        rules.iter().map(change).collect()
+    }
+}
+
+/// Gives a rule to each resource without one. Wildcards go last, because they mask later rules.
+fn add_plaintext_rules(rules: &mut Vec<Rule>, resources: &[String]) {
+    let uncovered = resources.iter().filter(|name| selector(rules, name).is_none());
+    let uncovered = distinct(uncovered);
+    for level in 0..=2 {
+        let resources: Vec<String> =
+            uncovered.iter().filter(|name| breadth(name) == level).cloned().collect();
+        if !resources.is_empty() {
+            rules.push(Rule { resources, keys: vec![KeyId::default()] });
+        }
+    }
+}
+
+/// The rules that `resources` select. A rule is managed with all of its resources.
+pub(super) fn managed<'a>(rules: &'a [Rule], resources: &'a [String]) -> impl Iterator<Item = &'a Rule> {
+    rules.iter().filter(move |rule| is_managed(rule, rules, resources))
+}
+
+/// Whether a managed rule applies to `resource`.
+pub(super) fn manages(rules: &[Rule], resources: &[String], resource: &str) -> bool {
+    selector(rules, resource)
+        .is_some_and(|name| managed(rules, resources).any(|rule| rule.resources.contains(name)))
+}
+
+fn is_managed(rule: &Rule, rules: &[Rule], resources: &[String]) -> bool {
+    // A rule that has only identity exempts its resources from a wildcard.
+    let encrypts = || !rule.keys.iter().all(KeyId::is_identity);
+    resources.iter().any(|wanted| {
+        rule.resources.contains(wanted)
+            || selector(rules, wanted).is_some_and(|name| rule.resources.contains(name))
+            || (rule.resources.iter().any(|name| covers(wanted, name)) && encrypts())
+    })
+}
+
+/// The narrowest name in the rules that covers `resource`, which is the one that an API server uses.
+fn selector<'a>(rules: &'a [Rule], resource: &str) -> Option<&'a String> {
+    let names = rules.iter().flat_map(|rule| &rule.resources);
+    names.filter(|name| covers(name, resource)).min_by_key(|name| breadth(name))
+}
+
+/// Whether a name or wildcard includes another.
+pub(super) fn covers(pattern: &str, name: &str) -> bool {
+    let group = || name.split_once('.').map_or("", |(_, group)| group);
+    pattern == name
+        || pattern.trim_end_matches('.') == name.trim_end_matches('.')
+        || pattern.strip_prefix("*.").is_some_and(|wanted| wanted == "*" || wanted == group())
+}
+
+fn breadth(name: &str) -> usize {
+    name.matches('*').count().min(2)
+}
+
+/// The items in order, without repeats.
+pub(super) fn distinct<'a, T: Clone + PartialEq + 'a>(items: impl Iterator<Item = &'a T>) -> Vec<T> {
+    let mut seen = Vec::new();
+    for item in items {
+        if !seen.contains(item) {
+            seen.push(item.clone());
+        }
+    }
+    seen
+}
+
+/// The keys' names, for messages.
+pub(super) fn names(keys: &[KeyId]) -> String {
+    keys.iter().map(KeyId::to_string).collect::<Vec<_>>().join(", ")
+}

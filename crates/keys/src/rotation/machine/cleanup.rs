@@ -1,0 +1,140 @@
+//! Migration, audit and pruning. All of them require that every server has loaded the plan.
+//!
+//! | State | Condition | Action |
+//! |---|---|---|
+//! | unmigrated | | rewrite the objects, then audit |
+//! | unmigrated | a rewrite failed, or the Active stores a value under another key | wait, then repeat |
+//! | migrated | the Active stores a value under another key | become unmigrated |
+//! | migrated | an expired key is unused | withdraw it, which stops its replication |
+//! | withdrawn | an audit that began after the prune delay finds it unused | remove it |
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::standby::expected_keys;
+use super::{Event, Machine, Problem, Step, View, Wait};
+use crate::rotation::layout::KeyId;
+use crate::rotation::role::Role;
+
+/// The longest time between two audits, or two attempts at a migration.
+const LONGEST_RETRY: Duration = Duration::from_secs(600);
+
+impl Machine {
+    pub(super) fn clean_up(&mut self, view: &View<'_>) -> Step {
+        let state = view.state;
+        if !view.converged() {
+            return Step::Wait(Wait::Nodes);
+        }
+        if state.unmigrated && state.plan.write.is_some() {
+            return self.migrate(view);
+        }
+        if !state.withdrawn.is_empty() {
+            return self.prune(view);
+        }
+        if !self.can_audit {
+            return Step::Wait(Wait::Idle);
+        }
+        if self.audit.is_none_or(|(_, at)| self.is_due_again(view, at)) {
+            return Step::Audit;
+        }
+        if self.stale_values(view) != 0 {
+            return view.save(Event::Observed, |state| state.unmigrated = true);
+        }
+        let mut unused = view.expired();
+        unused.retain(|key| !self.in_use(key));
+        if unused.is_empty() {
+            return Step::Wait(Wait::Idle);
+        }
+        view.save(Event::Observed, |state| {
+            state.loaded.retain(|key| !unused.contains(key));
+            state.withdrawn = unused;
+        })
+    }
+
+    fn migrate(&mut self, view: &View<'_>) -> Step {
+        let Some((result, at)) = &self.migration else { return Step::Migrate };
+        if self.can_audit && self.audit.is_none() {
+            return Step::Audit;
+        }
+        let problem = match (result, self.stale_values(view)) {
+            (Err(message), _) => Problem::new("MigrationFailed", message),
+            (Ok(()), 0) => {
+                return view.save(Event::Migrated, |state| {
+                    state.unmigrated = false;
+                    state.rotated_at.get_or_insert(view.now);
+                });
+            }
+            (Ok(()), stale) => Problem::new(
+                "MigrationIncomplete",
+                format!("stored values that do not use the write key: {stale}; coffer audit lists them"),
+            ),
+        };
+        if !self.is_due_again(view, *at) {
+            return problem.into();
+        }
+        self.migration = None;
+        Step::Migrate
+    }
+
+    fn prune(&self, view: &View<'_>) -> Step {
+        let mut unused = if self.can_audit { view.expired() } else { Vec::new() };
+        unused.retain(|key| view.state.withdrawn.contains(key) && !self.in_use(key));
+        if unused.is_empty() {
+            return view.save(Event::Observed, |state| state.withdrawn.clear());
+        }
+        let settled = self.unchanged_since() + view.policy.prune_delay;
+        if view.monotonic < settled {
+            return Step::Wait(Wait::PruneDelay);
+        }
+        if self.audit.is_none_or(|(serial, at)| serial != view.state.serial || at < settled) {
+            return Step::Audit;
+        }
+        view.save(Event::Pruned(unused.clone()), |state| {
+            let plan = state.revise();
+            plan.keys.retain(|key| !unused.contains(key));
+            plan.remove = unused;
+        })
+    }
+
+    /// A Standby has none: its replicated values are the Active's to rewrite.
+    fn stale_values(&self, view: &View<'_>) -> u64 {
+        let (Role::Active, Some(write)) = (view.role, &view.state.plan.write) else { return 0 };
+        self.counts
+            .iter()
+            .flatten()
+            .filter(|(prefix, _)| **prefix != write.prefix)
+            .map(|(_, count)| count)
+            .sum()
+    }
+
+    /// The pause doubles for as long as the state does not change.
+    fn is_due_again(&self, view: &View<'_>, last: Duration) -> bool {
+        last + last.saturating_sub(self.unchanged_since()).min(LONGEST_RETRY).max(self.retry)
+            <= view.monotonic
+    }
+
+    fn unchanged_since(&self) -> Duration {
+        self.state_seen.map_or(Duration::ZERO, |(_, at)| at)
+    }
+}
+
+impl View<'_> {
+    /// The held keys that only stored values can keep in the file.
+    pub fn expired(&self) -> Vec<KeyId> {
+        let Some(write) = &self.state.plan.write else { return Vec::new() };
+        let mut held = self.held();
+        let revisions: BTreeSet<u64> = held.iter().filter_map(KeyId::revision).collect();
+        let oldest_kept = revisions.into_iter().rev().take(self.policy.keep).min().unwrap_or(0);
+        held.retain(|key| key.prefix != write.prefix && key.revision() < Some(oldest_kept));
+        if self.role == Role::Standby {
+            let expected = expected_keys(self);
+            // An adopted key cannot be derived again, so it stays until the Active is known to have removed it.
+            held.retain(|key| {
+                !expected.contains(key)
+                    && !self.peer_lists(key)
+                    && (self.peer.is_some() || key.revision().is_some())
+            });
+        }
+        held
+    }
+}

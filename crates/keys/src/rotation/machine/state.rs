@@ -1,0 +1,189 @@
+//! The machine's durable state and its outputs.
+
+use coffer_types::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::Node;
+use crate::rotation::layout::{KeyId, Plan, distinct};
+use crate::rotation::role::Role;
+use crate::sync::pair::PublishedKey;
+
+/// Everything that survives a restart of the manager.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct State {
+    /// Increases with each transition.
+    pub serial: u64,
+    /// The role that wrote this state.
+    pub role: Option<Role>,
+    /// The time at which this site stopped being a Standby.
+    pub failed_over_at: Option<Timestamp>,
+    /// The instructions for the nodes.
+    pub plan: Plan,
+    /// The revision of the last promoted key.
+    pub revision: u64,
+    /// The highest revision that was started or received.
+    pub highest: u64,
+    /// The [`super::Policy::lineage`] of the last rotation.
+    pub lineage: String,
+    /// The key that is to become the write key.
+    pub target: Option<Target>,
+    /// Whether stored objects still have to be rewritten with the write key.
+    pub unmigrated: bool,
+    /// The end of the last rotation.
+    pub rotated_at: Option<Timestamp>,
+    /// The keys that every server has loaded, except the withdrawn ones.
+    pub loaded: Vec<KeyId>,
+    /// The resources for which those keys are loaded.
+    pub loaded_resources: Vec<String>,
+    /// The keys that are removed if one more audit finds them unused.
+    pub withdrawn: Vec<KeyId>,
+    /// The newest derived key and the time of its publication, until the Standby confirms it.
+    pub unconfirmed: Option<(KeyId, Timestamp)>,
+    /// T_prep: the time from publishing a key to the Standby's confirmation, as last measured.
+    pub preparation_millis: Option<u64>,
+    /// The last request that was accepted or rejected.
+    pub request: String,
+    /// The reason for rejecting that request.
+    pub rejection: Option<String>,
+}
+
+impl State {
+    /// Every key that a node holds or is about to hold, the write key first.
+    pub fn published_keys(&self, nodes: &[Node]) -> Vec<PublishedKey> {
+        let held = nodes.iter().flat_map(|node| &node.rules).flat_map(|rule| &rule.keys);
+        let keys = distinct(self.plan.write.iter().chain(&self.plan.keys).chain(held));
+        let publish = |key: KeyId| PublishedKey {
+            loaded: self.loaded.contains(&key),
+            prefix: key.prefix,
+            check_value: key.check_value,
+        };
+        keys.into_iter().map(publish).collect()
+    }
+
+    /// Starts the next generation of the plan.
+    pub(super) fn revise(&mut self) -> &mut Plan {
+        self.plan.generation += 1;
+        self.plan.remove.clear();
+        self.withdrawn.clear();
+        &mut self.plan
+    }
+
+    pub(super) fn add_for_reading(&mut self, keys: &[KeyId], resources: &[String]) {
+        let plan = self.revise();
+        plan.keys = distinct(plan.keys.iter().chain(keys));
+        plan.keys.sort_by_key(|key| std::cmp::Reverse(key.revision()));
+        if resources.iter().any(|name| !plan.resources.contains(name)) {
+            plan.resources = distinct(plan.resources.iter().chain(resources));
+            // No server may encrypt a new resource before all can decrypt it.
+            plan.write = None;
+        }
+    }
+
+    pub(super) fn promote(&mut self, key: &KeyId) {
+        self.revise().write = Some(key.clone());
+        self.revision = key.revision().unwrap_or(0);
+        self.target = None;
+        self.unmigrated = true;
+        self.rotated_at = None;
+    }
+}
+
+/// A rotation or rollback before its promotion.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Target {
+    /// Saved before the key is generated, so that a crash cannot produce a second key.
+    pub revision: u64,
+    /// The key, once it is known.
+    pub key: Option<KeyId>,
+    /// The time at which the key entered the plan.
+    pub added_at: Option<Timestamp>,
+    /// Whether every server has loaded the key.
+    pub prepared: bool,
+    /// Whether the key needs no further approval.
+    pub approved: bool,
+}
+
+/// The next action.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Step {
+    /// Store this state, unless the stored state or a node's report has changed.
+    Save(Box<State>, Event),
+    /// Create the seed bundle of this revision or, with random keys, its key Secret.
+    Generate(u64),
+    /// Create the key Secret from its bundle.
+    Derive(KeyId),
+    /// Create the bundle again from the key Secret.
+    Republish(KeyId),
+    /// Delete the key Secret.
+    Delete(KeyId),
+    /// Rewrite objects, and call [`super::Machine::migrated`] after the last one.
+    Migrate,
+    /// Count stored values and call [`super::Machine::audited`].
+    Audit,
+    /// Nothing can be done now.
+    Wait(Wait),
+}
+
+/// The cause of a transition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Event {
+    /// An observation was recorded.
+    Observed,
+    /// The site has a new role.
+    RoleChanged(Role),
+    /// The rotation to a revision began, for this reason.
+    Started(u64, &'static str),
+    /// Keys entered the plan for reading.
+    Added(Vec<KeyId>),
+    /// Every server has loaded the key.
+    Prepared(KeyId),
+    /// The key was approved, in this way.
+    Approved(KeyId, &'static str),
+    /// The key became the write key.
+    Promoted(KeyId),
+    /// The objects were rewritten.
+    Migrated,
+    /// Keys left the plan.
+    Pruned(Vec<KeyId>),
+}
+
+/// The reason for doing nothing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Wait {
+    /// No work is due.
+    Idle,
+    /// Rotation is paused.
+    Paused,
+    /// A server has not loaded the plan.
+    Nodes,
+    /// The target is not approved.
+    Approval,
+    /// Writes under a withdrawn key may still be in flight.
+    PruneDelay,
+    /// A person must act.
+    Blocked(Problem),
+}
+
+/// A problem, as a condition reports it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Problem {
+    /// A CamelCase identifier.
+    pub reason: &'static str,
+    /// The details, and what to do.
+    pub message: String,
+}
+
+impl Problem {
+    /// Builds a problem.
+    pub fn new(reason: &'static str, message: impl Into<String>) -> Self {
+        Self { reason, message: message.into() }
+    }
+}
+
+impl From<Problem> for Step {
+    fn from(problem: Problem) -> Self {
+        Self::Wait(Wait::Blocked(problem))
+    }
+}

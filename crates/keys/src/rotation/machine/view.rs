@@ -1,0 +1,164 @@
+//! The machine's inputs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coffer_types::time::Timestamp;
+
+use super::{Approval, Event, Problem, State, Step};
+use crate::rotation::layout::{KeyId, Rule, covers, distinct, managed};
+use crate::rotation::role::Role;
+use crate::sync::pair::Keyring;
+
+/// The number of stored values of the managed resources, by [`KeyId::prefix`].
+pub type Counts = BTreeMap<String, u64>;
+
+/// The origin of new write keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Strategy {
+    /// Random bytes.
+    Random,
+    /// Derivation from the root and a seed bundle.
+    Deterministic(Approval),
+    /// None: objects are stored in plaintext.
+    Plaintext,
+}
+
+/// The validated settings.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Policy {
+    /// The origin of keys.
+    pub strategy: Strategy,
+    /// Identifies the strategy, group and dimension. A change starts a rotation.
+    pub lineage: String,
+    /// The resources to encrypt.
+    pub resources: Vec<String>,
+    /// The time from the end of one rotation to the start of the next.
+    pub interval: Duration,
+    /// The number of newest keys that stay even when unused.
+    pub keep: usize,
+    /// The longest time that a write can be in flight.
+    pub prune_delay: Duration,
+    /// Whether a local key may replace a KMS plugin as the writer.
+    pub replace_kms: bool,
+    /// Whether rotation is paused.
+    pub paused: bool,
+}
+
+/// One API server, as its agent last reported it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Node {
+    /// The node's name.
+    pub name: String,
+    /// The plan generation of its file, if the server has provably loaded that file.
+    pub loaded: Option<u64>,
+    /// The content of its file.
+    pub rules: Vec<Rule>,
+}
+
+/// A seed bundle of this site's group and dimension.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Bundle {
+    /// Its revision.
+    pub revision: u64,
+    /// The key that it yields with this site's root.
+    pub key: Result<KeyId, Problem>,
+    /// Whether a person has approved it.
+    pub approved: bool,
+}
+
+/// A user's request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Request {
+    /// Rotate, or join the rotation that is being prepared.
+    Rotate,
+    /// Rotate to a new key without waiting for approval or for an unfinished migration.
+    Emergency,
+    /// Make this revision the write key again.
+    Rollback(u64),
+}
+
+/// One observation of the cluster.
+#[derive(Debug, Clone, Copy)]
+pub struct View<'a> {
+    /// The confirmed role. The machine does not run while the role is unknown.
+    pub role: Role,
+    /// The settings.
+    pub policy: &'a Policy,
+    /// The stored state.
+    pub state: &'a State,
+    /// Every API server, including those without a report.
+    pub nodes: &'a [Node],
+    /// The keys that have a Secret.
+    pub secrets: &'a [KeyId],
+    /// The derived keys among them whose bundle is gone.
+    pub orphans: &'a [KeyId],
+    /// The bundles, in ascending order of revision.
+    pub bundles: &'a [Bundle],
+    /// The highest revision in the nodes' history files and in bundles of any group.
+    pub highest_seen: u64,
+    /// The other site's keys, if they are known.
+    pub peer: Option<&'a Keyring>,
+    /// Whether a replicator is writing to this site.
+    pub replicating: bool,
+    /// The latest request, with its ID.
+    pub request: Option<(&'a str, Request)>,
+    /// The wall time.
+    pub now: Timestamp,
+    /// The monotonic time.
+    pub monotonic: Duration,
+}
+
+impl View<'_> {
+    /// Whether every server has loaded the current plan.
+    pub fn converged(&self) -> bool {
+        !self.nodes.is_empty()
+            && self.nodes.iter().all(|node| node.loaded == Some(self.state.plan.generation))
+    }
+
+    /// The resources that select the managed rules.
+    pub fn scope(&self) -> &[String] {
+        if self.state.plan.generation == 0 { &self.policy.resources } else { &self.state.plan.resources }
+    }
+
+    pub(crate) fn managed_rules(&self) -> impl Iterator<Item = &Rule> {
+        self.nodes.iter().flat_map(|node| managed(&node.rules, self.scope()))
+    }
+
+    /// The keys in any node's managed rules.
+    pub fn held(&self) -> Vec<KeyId> {
+        distinct(self.managed_rules().flat_map(|rule| &rule.keys))
+    }
+
+    /// The keys that bundles yield, newest first.
+    pub(super) fn derivable(&self) -> impl Iterator<Item = &KeyId> {
+        self.bundles.iter().rev().filter_map(|bundle| bundle.key.as_ref().ok())
+    }
+
+    pub(super) fn peer_lists(&self, key: &KeyId) -> bool {
+        let mut listed = self.peer.iter().flat_map(|peer| &peer.keys);
+        listed.any(|other| other.prefix == key.prefix && other.check_value == key.check_value)
+    }
+
+    /// Whether the other site manages every resource that this one does.
+    pub(super) fn is_covered_by(&self, peer: &Keyring) -> bool {
+        let mut own = self.scope().iter().chain(&self.state.loaded_resources);
+        own.all(|name| peer.resources.iter().any(|pattern| covers(pattern, name)))
+    }
+
+    pub(super) fn lacks_resources(&self, wanted: &[String]) -> bool {
+        wanted.iter().any(|name| !self.state.plan.resources.contains(name))
+    }
+
+    /// The wall time since `then`; zero if the clock has jumped back past it.
+    pub(super) fn since(&self, then: Timestamp) -> Duration {
+        self.now.duration_since(then).try_into().unwrap_or_default()
+    }
+
+    pub(super) fn save(&self, event: Event, change: impl FnOnce(&mut State)) -> Step {
+        let mut next = Box::new(self.state.clone());
+        next.serial += 1;
+        change(&mut next);
+        Step::Save(next, event)
+    }
+}

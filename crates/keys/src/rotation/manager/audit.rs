@@ -1,0 +1,92 @@
+//! Counts the stored values of the managed resources by key. It decrypts nothing.
+
+use std::collections::BTreeMap;
+
+use coffer_crypto::ENCRYPTED_PREFIX;
+use coffer_runtime::api::Api;
+use coffer_store::key::clean_prefix;
+use coffer_store::kv::{Kv, RangeRequest};
+use coffer_store::stored_resource::stored_resource;
+
+use crate::migrate::{Client, Objects as _};
+use crate::pages::Pages;
+use crate::rotation::Error;
+use crate::rotation::kinds::{CONFIG_NAME, CONFIGS, Config, GROUP, text};
+use crate::rotation::layout::{manages, prefix_of};
+use crate::rotation::machine::{Counts, View};
+
+pub(super) async fn count(
+    api: &Api,
+    kv: &dyn Kv,
+    prefix: &str,
+    config: &Config,
+    view: &View<'_>,
+) -> Result<Counts, Error> {
+    let root = clean_prefix(prefix).map_err(Error::rejected)?;
+    verify_cluster(kv, &root, config).await?;
+    let (held, mut counts, mut in_scope) = (view.held(), Counts::new(), BTreeMap::new());
+    for range in ranges(&root, view) {
+        let mut pages = Pages::new(&range, false);
+        while let Some((items, _)) = pages.next(kv).await.map_err(Error::rejected)? {
+            for item in items {
+                let key = String::from_utf8_lossy(&item.key);
+                let Some((resource, _)) = stored_resource(&root, &key).filter(|(of, _)| of.has_api()) else {
+                    continue;
+                };
+                let managed = in_scope.entry(resource.to_string()).or_insert_with_key(|name| {
+                    view.nodes.iter().any(|node| manages(&node.rules, view.scope(), name))
+                });
+                if *managed {
+                    *counts.entry(prefix_of(&item.value, &held)).or_default() += 1;
+                }
+            }
+        }
+    }
+    let mut unseen = view.state.loaded_resources.clone();
+    unseen.retain(|name| !name.starts_with('*') && !in_scope.contains_key(name));
+    verify_empty(api, &unseen).await.map(|()| counts)
+}
+
+/// A resource without stored values may live in another etcd.
+async fn verify_empty(api: &Api, names: &[String]) -> Result<(), Error> {
+    let (client, _unserved) = Client::new(api.client().clone(), names).await?;
+    for name in client.resources().iter().filter(|name| names.contains(name)) {
+        if !client.page(name, 1, "").await.map_err(Error::rejected)?.objects.is_empty() {
+            return Err(Error::Rejected(format!(
+                "the API server has {name} that the etcd of --etcd-servers does not contain"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The usual resources have known paths. Any other one needs a scan of the whole store.
+fn ranges(root: &str, view: &View<'_>) -> Vec<String> {
+    const USUAL: [&str; 2] = ["secrets", "configmaps"];
+    let mut names = view.nodes.iter().flat_map(|node| &node.rules).flat_map(|rule| &rule.resources);
+    match names.all(|name| USUAL.contains(&name.as_str())) {
+        true => USUAL.map(|name| format!("{root}{name}/")).to_vec(),
+        false => vec![root.to_owned()],
+    }
+}
+
+/// A wrong address or prefix would make every key look unused.
+async fn verify_cluster(kv: &dyn Kv, root: &str, config: &Config) -> Result<(), Error> {
+    let key = format!("{root}{GROUP}/{}/{CONFIG_NAME}", CONFIGS.plural);
+    let version = text(&config.object, "/metadata/resourceVersion").parse().unwrap_or(0);
+    let mut request = RangeRequest { start: key.clone().into(), ..RangeRequest::default() };
+    let mut found = kv.range(request.clone()).await.map_err(Error::rejected)?.items.pop();
+    if found.as_ref().is_some_and(|item| version < item.mod_revision) {
+        request.revision = version;
+        found = kv.range(request).await.map_err(Error::rejected)?.items.pop();
+    }
+    let same = found.is_some_and(|item| {
+        let has_uid = || String::from_utf8_lossy(&item.value).contains(config.uid());
+        item.mod_revision == version && (item.value.starts_with(ENCRYPTED_PREFIX) || has_uid())
+    });
+    same.then_some(()).ok_or_else(|| {
+        Error::Rejected(format!(
+            "etcd does not contain this cluster's {key}; check --etcd-servers and --etcd-prefix"
+        ))
+    })
+}

@@ -1,0 +1,204 @@
+//! The conditions of the EtcdEncryptionConfig.
+
+use coffer_crypto::derive::Algorithm;
+use coffer_types::time::Timestamp;
+
+use super::observe::Observed;
+use crate::rotation::layout::{KeyId, names};
+use crate::rotation::machine::{Approval, Machine, Problem, Step, Strategy, View, Wait};
+use crate::rotation::report::Phase;
+use crate::rotation::role::Role;
+use crate::rotation::spec::format_millis;
+use crate::rotation::status::{Condition, DeployState, STALE_AFTER, Status, is_recent};
+use crate::sync::pair;
+
+/// The manager's own knowledge.
+pub(super) struct Inputs<'a> {
+    pub(super) machine: &'a Machine,
+    pub(super) step: &'a Step,
+    pub(super) can_audit: bool,
+}
+
+/// The status, reason and message of a condition that is not `True`.
+struct Finding(&'static str, String, String);
+
+fn failed(reason: &str, message: impl Into<String>) -> Finding {
+    Finding("False", reason.to_owned(), message.into())
+}
+
+fn unknown(reason: &str, message: impl Into<String>) -> Finding {
+    Finding("Unknown", reason.to_owned(), message.into())
+}
+
+impl From<Problem> for Finding {
+    fn from(problem: Problem) -> Self {
+        failed(problem.reason, problem.message)
+    }
+}
+
+pub(super) fn all(
+    observed: &Observed,
+    view: &View<'_>,
+    status: &Status,
+    inputs: &Inputs<'_>,
+) -> Vec<Condition> {
+    let blocked = match inputs.step {
+        Step::Wait(Wait::Blocked(problem)) => Some(problem.clone().into()),
+        _ => None,
+    };
+    let mut findings = vec![
+        ("Reconciled", blocked),
+        ("Deployed", deployed(observed)),
+        ("Audited", audited(view, status, inputs)),
+        ("KeysIntact", intact(observed, view)),
+    ];
+    if observed.derivation.root.is_some() {
+        let newest = || observed.derivation.bundles.last()?.key.as_ref().err().cloned();
+        findings.push(("Derived", root_problem(observed).or_else(newest).map(Finding::from)));
+        findings.push(("ApprovalDelaySufficient", delay(observed, view)));
+    }
+    let paired = paired(observed, view, status);
+    if paired.is_some() || view.peer.is_some() {
+        findings.push(("Paired", paired));
+    }
+    findings.into_iter().map(|(kind, finding)| condition(kind, finding, status, view.now)).collect()
+}
+
+pub(super) fn invalid_spec(before: &Status, message: &str, now: Timestamp) -> Vec<Condition> {
+    vec![condition("Reconciled", Some(failed("SpecInvalid", message)), before, now)]
+}
+
+fn condition(kind: &str, finding: Option<Finding>, before: &Status, now: Timestamp) -> Condition {
+    let Finding(status, reason, message) =
+        finding.unwrap_or_else(|| Finding("True", "AsExpected".into(), String::new()));
+    let unchanged = before.conditions.iter().find(|old| old.kind == kind && old.status == status);
+    let last_transition_time = unchanged.map_or(now, |old| old.last_transition_time);
+    Condition { kind: kind.to_owned(), status: status.to_owned(), reason, message, last_transition_time }
+}
+
+/// The reason for which no bundle may be generated. That includes a root that has been replaced.
+pub(super) fn root_problem(observed: &Observed) -> Option<Problem> {
+    if let Err(problem) = observed.derivation.root.as_ref()? {
+        return Some(problem.clone());
+    }
+    if let Err(error) = observed.config.spec.deterministic.derivation_algorithm.parse::<Algorithm>() {
+        return Some(Problem::new("AlgorithmUnsupported", format!("spec.deterministic: {error}")));
+    }
+    observed
+        .derivation
+        .bundles
+        .last()?
+        .key
+        .as_ref()
+        .err()
+        .filter(|problem| problem.reason == "KeyCheckMismatch")
+        .cloned()
+}
+
+fn deployed(observed: &Observed) -> Option<Finding> {
+    let members = &observed.members;
+    let broken = members.reports.iter().find(|(_, report)| {
+        report.loaded_generation.is_none()
+            && matches!(report.state, DeployState::UpdateFailed | DeployState::RestartFailed)
+    });
+    if let Some((name, report)) = broken {
+        return Some(failed(&format!("{:?}", report.state), format!("{name}: {}", report.message)));
+    }
+    let silent = members
+        .reports
+        .iter()
+        .filter(|(_, report)| !is_recent(report.observed_at, observed.now, STALE_AFTER));
+    let absent: Vec<&str> =
+        silent.map(|(name, _)| name).chain(&members.missing).map(String::as_str).collect();
+    match absent.as_slice() {
+        [] => members.reports.is_empty().then(|| unknown("AgentMissing", "no agent has reported")),
+        absent => Some(unknown("AgentMissing", format!("no agent reports for {}", absent.join(", ")))),
+    }
+}
+
+fn audited(view: &View<'_>, status: &Status, inputs: &Inputs<'_>) -> Option<Finding> {
+    let Some(counts) = inputs.machine.counts() else {
+        return Some(match inputs.can_audit {
+            true => unknown("AuditPending", "the stored values have not been counted yet"),
+            false => unknown(
+                "NoStore",
+                "without --etcd-servers, the manager verifies no migration and prunes no key",
+            ),
+        });
+    };
+    let listed = |prefix: &String| status.keyring.keys.iter().any(|key| key.prefix == *prefix);
+    if let Some(prefix) = counts.keys().find(|prefix| !listed(prefix)) {
+        let key = KeyId { prefix: prefix.clone(), ..KeyId::default() };
+        let reason = if view.role == Role::Standby && key.revision().is_some() {
+            "BundleMissing"
+        } else {
+            "KeyMissing"
+        };
+        return Some(failed(reason, format!("stored values use {key}, which no node has")));
+    }
+    let mut kept = view.expired();
+    kept.retain(|key| counts.contains_key(&key.prefix) && key.revision().is_some());
+    (status.phase == Phase::Blocked && !kept.is_empty()).then(|| {
+        failed("RetentionExceeded", format!("kept because stored values use them: {}", names(&kept)))
+    })
+}
+
+fn intact(observed: &Observed, view: &View<'_>) -> Option<Finding> {
+    let keys = &view.state.plan.keys;
+    if let Some(key) = keys.iter().find(|key| key.revision().is_some() && observed.key(key).is_none()) {
+        return Some(failed(
+            "KeyMissing",
+            format!("the Secret of {key} is missing; only the nodes' files have the key"),
+        ));
+    }
+    // The conflict is over once a later key writes and the objects are migrated.
+    let current = |key: &&KeyId| view.state.unmigrated || Some(view.state.revision) <= key.revision();
+    let shared = |key: &&KeyId| keys.iter().any(|other| other.prefix == key.prefix && other != *key);
+    let key = keys.iter().filter(current).find(shared)?;
+    let message =
+        format!("two seeds exist for {key}, and both keys are kept for reading; rotate on the Active");
+    Some(failed("SeedBundleConflict", message))
+}
+
+fn delay(observed: &Observed, view: &View<'_>) -> Option<Finding> {
+    let (Role::Active, Strategy::Deterministic(Approval::Timed(delay))) = (view.role, view.policy.strategy)
+    else {
+        return None;
+    };
+    let measured = view.state.preparation_millis.filter(|millis| delay.as_millis() < u128::from(*millis))?;
+    let message = format!(
+        "approvalDelay is {}, but the Standby took {} to load the last key; raise it, or use ready-approval",
+        observed.config.spec.deterministic.approval_delay,
+        format_millis(measured)
+    );
+    Some(failed("ApprovalDelayTooShort", message))
+}
+
+fn paired(observed: &Observed, view: &View<'_>, status: &Status) -> Option<Finding> {
+    let mismatch = view.peer.and_then(|peer| match view.role {
+        Role::Active => pair::mismatch(&status.keyring, peer),
+        Role::Standby => pair::mismatch(peer, &status.keyring),
+    });
+    // Every rotation has a period in which the Standby is still loading the key.
+    let reported =
+        observed.peer.problem.clone().filter(|problem| problem.reason != pair::Reason::KeyNotLoaded);
+    if let Some(problem) = mismatch.or(reported) {
+        return Some(failed(&format!("{:?}", problem.reason), problem.message));
+    }
+    if view.role == Role::Standby {
+        let Some(settings) = observed.config.spec.derivation() else {
+            return Some(failed("StrategyMismatch", "a Standby needs spec.keyStrategy: deterministic"));
+        };
+        let foreign = observed.derivation.newest.as_ref().filter(|seed| !seed.belongs_to(settings))?;
+        let message =
+            format!("the newest seed bundle, of group {:?}, has another group or dimension", foreign.group);
+        return Some(failed("GroupMismatch", message));
+    }
+    let Some(standby) = view.peer else {
+        let expected =
+            observed.peer.silent || view.policy.strategy == Strategy::Deterministic(Approval::Ready);
+        return expected.then(|| unknown("StandbyNotReady", "no Standby has reported in the last 5 minutes"));
+    };
+    let write = view.state.plan.write.as_ref().filter(|key| !standby.holds(&key.prefix, &key.check_value))?;
+    Some(failed("StandbyNotReady", format!("the Standby has not loaded the write key {write}")))
+}

@@ -1,0 +1,104 @@
+//! Migrates one page at a time, so that the role, a pause and requests are checked between pages.
+
+use std::io;
+
+use async_trait::async_trait;
+
+use super::Manager;
+use super::observe::Observed;
+use crate::migrate::{self, CallError, Client, Listed, Objects, Options, Page, Progress, Rewritten, Stopped};
+use crate::rotation::Error;
+use crate::rotation::role::Role;
+use crate::rotation::status::Migration;
+
+/// The number of failed objects that the status names.
+const NAMED_FAILURES: usize = 20;
+/// A page takes at most this many seconds at the configured rate.
+const PAGE_SECONDS: u32 = 5;
+/// A Standby migrates these if the replicator does not list its local namespaces.
+const ALWAYS_LOCAL: [&str; 2] = ["kube-system", "kube-public"];
+/// Each site publishes its own in every namespace.
+const ROOT_CA: &str = "kube-root-ca.crt";
+
+/// Rewrites the next page. The result has no checkpoint after the last one.
+pub(super) async fn advance(
+    manager: &Manager,
+    observed: &Observed,
+    last: Option<&Migration>,
+) -> Result<Migration, Error> {
+    let state = &observed.config.status.rotation;
+    let (client, _unserved) = Client::new(manager.api.client().clone(), &state.loaded_resources).await?;
+    let (run, resources) = (format!("{:?}/{}", observed.role, state.plan.generation), client.resources());
+    let resumed = last.and_then(|last| Some((last.checkpoint.clone()?, last.failed)));
+    let (mut progress, failed_before) = resumed
+        .filter(|(progress, _)| progress.belongs_to(&run, &resources, false))
+        .unwrap_or_else(|| (Progress::new(&run, &resources, false), 0));
+    let unnamed = failed_before.saturating_sub(progress.failed());
+    let options = Options { rate: observed.config.spec.rate(), clock: manager.clock.clone() };
+    let objects = Local { client, observed };
+    let mut stop_after_page = |_: &Progress| Err(io::ErrorKind::Interrupted.into());
+    match migrate::run(&objects, &mut progress, &options, &mut stop_after_page).await {
+        Ok(()) | Err(Stopped::Keep(_)) => {}
+        Err(error) => return Err(Error::rejected(error)),
+    }
+    let failed = unnamed + progress.failed();
+    tracing::debug!(done = progress.done(), failed, "key rotation: rewrote a page");
+    let message = summarize_failures(&mut progress, failed);
+    Ok(Migration {
+        revision: state.revision,
+        resources: state.loaded_resources.clone(),
+        state: "Processing".to_owned(),
+        message,
+        complete_timestamp: None,
+        done: progress.done(),
+        total: progress.done() + progress.remaining(),
+        failed,
+        checkpoint: Some(progress).filter(|progress| progress.resources.iter().any(|of| !of.finished)),
+    })
+}
+
+/// Keeps a few names and no reason, because a webhook's message can quote the object.
+fn summarize_failures(progress: &mut Progress, failed: usize) -> String {
+    let mut names = Vec::new();
+    for of in &mut progress.resources {
+        of.failed.truncate(NAMED_FAILURES - names.len());
+        for object in &mut of.failed {
+            object.reason.clear();
+            names.push(format!("{}/{}", of.resource, object.name));
+        }
+    }
+    match failed {
+        0 => String::new(),
+        _ => format!(
+            "cannot rewrite {} ({failed} in all); coffer keys migrate --dry-run shows why",
+            names.join(", ")
+        ),
+    }
+}
+
+/// The objects that this site owns: on a Standby, those that are not replicated.
+struct Local<'a> {
+    client: Client,
+    observed: &'a Observed,
+}
+
+#[async_trait]
+impl Objects for Local<'_> {
+    async fn page(&self, resource: &str, limit: u32, token: &str) -> Result<Page, CallError> {
+        let limit = limit.min(self.observed.config.spec.rate().get().saturating_mul(PAGE_SECONDS));
+        let mut page = self.client.page(resource, limit, token).await?;
+        if self.observed.role == Role::Standby {
+            let local = &self.observed.peer.local_namespaces;
+            page.objects.retain(|Listed { key, .. }| {
+                local.contains(&key.namespace)
+                    || (local.is_empty() && ALWAYS_LOCAL.contains(&key.namespace.as_str()))
+                    || (resource == "configmaps" && key.name == ROOT_CA)
+            });
+        }
+        Ok(page)
+    }
+
+    async fn rewrite(&self, resource: &str, object: &Listed, dry_run: bool) -> Result<Rewritten, CallError> {
+        self.client.rewrite(resource, object, dry_run).await
+    }
+}

@@ -1,0 +1,135 @@
+//! The manager: it observes the cluster, asks the state machine, and performs one step at a time.
+
+mod audit;
+mod bundle_states;
+mod conditions;
+mod migration;
+mod nodes;
+mod observe;
+mod reconcile;
+mod summary;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_runtime::api::{Api, ObjectKey};
+use coffer_runtime::health::Health;
+use coffer_runtime::lease::{DEFAULT_TIMES, Election, ElectionConfig};
+use coffer_runtime::metrics::Registry;
+use coffer_store::kv::Kv;
+use coffer_types::random::Random;
+use coffer_types::time::Clock;
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use super::Error;
+use super::kinds::NAMESPACE;
+use super::role::{self, Monitor, Role};
+use reconcile::Leader;
+
+const LEASE: &str = "etcd-encryption-manager";
+
+/// A manager's settings.
+pub struct Manager {
+    /// The cluster.
+    pub api: Api,
+    /// The cluster's etcd and its key prefix, for audits. Without it, no key is pruned.
+    pub store: Option<(Arc<dyn Kv>, String)>,
+    /// This replica's name in the election. `None` for the only process of an embedded store.
+    pub identity: Option<String>,
+    /// The longest time between two observations.
+    pub poll_interval: Duration,
+    /// The time for which another role must last before [`Manager::run`] returns.
+    pub role_flip_delay: Duration,
+    /// The clock.
+    pub clock: Arc<dyn Clock>,
+    /// The source of seeds and keys.
+    pub random: Arc<dyn Random>,
+    /// Receives the metrics.
+    pub metrics: Arc<Registry>,
+}
+
+impl Manager {
+    /// Runs until `stop`, or until the role has changed. Returns the old and the new role in that case.
+    pub async fn run(&self, health: &Health, stop: &CancellationToken) -> Option<(Role, Role)> {
+        let known = Readiness::new(health, "role");
+        let working = Readiness::new(health, "reconcile");
+        working.record(None);
+        let role = stop.run_until_cancelled(self.poll_role(&known, &mut |seen| seen)).await?;
+        tracing::info!(?role, "the key manager has started");
+        let resign = stop.child_token();
+        // Every replica watches the marker, so that none can later lead with an outdated role.
+        let watch = async {
+            let mut monitor = Monitor::new(role, self.role_flip_delay);
+            let mut flipped = |seen| monitor.observe(seen, self.clock.monotonic());
+            let new = stop.run_until_cancelled(self.poll_role(&known, &mut flipped)).await;
+            resign.cancel();
+            new
+        };
+        let (new, ()) = tokio::join!(watch, self.campaign(role, &working, &resign));
+        Some((role, new?))
+    }
+
+    async fn poll_role(
+        &self,
+        known: &Readiness,
+        accept: &mut (dyn FnMut(Option<Role>) -> Option<Role> + Send),
+    ) -> Role {
+        loop {
+            let seen = role::read(&self.api)
+                .await
+                .map_err(|error| Error::Rejected(format!("the role is unknown: {error}")));
+            known.record(seen.as_ref().err());
+            if let Some(role) = accept(seen.ok().map(|(role, _)| role)) {
+                return role;
+            }
+            self.clock.sleep(self.poll_interval).await;
+        }
+    }
+
+    async fn campaign(&self, role: Role, working: &Readiness, resign: &CancellationToken) {
+        let lead = |stop: CancellationToken| async move {
+            stop.run_until_cancelled(Box::pin(Leader::new(self, role).run(working))).await;
+            summary::export(&self.metrics, None);
+            working.record(None);
+        };
+        let Some(identity) = &self.identity else { return lead(resign.clone()).await };
+        let (lease_duration, renew_deadline, retry_period) = DEFAULT_TIMES;
+        let lease = ObjectKey::new(NAMESPACE, LEASE);
+        let config = ElectionConfig {
+            lease,
+            identity: identity.clone(),
+            lease_duration,
+            renew_deadline,
+            retry_period,
+        };
+        while !resign.is_cancelled() {
+            Election::new(config.clone(), self.api.clone(), self.clock.clone())
+                .run(resign.clone(), lead)
+                .await;
+        }
+    }
+}
+
+/// A readiness check that reflects the last attempt of a loop, and logs each new error once.
+pub(super) struct Readiness(Arc<Mutex<Option<String>>>);
+
+impl Readiness {
+    pub(super) fn new(health: &Health, name: &str) -> Self {
+        let failure = Arc::new(Mutex::new(Some(String::new())));
+        let shared = failure.clone();
+        health.add(name, move || shared.lock().is_none());
+        Self(failure)
+    }
+
+    pub(super) fn record(&self, error: Option<&Error>) {
+        let error = error
+            .filter(|error| **error != Error::NotConfigured && !error.is_conflict())
+            .map(Error::to_string);
+        let mut last = self.0.lock();
+        if let Some(message) = error.as_ref().filter(|_| *last != error) {
+            tracing::warn!("key rotation: {message}");
+        }
+        *last = error;
+    }
+}

@@ -1,0 +1,204 @@
+//! Reads everything on which a decision depends.
+
+use std::time::Duration;
+
+use coffer_runtime::api::{Api, ApiError, CONFIG_MAPS, LEASES, ObjectKey};
+use coffer_types::SecretBytes;
+use coffer_types::time::{Clock, Timestamp};
+use serde_json::Value as Json;
+
+use super::nodes::Members;
+use crate::rotation::kinds::{BUNDLES, Config, NAMESPACE, STATES, list, text};
+use crate::rotation::layout::KeyId;
+use crate::rotation::machine::{Bundle, Node, Policy, Problem, View};
+use crate::rotation::material::{KeySecret, Seed, derive_bundle, read_root};
+use crate::rotation::role::Role;
+use crate::rotation::spec::Deterministic;
+use crate::rotation::status::{STALE_AFTER, is_recent};
+use crate::sync::pair::{self, Keyring, MarkerStatus, StandbyReport};
+
+/// One observation of the cluster.
+pub(super) struct Observed {
+    pub(super) role: Role,
+    pub(super) config: Config,
+    pub(super) policy: Policy,
+    pub(super) members: Members,
+    pub(super) secrets: Vec<KeySecret>,
+    pub(super) derivation: Derivation,
+    pub(super) peer: Peer,
+    pub(super) now: Timestamp,
+    monotonic: Duration,
+    nodes: Vec<Node>,
+    secret_ids: Vec<KeyId>,
+    bundles: Vec<Bundle>,
+}
+
+/// The inputs of derived keys. It is empty with random keys.
+#[derive(Default)]
+pub(super) struct Derivation {
+    pub(super) root: Option<Result<SecretBytes, Problem>>,
+    /// In ascending order of revision.
+    pub(super) bundles: Vec<OwnBundle>,
+    /// The bundle with the highest revision, of any group.
+    pub(super) newest: Option<Seed>,
+    orphans: Vec<KeyId>,
+}
+
+/// A bundle of this site's group and dimension.
+pub(super) struct OwnBundle {
+    pub(super) name: String,
+    pub(super) revision: u64,
+    pub(super) key: Result<KeySecret, Problem>,
+    /// Its EtcdKeySeedBundleState, or null.
+    pub(super) state: Json,
+}
+
+/// The replicator's account of the other site.
+#[derive(Default)]
+pub(super) struct Peer {
+    pub(super) keyring: Option<Keyring>,
+    pub(super) problem: Option<pair::Problem>,
+    pub(super) local_namespaces: Vec<String>,
+    /// Whether the Standby's report exists but is old or unreadable.
+    pub(super) silent: bool,
+    replicating: bool,
+}
+
+impl Observed {
+    pub(super) async fn read(
+        api: &Api,
+        clock: &dyn Clock,
+        (config, policy): (Config, Policy),
+        (role, marker): (Role, Json),
+    ) -> Result<Self, ApiError> {
+        let now = clock.now();
+        let members = Members::read(api, &config, now).await?;
+        let secrets = KeySecret::list(api).await?;
+        let derivation = match config.spec.derivation() {
+            Some(settings) => Derivation::read(api, settings, &secrets).await?,
+            None => Derivation::default(),
+        };
+        let peer = match role {
+            Role::Active => Peer::standby(api, now).await?,
+            Role::Standby => Peer::active(&marker),
+        };
+        let bundles = derivation.bundles.iter().map(|bundle| Bundle {
+            revision: bundle.revision,
+            key: bundle.key.as_ref().map(|key| key.id.clone()).map_err(Problem::clone),
+            approved: bundle.state["spec"]["approved"] == true,
+        });
+        let (bundles, nodes) = (bundles.collect(), members.nodes());
+        let (secret_ids, monotonic) = (secrets.iter().map(|key| key.id.clone()).collect(), clock.monotonic());
+        Ok(Self {
+            role,
+            config,
+            policy,
+            members,
+            secrets,
+            derivation,
+            peer,
+            now,
+            monotonic,
+            nodes,
+            secret_ids,
+            bundles,
+        })
+    }
+
+    pub(super) fn view(&self) -> View<'_> {
+        let in_histories = self.members.reports.iter().map(|(_, report)| report.highest_revision);
+        View {
+            role: self.role,
+            policy: &self.policy,
+            state: &self.config.status.rotation,
+            nodes: &self.nodes,
+            secrets: &self.secret_ids,
+            orphans: &self.derivation.orphans,
+            bundles: &self.bundles,
+            highest_seen: in_histories
+                .chain(self.derivation.newest.iter().map(|seed| seed.revision))
+                .max()
+                .unwrap_or(0),
+            peer: self.peer.keyring.as_ref(),
+            replicating: self.peer.replicating,
+            request: self.config.request(),
+            now: self.now,
+            monotonic: self.monotonic,
+        }
+    }
+
+    /// A key from its Secret or its bundle.
+    pub(super) fn key(&self, id: &KeyId) -> Option<&KeySecret> {
+        let derived = self.derivation.bundles.iter().filter_map(|bundle| bundle.key.as_ref().ok());
+        self.secrets.iter().chain(derived).find(|key| key.id == *id)
+    }
+}
+
+impl Derivation {
+    async fn read(api: &Api, settings: &Deterministic, secrets: &[KeySecret]) -> Result<Self, ApiError> {
+        let root = read_root(api, settings.root_secret()).await?;
+        let (objects, states) = (list(api, &BUNDLES, "").await?, list(api, &STATES, "").await?);
+        let mut all: Vec<(Seed, &Json)> = objects.iter().map(|object| (Seed::of(object), object)).collect();
+        all.sort_by_key(|(seed, _)| seed.revision);
+        let bundles = all.iter().filter(|(seed, _)| seed.belongs_to(settings)).map(|(seed, object)| {
+            let name = text(object, "/metadata/name");
+            OwnBundle {
+                name: name.to_owned(),
+                revision: seed.revision,
+                key: root.as_ref().map_err(Problem::clone).and_then(|root| derive_bundle(object, root)),
+                state: states
+                    .iter()
+                    .find(|state| state["metadata"]["name"] == name)
+                    .cloned()
+                    .unwrap_or_default(),
+            }
+        });
+        let is_gone = |seed: &Seed| seed.belongs_to(settings) && all.iter().all(|(other, _)| other != seed);
+        let orphans = secrets.iter().filter(|key| key.seed.as_ref().is_some_and(is_gone));
+        Ok(Self {
+            bundles: bundles.collect(),
+            orphans: orphans.map(|key| key.id.clone()).collect(),
+            newest: all.last().map(|(seed, _)| seed.clone()),
+            root: Some(root),
+        })
+    }
+}
+
+impl Peer {
+    fn active(marker: &Json) -> Self {
+        let status: MarkerStatus = serde_json::from_str(payload(marker)).unwrap_or_default();
+        // An Active that lists no key has not adopted its file yet.
+        let keyring = status.source.filter(|source| !source.keys.is_empty());
+        Self {
+            keyring,
+            problem: status.problem,
+            local_namespaces: status.local_namespaces,
+            ..Self::default()
+        }
+    }
+
+    async fn standby(api: &Api, now: Timestamp) -> Result<Self, ApiError> {
+        let lease: Json =
+            api.get(&LEASES, &ObjectKey::new(NAMESPACE, pair::LEASE)).await?.unwrap_or_default();
+        let duration = Duration::from_secs(lease["spec"]["leaseDurationSeconds"].as_u64().unwrap_or(0));
+        let replicating = !text(&lease, "/spec/holderIdentity").is_empty()
+            && is_recent(text(&lease, "/spec/renewTime").parse().ok(), now, duration);
+        let object: Option<Json> =
+            api.get(&CONFIG_MAPS, &ObjectKey::new(pair::NAMESPACE, pair::REPORT)).await?;
+        let report =
+            object.as_ref().and_then(|object| serde_json::from_str::<StandbyReport>(payload(object)).ok());
+        Ok(match report.filter(|report| is_recent(report.observed_at.parse().ok(), now, STALE_AFTER)) {
+            Some(report) => Self {
+                keyring: Some(report.keyring),
+                problem: report.problem,
+                replicating,
+                ..Self::default()
+            },
+            None => Self { silent: object.is_some(), replicating, ..Self::default() },
+        })
+    }
+}
+
+fn payload(config_map: &Json) -> &str {
+    config_map["data"][pair::DATA_KEY].as_str().unwrap_or_default()
+}

@@ -1,0 +1,193 @@
+//! The leader's loop.
+
+use coffer_crypto::derive::to_base64;
+use coffer_runtime::api::{ObjectKey, Preconditions, SECRETS};
+use serde_json::{Value as Json, json};
+
+use super::observe::Observed;
+use super::{Manager, Readiness, audit, bundle_states, conditions, migration, summary};
+use crate::rotation::Error;
+use crate::rotation::changes::Changes;
+use crate::rotation::kinds::{Config, NAMESPACE};
+use crate::rotation::machine::{Event, Machine, Problem, Step, Wait};
+use crate::rotation::material::{KeySecret, Seed, generate, redact};
+use crate::rotation::report::Phase;
+use crate::rotation::role::{self, Role};
+use crate::rotation::status::{HEARTBEAT, Migration, Status, is_recent};
+
+/// An audit or a failed migration is repeated after at least this many poll intervals.
+const RETRY_POLLS: u32 = 3;
+
+pub(super) struct Leader<'a> {
+    manager: &'a Manager,
+    role: Role,
+    /// The UID of the EtcdEncryptionConfig to which the other fields belong.
+    uid: String,
+    machine: Machine,
+    /// Kept here so that a conflict on the status does not repeat a page.
+    migration: Option<Migration>,
+}
+
+impl<'a> Leader<'a> {
+    pub(super) fn new(manager: &'a Manager, role: Role) -> Self {
+        let machine = Machine::new(manager.store.is_some(), manager.poll_interval * RETRY_POLLS);
+        Self { manager, role, uid: String::new(), machine, migration: None }
+    }
+
+    pub(super) async fn run(mut self, readiness: &Readiness) {
+        let Manager { api, clock, poll_interval, .. } = self.manager;
+        let mut changes = Changes::of_config(api);
+        loop {
+            let result = self.reconcile().await;
+            readiness.record(result.as_ref().err());
+            match result {
+                Ok(true) => {}
+                Err(error) if error != Error::NotConfigured && !error.is_conflict() => {
+                    clock.sleep(*poll_interval).await
+                }
+                _ => changes.wait(&**clock, *poll_interval).await,
+            }
+        }
+    }
+
+    /// Performs one step. Returns whether another can follow at once.
+    async fn reconcile(&mut self) -> Result<bool, Error> {
+        let Some(observed) = self.observe().await? else { return Ok(false) };
+        let mut step = self.machine.step(&observed.view());
+        if let (Step::Generate(_), Some(problem)) = (&step, conditions::root_problem(&observed)) {
+            step = problem.into();
+        }
+        let result = self.perform(&observed, &step).await;
+        if let Err(error) = &result {
+            step = Problem::new("StepFailed", error.to_string()).into();
+        }
+        self.conclude_migration(&observed, &step);
+        let mut status = summary::status(&observed, &self.machine, &step, self.manager.store.is_some());
+        status.migration.clone_from(&self.migration);
+        let waits = matches!(step, Step::Wait(_));
+        // First, so that the State exists when the status asks for approval.
+        let states = match waits || step == Step::Migrate {
+            true => bundle_states::update(&self.manager.api, &observed, &status).await,
+            false => Ok(()),
+        };
+        self.write_status(&observed.config, status, &observed.members.departed).await?;
+        states?;
+        result.map(|()| !waits)
+    }
+
+    /// Returns `None` while the machine must not run.
+    async fn observe(&mut self) -> Result<Option<Observed>, Error> {
+        let Manager { api, clock, poll_interval, identity, .. } = self.manager;
+        let mut config = Config::get(api).await?;
+        if self.uid != config.uid() {
+            // Servers that only their agents reveal get time to report before the first write.
+            if identity.is_some() && config.status.rotation.plan.generation == 0 {
+                clock.sleep(*poll_interval * 2).await;
+                config = Config::get(api).await?;
+            }
+            *self = Self::new(self.manager, self.role);
+            (self.uid, self.migration) = (config.uid().to_owned(), config.status.migration.clone());
+        }
+        let marker = role::read(api).await?;
+        if marker.0 != self.role {
+            return Ok(None);
+        }
+        match config.spec.policy(config.paused()) {
+            Ok(policy) => Ok(Some(Observed::read(api, &**clock, (config, policy), marker).await?)),
+            Err(message) => {
+                let conditions = conditions::invalid_spec(&config.status, &message, clock.now());
+                let status = Status { phase: Phase::Blocked, message, conditions, ..config.status.clone() };
+                self.write_status(&config, status, &[]).await.map(|()| None)
+            }
+        }
+    }
+
+    async fn perform(&mut self, observed: &Observed, step: &Step) -> Result<(), Error> {
+        let api = &self.manager.api;
+        let key =
+            |id| observed.key(id).ok_or_else(|| Error::Rejected(format!("{id} has no Secret and no bundle")));
+        if !matches!(step, Step::Wait(_) | Step::Audit | Step::Save(..)) {
+            self.confirm_role().await?;
+        }
+        match step {
+            Step::Wait(_) | Step::Save(..) => {}
+            Step::Generate(revision) => self.generate(observed, *revision).await?,
+            Step::Derive(id) => key(id)?.store(api).await?,
+            Step::Republish(id) => key(id)?.publish(api, true).await?,
+            Step::Delete(id) => {
+                let secret = ObjectKey::new(NAMESPACE, &key(id)?.name);
+                api.delete(&SECRETS, &secret, Preconditions::default())
+                    .await
+                    .map_err(|error| redact(error, &secret.name))?;
+            }
+            Step::Migrate => {
+                let migration = migration::advance(self.manager, observed, self.migration.as_ref()).await?;
+                if migration.checkpoint.is_none() {
+                    let result = if migration.failed == 0 { Ok(()) } else { Err(migration.message.clone()) };
+                    self.machine.migrated(&observed.view(), result);
+                }
+                self.migration = Some(migration);
+            }
+            Step::Audit => {
+                let (kv, prefix) =
+                    self.manager.store.as_ref().ok_or_else(|| Error::rejected("no etcd to audit"))?;
+                let view = observed.view();
+                self.machine.audited(&view, audit::count(api, &**kv, prefix, &observed.config, &view).await?);
+            }
+        }
+        Ok(())
+    }
+
+    async fn generate(&self, observed: &Observed, revision: u64) -> Result<(), Error> {
+        let Manager { api, random, .. } = self.manager;
+        let Some(root) = &observed.derivation.root else {
+            return Ok(KeySecret::new(revision, to_base64(&generate(&**random)?)).store(api).await?);
+        };
+        let root = root.as_ref().map_err(|problem| Error::rejected(&problem.message))?;
+        let seed = Seed::generate(&observed.config.spec.deterministic, revision, &**random)?;
+        Ok(seed.derive(root).map_err(Error::rejected)?.publish(api, false).await?)
+    }
+
+    /// A migration succeeds only with the machine's verdict, which includes the audit.
+    fn conclude_migration(&mut self, observed: &Observed, step: &Step) {
+        let Some(migration) = &mut self.migration else { return };
+        match step {
+            Step::Save(_, Event::Migrated) => {
+                (migration.state, migration.complete_timestamp) = ("Success".to_owned(), Some(observed.now));
+            }
+            Step::Wait(Wait::Blocked(problem)) if problem.reason.starts_with("Migration") => {
+                (migration.state, migration.message) = ("Failed".to_owned(), problem.message.clone());
+            }
+            _ => {}
+        }
+    }
+
+    async fn write_status(
+        &self,
+        config: &Config,
+        mut status: Status,
+        departed: &[String],
+    ) -> Result<(), Error> {
+        let (before, now) = (&config.status, self.manager.clock.now());
+        status.observed_generation = config.generation();
+        if status != *before || !departed.is_empty() || !is_recent(before.observed_at, now, HEARTBEAT) {
+            status.observed_at = Some(now);
+            let mut patch = json!(status);
+            for name in departed {
+                patch["deployStatus"][name] = Json::Null;
+            }
+            self.confirm_role().await?;
+            config.patch_status(&self.manager.api, patch).await?;
+            summary::log_changes(before, &status);
+        }
+        summary::export(&self.manager.metrics, Some(&status));
+        Ok(())
+    }
+
+    async fn confirm_role(&self) -> Result<(), Error> {
+        match role::read(&self.manager.api).await?.0 {
+            role if role == self.role => Ok(()),
+            role => Err(Error::Rejected(format!("the role is changing to {role:?}"))),
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Describes an observation and its step as a status, log lines and metrics.
+
+use coffer_crypto::check_value::root_check_value;
+use coffer_runtime::metrics::{Counted, Registry};
+
+use super::conditions;
+use super::observe::Observed;
+use crate::rotation::layout::{KeyId, distinct, names};
+use crate::rotation::machine::{Approval, Event, Machine, Step, Strategy, View, Wait};
+use crate::rotation::report::{Key, Phase};
+use crate::rotation::status::{HistoryEntry, Status};
+use crate::sync::pair::Keyring;
+
+/// About fifteen rotations.
+const HISTORY_LENGTH: usize = 100;
+
+/// The status after `step`.
+pub(super) fn status(observed: &Observed, machine: &Machine, step: &Step, can_audit: bool) -> Status {
+    let (mut status, mut view) = (observed.config.status.clone(), observed.view());
+    if let Step::Save(state, event) = step {
+        view.state = state;
+        status.rotation = (**state).clone();
+        status.history.extend(history_entry(event, &view));
+        status.history.drain(..status.history.len().saturating_sub(HISTORY_LENGTH));
+    }
+    // A routine audit is not a change of phase.
+    let routine = *step == Step::Audit
+        && status.phase == Phase::Idle
+        && status.observed_generation == observed.config.generation();
+    if !routine {
+        (status.phase, status.message) = phase(&view, step);
+    }
+    status.revision = view.state.revision;
+    status.next_revision = machine.next_revision(&view);
+    status.keyring = keyring(observed, &view);
+    status.keys = keys(observed, &view, machine);
+    status.missing_nodes.clone_from(&observed.members.missing);
+    status.conditions =
+        conditions::all(observed, &view, &status, &conditions::Inputs { machine, step, can_audit });
+    status
+}
+
+fn phase(view: &View<'_>, step: &Step) -> (Phase, String) {
+    let state = view.state;
+    let phase = match step {
+        Step::Wait(Wait::Idle) => Phase::Idle,
+        Step::Wait(Wait::Paused) => Phase::Paused,
+        Step::Wait(Wait::Blocked(problem)) => return (Phase::Blocked, problem.message.clone()),
+        Step::Wait(Wait::Approval) => return (Phase::AwaitingApproval, awaited(view).to_owned()),
+        _ if state.target.is_some() => Phase::Preparing,
+        _ if state.plan.generation == 0 => Phase::Adopting,
+        _ if state.unmigrated && view.converged() => Phase::Migrating,
+        _ if state.unmigrated => Phase::Promoting,
+        _ if !state.withdrawn.is_empty() || !state.plan.remove.is_empty() => Phase::Pruning,
+        _ if view.converged() => Phase::Auditing,
+        _ => Phase::Preparing,
+    };
+    let behind = view.nodes.iter().filter(|node| node.loaded != Some(state.plan.generation));
+    let behind: Vec<&str> = behind.map(|node| node.name.as_str()).collect();
+    let message = match step {
+        _ if view.nodes.is_empty() => {
+            "no agent has reported; run coffer keys agent next to each API server".to_owned()
+        }
+        _ if !behind.is_empty() => format!("waiting for {}", behind.join(", ")),
+        Step::Wait(Wait::PruneDelay) => {
+            format!("waiting for spec.pruneDelay before removing {}", names(&state.withdrawn))
+        }
+        _ => String::new(),
+    };
+    (phase, message)
+}
+
+fn awaited(view: &View<'_>) -> &'static str {
+    match view.policy.strategy {
+        Strategy::Deterministic(Approval::Timed(_)) => {
+            "waiting for approvalDelay, or for: coffer keys approve"
+        }
+        Strategy::Deterministic(Approval::Ready) => {
+            "waiting for the Standby to load the key, or for: coffer keys approve"
+        }
+        _ => "waiting for: coffer keys approve",
+    }
+}
+
+fn history_entry(event: &Event, view: &View<'_>) -> Option<HistoryEntry> {
+    let (event, keys, detail) = match event {
+        Event::Observed => return None,
+        Event::RoleChanged(role) => ("RoleChanged", String::new(), format!("{role:?}")),
+        Event::Started(0, cause) => ("Started", KeyId::default().to_string(), (*cause).to_owned()),
+        Event::Started(revision, cause) => ("Started", format!("key_{revision}"), (*cause).to_owned()),
+        Event::Added(keys) => ("Added", names(keys), String::new()),
+        Event::Prepared(key) => ("Prepared", key.to_string(), String::new()),
+        Event::Approved(key, how) => ("Approved", key.to_string(), (*how).to_owned()),
+        Event::Promoted(key) => ("Promoted", key.to_string(), String::new()),
+        Event::Migrated => ("Migrated", names(view.state.plan.write.as_slice()), String::new()),
+        Event::Pruned(keys) => ("Pruned", names(keys), String::new()),
+    };
+    Some(HistoryEntry { time: view.now, event: event.to_owned(), keys, detail })
+}
+
+fn keyring(observed: &Observed, view: &View<'_>) -> Keyring {
+    let (state, settings) = (view.state, observed.config.spec.derivation());
+    let group = settings.map(|settings| settings.group.clone()).unwrap_or_default();
+    let root = observed.derivation.root.as_ref().and_then(|root| root.as_ref().ok());
+    let loaded = view.nodes.iter().filter(|node| node.loaded == Some(state.plan.generation));
+    Keyring {
+        root_check_value: root.and_then(|root| root_check_value(root.expose(), &group)).unwrap_or_default(),
+        group,
+        dimension: settings.map(|settings| settings.dimension.clone()).unwrap_or_default(),
+        resources: state.loaded_resources.clone(),
+        keys: state.published_keys(view.nodes),
+        write_prefix: state.plan.write.as_ref().map(|key| key.prefix.clone()).unwrap_or_default(),
+        nodes_loaded: loaded.count().try_into().unwrap_or(u32::MAX),
+        nodes_total: view.nodes.len().try_into().unwrap_or(u32::MAX),
+    }
+}
+
+fn keys(observed: &Observed, view: &View<'_>, machine: &Machine) -> Vec<Key> {
+    let describe = |id: &KeyId| Key {
+        name: id.to_string(),
+        revision: id.revision(),
+        key_check_value: observed.key(id).map_or(&id.check_value, |key| &key.key_check_value).clone(),
+        writes: view.managed_rules().any(|rule| rule.keys.first() == Some(id)),
+        loaded: view.state.loaded.contains(id) || view.converged(),
+        objects: machine.counts().map(|counts| counts.get(&id.prefix).copied().unwrap_or(0)),
+    };
+    distinct(view.held().iter().chain(&view.state.plan.keys)).iter().map(describe).collect()
+}
+
+pub(super) fn log_changes(before: &Status, after: &Status) {
+    if let Some(entry) = after.history.last().filter(|entry| before.history.last() != Some(entry)) {
+        tracing::info!(keys = entry.keys, detail = entry.detail, "key rotation: {}", entry.event);
+    }
+    for condition in
+        after.conditions.iter().filter(|new| new.status == "False" && !before.conditions.contains(new))
+    {
+        tracing::warn!(reason = condition.reason, "key rotation: {}", condition.message);
+    }
+}
+
+/// Replaces the metrics. A replica that does not lead has no status and exports no series.
+pub(super) fn export(registry: &Registry, status: Option<&Status>) {
+    let [mut revision, mut phase, mut healthy, mut objects, mut rotated, mut preparation]: [Counted; 6] =
+        Default::default();
+    if let Some(status) = status {
+        revision.number(&[], status.revision as f64);
+        phase.number(&[&format!("{:?}", status.phase)], 1.0);
+        for condition in &status.conditions {
+            healthy.number(
+                &[&condition.kind, &condition.reason],
+                f64::from(u8::from(condition.status == "True")),
+            );
+        }
+        for (key, count) in status.keys.iter().filter_map(|key| Some((key, key.objects?))) {
+            objects.number(&[&key.name, &key.key_check_value], count as f64);
+        }
+        if let Some(time) = status.rotation.rotated_at {
+            rotated.number(&[], time.as_second() as f64);
+        }
+        if let Some(millis) = status.rotation.preparation_millis {
+            preparation.number(&[], millis as f64 / 1000.0);
+        }
+    }
+    let gauge = |name, help, labels: &'static [&'static str], series| {
+        registry.gauge(name, help, labels).replace(series)
+    };
+    gauge("coffer_keys_revision", "Revision of the write key.", &[], revision);
+    gauge("coffer_keys_phase", "1 for the current phase of key rotation.", &["phase"], phase);
+    gauge("coffer_keys_condition", "1 if the condition is healthy.", &["type", "reason"], healthy);
+    gauge(
+        "coffer_keys_objects",
+        "Stored objects per key at the last audit.",
+        &["key", "check_value"],
+        objects,
+    );
+    gauge("coffer_keys_last_rotation_timestamp_seconds", "End of the last rotation.", &[], rotated);
+    gauge(
+        "coffer_keys_standby_preparation_seconds",
+        "Time that the Standby took to load the last key.",
+        &[],
+        preparation,
+    );
+}

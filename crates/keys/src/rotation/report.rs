@@ -1,0 +1,321 @@
+//! The state of key rotation, for people and programs. It needs no access to Secrets.
+
+use coffer_runtime::api::Api;
+use coffer_types::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::Error;
+use super::kinds::Config;
+use super::machine::{Approval, Strategy};
+use super::role::{self, Role};
+use super::spec::format_millis;
+use super::status::{Condition, DeployState, HistoryEntry, NodeStatus, STALE_AFTER, is_recent};
+
+/// The manager's current activity.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Phase {
+    /// No manager has acted on the latest settings, request or role.
+    #[default]
+    Pending,
+    /// The agents are reporting their existing files.
+    Adopting,
+    /// A key is being added for reading.
+    Preparing,
+    /// The new key is loaded, but may not write yet.
+    AwaitingApproval,
+    /// The servers are loading the new write key.
+    Promoting,
+    /// Objects are being rewritten.
+    Migrating,
+    /// Stored values are being counted.
+    Auditing,
+    /// Unused keys are being removed.
+    Pruning,
+    /// No work is due.
+    Idle,
+    /// A user has paused rotation.
+    Paused,
+    /// A problem prevents the next step.
+    Blocked,
+}
+
+/// The output of `coffer keys status`.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Report {
+    /// The role with which the manager last ran.
+    pub role: Option<Role>,
+    /// `random` or `deterministic`.
+    pub strategy: String,
+    /// The current activity.
+    pub phase: Phase,
+    /// The reason for waiting, if any.
+    pub message: String,
+    /// Whether a user has paused rotation.
+    pub paused: bool,
+    /// The revision of the write key; 0 before the first rotation.
+    pub revision: u64,
+    /// The revision that is being prepared.
+    pub target_revision: Option<u64>,
+    /// The revision that a new rotation would create.
+    pub next_revision: u64,
+    /// The number of keys that are kept even when unused.
+    pub keep_revisions: usize,
+    /// The managed resources.
+    pub resources: Vec<String>,
+    /// The end of the last rotation.
+    pub last_rotation: Option<Timestamp>,
+    /// The earliest start of the next scheduled rotation.
+    pub next_rotation: Option<Timestamp>,
+    /// The settings and measurements of derived keys.
+    pub deterministic: Option<Pairing>,
+    /// The API servers.
+    pub nodes: Vec<Node>,
+    /// The keys, in the order of the file.
+    pub keys: Vec<Key>,
+    /// The current or last migration.
+    pub migration: Migration,
+    /// The manager's health.
+    pub conditions: Vec<Condition>,
+    /// The latest transitions, oldest first.
+    pub history: Vec<HistoryEntry>,
+    /// The time at which a manager last wrote the status. It does so at least once a minute.
+    pub observed_at: Option<Timestamp>,
+    /// The ID of the request that the manager has not taken up yet.
+    pub pending_request: Option<String>,
+    /// The ID of the last request that it accepted or rejected.
+    pub last_request: String,
+    /// The reason for rejecting that request.
+    pub rejection: Option<String>,
+}
+
+/// The settings and measurements of derived keys.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Pairing {
+    /// The replication group.
+    pub group: String,
+    /// The dimension.
+    pub dimension: String,
+    /// The name of the root Secret.
+    pub root_secret: String,
+    /// The root's check value; empty without a valid root.
+    pub root_check_value: String,
+    /// `timed-approval`, `manual` or `ready-approval`.
+    pub activation_policy: String,
+    /// The delay of timed approval.
+    pub approval_delay: Option<String>,
+    /// The earliest time of the pending timed approval.
+    pub approval_at: Option<Timestamp>,
+    /// T_prep: the time that the Standby took to load the last key.
+    pub preparation: Option<String>,
+}
+
+/// One API server.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Node {
+    /// The node's name.
+    pub name: String,
+    /// The state of its file.
+    pub state: DeployState,
+    /// The revision of the write key in its file.
+    pub revision: u64,
+    /// The hash of its file.
+    pub config_hash: String,
+    /// The hash of the file that the server has loaded.
+    pub loaded_hash: String,
+    /// The reason for a state other than `Success`.
+    pub message: String,
+}
+
+/// One key.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct Key {
+    /// `key_3`, `aescbc/key1` or `identity`.
+    pub name: String,
+    /// Adopted keys have no revision.
+    pub revision: Option<u64>,
+    /// Equal on two sites if the keys are equal.
+    pub key_check_value: String,
+    /// Whether it is the write key in some node's file.
+    pub writes: bool,
+    /// Whether every server has loaded it.
+    pub loaded: bool,
+    /// The number of stored objects under its name at the last audit.
+    pub objects: Option<u64>,
+}
+
+/// The progress of a migration.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Migration {
+    /// `Processing`, `Success` or `Failed`; empty before the first migration.
+    pub state: String,
+    /// The objects that were processed.
+    pub done: u64,
+    /// The objects that are known so far.
+    pub total: u64,
+    /// The limit of rewrites per second.
+    pub rate: u32,
+}
+
+/// The output of `coffer keys plan`: the effect of a rotation or rollback.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Preview {
+    /// The new write key.
+    pub key: String,
+    /// The order of keys once it is added for reading.
+    pub prepared: Vec<String>,
+    /// The order of keys once it writes.
+    pub promoted: Vec<String>,
+    /// The keys that are then removed, if the audit finds them unused.
+    pub pruned: Vec<String>,
+    /// The activation policy, if approval is needed.
+    pub approval: Option<String>,
+    /// The resources to rewrite.
+    pub resources: Vec<String>,
+    /// The number of objects at the last audit.
+    pub objects: Option<u64>,
+    /// The shortest duration of the migration at the configured rate.
+    pub migration_seconds: Option<u64>,
+    /// The servers whose files change.
+    pub nodes: Vec<Node>,
+}
+
+/// Reads the report. Returns `None` if rotation is not set up.
+pub async fn status(api: &Api) -> Result<Option<Report>, Error> {
+    let mut report = match Config::get(api).await {
+        Err(Error::NotConfigured) => return Ok(None),
+        config => Report::of(&config?),
+    };
+    // The caller may lack access to the marker. The manager's role is then all that is known.
+    if let Ok((role, _)) = role::read(api).await
+        && report.role.is_some_and(|old| old != role)
+    {
+        (report.phase, report.message) = (Phase::Pending, format!("the role is changing to {role:?}"));
+    }
+    Ok(Some(report))
+}
+
+impl Report {
+    fn of(config: &Config) -> Self {
+        let (spec, status, state) = (&config.spec, &config.status, &config.status.rotation);
+        let policy = spec.policy(config.paused()).ok();
+        let pending_request = config.request().map(|(id, _)| id.to_owned()).filter(|id| *id != state.request);
+        let outdated = status.observed_generation != config.generation()
+            || (status.phase == Phase::Idle && (pending_request.is_some() || config.paused()))
+            || (status.phase == Phase::Paused && !config.paused());
+        let scheduled = policy.as_ref().filter(|policy| {
+            state.role == Some(Role::Active) && policy.strategy != Strategy::Plaintext && !policy.paused
+        });
+        let migration = status.migration.clone().unwrap_or_default();
+        Self {
+            role: state.role,
+            strategy: spec.key_strategy.clone(),
+            phase: if outdated { Phase::Pending } else { status.phase },
+            message: if outdated { "waiting for the manager".to_owned() } else { status.message.clone() },
+            paused: config.paused(),
+            revision: status.revision,
+            target_revision: state.target.as_ref().map(|target| target.revision),
+            next_revision: status.next_revision.max(1),
+            keep_revisions: spec.keep_revisions,
+            resources: super::layout::distinct(spec.resources.iter().chain(&state.loaded_resources)),
+            last_rotation: state.rotated_at,
+            next_rotation: scheduled.and_then(|policy| state.rotated_at?.checked_add(policy.interval).ok()),
+            deterministic: pairing(config, policy.map(|policy| policy.strategy)),
+            nodes: nodes(config),
+            keys: status.keys.clone(),
+            migration: Migration {
+                state: migration.state,
+                done: migration.done,
+                total: migration.total,
+                rate: spec.rate().get(),
+            },
+            conditions: status.conditions.clone(),
+            history: status.history.clone(),
+            observed_at: status.observed_at,
+            pending_request,
+            last_request: state.request.clone(),
+            rejection: state.rejection.clone(),
+        }
+    }
+
+    /// Whether the request was accepted and all work is done.
+    pub fn finished(&self, request: &str) -> bool {
+        self.last_request == request && self.rejection.is_none() && self.phase == Phase::Idle
+    }
+
+    /// Whether a manager has written the status in the last five minutes.
+    pub fn is_current(&self, now: Timestamp) -> bool {
+        is_recent(self.observed_at, now, STALE_AFTER)
+    }
+
+    /// Previews the next rotation, or a rollback to a revision.
+    pub fn preview(&self, rollback: Option<u64>) -> Preview {
+        let revision = rollback.or(self.target_revision).unwrap_or(self.next_revision);
+        let key = format!("key_{revision}");
+        let mut prepared: Vec<String> = self.keys.iter().map(|key| key.name.clone()).collect();
+        if !prepared.contains(&key) {
+            prepared.insert(prepared.len().min(1), key.clone());
+        }
+        let mut others: Vec<&Key> = self.keys.iter().filter(|other| other.name != key).collect();
+        others.sort_by_key(|other| std::cmp::Reverse(other.revision));
+        let expired = others.iter().enumerate().filter(|(newer, other)| {
+            other.revision.is_none_or(|own| self.keep_revisions <= newer + usize::from(own < revision))
+        });
+        let objects =
+            self.keys.iter().map(|key| key.objects).sum::<Option<u64>>().filter(|_| !self.keys.is_empty());
+        let approval = self.deterministic.as_ref().filter(|_| rollback.is_none());
+        Preview {
+            prepared,
+            promoted: [&key].into_iter().chain(others.iter().map(|other| &other.name)).cloned().collect(),
+            pruned: expired.map(|(_, other)| other.name.clone()).collect(),
+            key,
+            approval: approval.map(|pairing| pairing.activation_policy.clone()),
+            resources: self.resources.clone(),
+            objects,
+            migration_seconds: objects.map(|objects| objects.div_ceil(self.migration.rate.into())),
+            nodes: self.nodes.clone(),
+        }
+    }
+}
+
+fn pairing(config: &Config, strategy: Option<Strategy>) -> Option<Pairing> {
+    let (settings, state) = (config.spec.derivation()?, &config.status.rotation);
+    let delay = match strategy {
+        Some(Strategy::Deterministic(Approval::Timed(delay))) => Some(delay),
+        _ => None,
+    };
+    let unapproved = state.target.as_ref().filter(|target| !target.approved);
+    Some(Pairing {
+        group: settings.group.clone(),
+        dimension: settings.dimension.clone(),
+        root_secret: settings.root_secret().to_owned(),
+        root_check_value: config.status.keyring.root_check_value.clone(),
+        activation_policy: settings.activation_policy.clone(),
+        approval_delay: delay.map(|_| settings.approval_delay.clone()),
+        approval_at: unapproved.and_then(|target| target.added_at?.checked_add(delay?).ok()),
+        preparation: state.preparation_millis.map(format_millis),
+    })
+}
+
+fn nodes(config: &Config) -> Vec<Node> {
+    let absent = NodeStatus { message: "no agent has reported".to_owned(), ..NodeStatus::default() };
+    let missing = config.status.missing_nodes.iter().map(|name| (name.clone(), absent.clone()));
+    let describe = |(name, report): (String, NodeStatus)| {
+        let behind = report.loaded_generation != Some(config.status.rotation.plan.generation);
+        let NodeStatus { state, revision, config_hash, loaded_hash, message, .. } = report;
+        let state = if behind && state == DeployState::Success { DeployState::Processing } else { state };
+        Node { name, state, revision, config_hash, loaded_hash, message }
+    };
+    config.nodes().into_iter().chain(missing).map(describe).collect()
+}

@@ -1,0 +1,64 @@
+//! A site's role, which comes from the marker ConfigMap `kube-public/etcd-sync`.
+//!
+//! | Observation | Effect on the timer |
+//! |---|---|
+//! | the role at start | reset |
+//! | the other role | runs; the process exits when it reaches the delay |
+//! | unknown | paused |
+
+use std::time::Duration;
+
+use coffer_runtime::api::{Api, ApiError, CONFIG_MAPS, NAMESPACES, ObjectKey};
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+
+use crate::sync::pair::{MARKER, NAMESPACE};
+
+/// A site's role. A cluster without a pair is Active.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Role {
+    /// Generates keys.
+    Active,
+    /// Derives the Active's keys.
+    Standby,
+}
+
+/// Detects a lasting change of role.
+#[derive(Debug, Clone)]
+pub struct Monitor {
+    role: Role,
+    delay: Duration,
+    flipped_for: Duration,
+    /// The time of the previous observation, if it showed the other role.
+    previous: Option<Duration>,
+}
+
+impl Monitor {
+    /// For a process that started with `role`.
+    pub fn new(role: Role, delay: Duration) -> Self {
+        Self { role, delay, flipped_for: Duration::ZERO, previous: None }
+    }
+
+    /// Records an observation at a monotonic time. Returns the new role once it has lasted for the delay.
+    pub fn observe(&mut self, seen: Option<Role>, now: Duration) -> Option<Role> {
+        let previous = self.previous.take();
+        if seen? == self.role {
+            self.flipped_for = Duration::ZERO;
+            return None;
+        }
+        self.flipped_for += now.saturating_sub(previous.unwrap_or(now));
+        self.previous = Some(now);
+        seen.filter(|_| self.delay <= self.flipped_for)
+    }
+}
+
+/// Reads the role and the marker. A missing marker counts only if its namespace is readable.
+pub(super) async fn read(api: &Api) -> Result<(Role, Json), ApiError> {
+    if let Some(marker) = api.get(&CONFIG_MAPS, &ObjectKey::new(NAMESPACE, MARKER)).await? {
+        return Ok((Role::Standby, marker));
+    }
+    match api.get::<Json>(&NAMESPACES, &ObjectKey::new("", NAMESPACE)).await? {
+        Some(_) => Ok((Role::Active, Json::Null)),
+        None => Err(ApiError::unreachable("the namespace kube-public does not exist")),
+    }
+}

@@ -1,0 +1,196 @@
+//! The spec of the EtcdEncryptionConfig: its defaults and rules.
+
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use coffer_types::go::duration;
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+
+use super::file::KeyFile;
+use super::kinds::{PLAINTEXT_RESOURCES, ROOT_SECRET};
+use super::layout::{Plan, covers};
+use super::machine::{Approval, Policy, Strategy};
+
+const SHORTEST_INTERVAL: Duration = Duration::from_secs(3600);
+const DEFAULT_RATE: u32 = 20;
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Spec {
+    #[serde(rename = "type")]
+    provider: String,
+    pub(super) resources: Vec<String>,
+    rotation_interval: String,
+    pub(super) key_strategy: String,
+    pub(super) deterministic: Deterministic,
+    pub(super) keep_revisions: usize,
+    prune_delay: String,
+    migration: Json,
+    pub(super) nodes: Vec<String>,
+    #[serde(rename = "replaceKMS")]
+    replace_kms: bool,
+}
+
+impl Default for Spec {
+    fn default() -> Self {
+        Self {
+            provider: "aesgcm".into(),
+            resources: vec!["secrets".into(), "configmaps".into()],
+            rotation_interval: "168h0m0s".into(),
+            key_strategy: "random".into(),
+            deterministic: Deterministic::default(),
+            keep_revisions: 8,
+            prune_delay: "1m".into(),
+            migration: Json::Null,
+            nodes: Vec::new(),
+            replace_kms: false,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Deterministic {
+    #[serde(rename = "replicationGroupID")]
+    pub(super) group: String,
+    pub(super) dimension: String,
+    pub(super) derivation_algorithm: String,
+    root_secret_ref: Json,
+    pub(super) activation_policy: String,
+    pub(super) approval_delay: String,
+}
+
+impl Default for Deterministic {
+    fn default() -> Self {
+        Self {
+            group: String::new(),
+            dimension: "default".into(),
+            derivation_algorithm: "hkdf-sha512-v1".into(),
+            root_secret_ref: Json::Null,
+            activation_policy: "timed-approval".into(),
+            approval_delay: "30m".into(),
+        }
+    }
+}
+
+impl Spec {
+    /// The fields that the schema requires, with their defaults.
+    pub(super) fn required() -> Json {
+        let Self { provider, resources, rotation_interval, .. } = Self::default();
+        json!({"type": provider, "resources": resources, "rotationInterval": rotation_interval})
+    }
+
+    /// The derivation settings, if keys are derived.
+    pub(super) fn derivation(&self) -> Option<&Deterministic> {
+        (self.key_strategy == "deterministic").then_some(&self.deterministic)
+    }
+
+    /// Rewrites per second.
+    pub(super) fn rate(&self) -> NonZeroU32 {
+        let rate =
+            self.migration["qps"].as_u64().map_or(DEFAULT_RATE, |qps| qps.try_into().unwrap_or(u32::MAX));
+        NonZeroU32::new(rate).unwrap_or(NonZeroU32::MIN)
+    }
+
+    /// Validates the spec. The error names the field and the rule.
+    pub(super) fn policy(&self, paused: bool) -> Result<Policy, String> {
+        let interval = parse("rotationInterval", &self.rotation_interval)?;
+        require(SHORTEST_INTERVAL <= interval, "rotationInterval: must be at least 1h")?;
+        require(1 <= self.keep_revisions, "keepRevisions: must be at least 1")?;
+        self.check_resources()?;
+        let (strategy, lineage) = match (self.provider.as_str(), self.derivation()) {
+            ("identity", None) => (Strategy::Plaintext, "identity".to_owned()),
+            ("aesgcm", None) => (Strategy::Random, "random".to_owned()),
+            ("aesgcm", Some(settings)) => (
+                Strategy::Deterministic(settings.approval(interval)?),
+                format!("{:?}/{:?}", settings.group, settings.dimension),
+            ),
+            _ => return Err("spec.type: must be aesgcm, or identity with the random strategy".to_owned()),
+        };
+        Ok(Policy {
+            strategy,
+            lineage,
+            resources: self.resources.clone(),
+            interval,
+            keep: self.keep_revisions,
+            prune_delay: parse("pruneDelay", &self.prune_delay)?,
+            replace_kms: self.replace_kms,
+            paused,
+        })
+    }
+
+    fn check_resources(&self) -> Result<(), String> {
+        let is_name = |name: &String| {
+            !name.is_empty()
+                && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"*.-".contains(&byte))
+        };
+        require(
+            self.resources.iter().all(is_name),
+            "resources: must be names such as secrets or deployments.apps",
+        )?;
+        let includes = |name: &str| self.resources.iter().any(|pattern| covers(pattern, name));
+        require(
+            includes("secrets"),
+            "resources: must include secrets, because the keys are stored in Secrets",
+        )?;
+        require(
+            self.derivation().is_none() || !PLAINTEXT_RESOURCES.into_iter().any(includes),
+            "resources: must not include the kinds of cluster.alauda.io, which a Standby reads before it has a key",
+        )?;
+        let rules = Plan { resources: self.resources.clone(), ..Plan::default() }.apply(&[]);
+        KeyFile::default()
+            .render("spec.resources", &rules, "")
+            .map(drop)
+            .map_err(|error| format!("spec.resources: {error}"))
+    }
+}
+
+impl Deterministic {
+    pub(super) fn root_secret(&self) -> &str {
+        self.root_secret_ref["name"].as_str().filter(|name| !name.is_empty()).unwrap_or(ROOT_SECRET)
+    }
+
+    fn approval(&self, interval: Duration) -> Result<Approval, String> {
+        for (field, value, longest) in
+            [("replicationGroupID", &self.group, 253), ("dimension", &self.dimension, 63)]
+        {
+            require(
+                (1..=longest).contains(&value.len())
+                    && value.trim() == value
+                    && !value.contains(char::is_control),
+                &format!(
+                    "deterministic.{field}: must be 1 to {longest} printable bytes without surrounding spaces"
+                ),
+            )?;
+        }
+        let delay = parse("deterministic.approvalDelay", &self.approval_delay)?;
+        match self.activation_policy.as_str() {
+            "timed-approval" => {
+                require(delay < interval, "deterministic.approvalDelay: must be below rotationInterval")
+                    .map(|()| Approval::Timed(delay))
+            }
+            "manual" => Ok(Approval::Manual),
+            "ready-approval" => Ok(Approval::Ready),
+            _ => Err("spec.deterministic.activationPolicy: must be timed-approval, manual or ready-approval"
+                .into()),
+        }
+    }
+}
+
+fn parse(field: &str, value: &str) -> Result<Duration, String> {
+    let nanoseconds = duration::parse(value).map_err(|error| format!("spec.{field}: {error}"))?;
+    nanoseconds
+        .try_into()
+        .map(Duration::from_nanos)
+        .map_err(|_| format!("spec.{field}: must not be negative"))
+}
+
+fn require(holds: bool, rule: &str) -> Result<(), String> {
+    if holds { Ok(()) } else { Err(format!("spec.{rule}")) }
+}
+
+/// A duration as Go prints it.
+pub(super) fn format_millis(millis: u64) -> String {
+    duration::format(i64::try_from(millis).unwrap_or(i64::MAX).saturating_mul(1_000_000))
+}

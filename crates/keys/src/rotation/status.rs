@@ -1,0 +1,126 @@
+//! The status of the EtcdEncryptionConfig.
+//!
+//! It is written by merge patch, so an absent value must serialize as `null`, and no field may be a map.
+
+use std::time::Duration;
+
+use coffer_types::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::layout::Rule;
+use super::machine::State;
+use super::report::{Key, Phase};
+use crate::migrate::Progress;
+use crate::sync::pair::Keyring;
+
+/// An unchanged status is written again after this long, to show that its writer is alive.
+pub(super) const HEARTBEAT: Duration = Duration::from_secs(60);
+/// A report of this age no longer describes the present.
+pub(super) const STALE_AFTER: Duration = Duration::from_secs(300);
+
+/// Whether `time` is known and within `limit` of `now`.
+pub(super) fn is_recent(time: Option<Timestamp>, now: Timestamp, limit: Duration) -> bool {
+    time.is_some_and(|time| now.duration_since(time).unsigned_abs() < limit)
+}
+
+/// The manager's part. Only `rotation` and the migration's checkpoint affect decisions.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Status {
+    pub(super) revision: u64,
+    pub(super) next_revision: u64,
+    pub(super) phase: Phase,
+    pub(super) message: String,
+    pub(super) observed_generation: u64,
+    pub(super) observed_at: Option<Timestamp>,
+    pub(super) rotation: State,
+    pub(super) keyring: Keyring,
+    pub(super) keys: Vec<Key>,
+    pub(super) missing_nodes: Vec<String>,
+    pub(super) migration: Option<Migration>,
+    pub(super) conditions: Vec<Condition>,
+    pub(super) history: Vec<HistoryEntry>,
+}
+
+/// The progress of the last migration.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Migration {
+    pub(super) revision: u64,
+    pub(super) resources: Vec<String>,
+    /// `Processing`, `Success` or `Failed`.
+    pub(super) state: String,
+    pub(super) message: String,
+    pub(super) complete_timestamp: Option<Timestamp>,
+    pub(super) done: u64,
+    pub(super) total: u64,
+    pub(super) failed: usize,
+    pub(super) checkpoint: Option<Progress>,
+}
+
+/// One aspect of the manager's health. `True` is always the healthy status.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct Condition {
+    /// The aspect.
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// `True`, `False` or `Unknown`.
+    pub status: String,
+    /// A CamelCase identifier of the cause.
+    pub reason: String,
+    /// The details.
+    pub message: String,
+    /// The time of the last change of `status`.
+    pub last_transition_time: Timestamp,
+}
+
+/// One past transition.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct HistoryEntry {
+    /// Its time.
+    pub time: Timestamp,
+    /// `RoleChanged`, `Started`, `Added`, `Prepared`, `Approved`, `Promoted`, `Migrated` or `Pruned`.
+    pub event: String,
+    /// The names of the keys concerned.
+    pub keys: String,
+    /// The cause, if there is more than one possibility.
+    pub detail: String,
+}
+
+/// The state of one node's file.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeployState {
+    /// The agent has not applied the plan yet.
+    #[default]
+    Processing,
+    /// The file is written, but the API server has not loaded it yet.
+    Updated,
+    /// The API server uses the file.
+    Success,
+    /// The file could not be produced or written.
+    UpdateFailed,
+    /// The API server did not load the file in time.
+    RestartFailed,
+}
+
+/// An agent's part: one entry of `deployStatus`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct NodeStatus {
+    pub(super) revision: u64,
+    pub(super) state: DeployState,
+    pub(super) message: String,
+    pub(super) config_hash: String,
+    pub(super) loaded_hash: String,
+    pub(super) loaded_generation: Option<u64>,
+    /// The `apiserver_id_hash` label of the server's metrics.
+    pub(super) server: String,
+    /// The highest revision in the history file.
+    pub(super) highest_revision: u64,
+    pub(super) rules: Vec<Rule>,
+    pub(super) observed_at: Option<Timestamp>,
+}

@@ -4,4 +4,5 @@ mod audit;
 mod inspect;
 mod migrate;
 mod plugin;
+mod rotation;
 mod snapshot;

@@ -1,0 +1,134 @@
+//! Adopting, writing and proving a node's file.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use coffer_keys::rotation::Error;
+use coffer_keys::rotation::agent::{NodeFile, Proof};
+use coffer_keys::rotation::file::KeyFile;
+use coffer_keys::rotation::layout::{KeyId, Plan, Rule};
+use coffer_types::time::Timestamp;
+use tempfile::TempDir;
+
+const FOREIGN: &str = r#"
+apiVersion: apiserver.config.k8s.io/v1
+kind: EncryptionConfiguration
+resources:
+- resources: [events]
+  providers: [{identity: {}}]
+- resources: [secrets, deployments.apps]
+  providers:
+  - aescbc: {keys: [{name: "a:1", secret: AAAAAAAAAAAAAAAAAAAAAA==}, {name: "no", secret: BBBBBBBBBBBBBBBBBBBBBA==}]}
+  - aescbc: {keys: [{name: "no", secret: CCCCCCCCCCCCCCCCCCCCCA==}]}
+  - kms: {apiVersion: v2, name: vault, endpoint: "unix:///run/kms.sock", timeout: 7s}
+- resources: ["*.batch"]
+  providers: [{secretbox: {keys: [{name: box, secret: DDDDDDDDDDDDDDDDDDDDDDDDDDDDDDDDDDDDDDDDDDA=}]}}]
+"#;
+
+fn node() -> (TempDir, PathBuf) {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("encryption-provider.conf");
+    std::fs::write(&path, FOREIGN).expect("written");
+    (directory, path)
+}
+
+/// Adds `key_<revision>` for reading.
+fn add(path: &Path, revision: u64, resources: &[&str]) -> Result<NodeFile, Error> {
+    let mut file = NodeFile::read(path)?;
+    let key = file.keys.add_revision(revision, &format!("{revision:042}A=").into());
+    let resources = resources.iter().map(ToString::to_string).collect();
+    let rules = Plan { resources, keys: vec![key], ..Plan::default() }.apply(&file.keys.rules);
+    file.write(&rules, revision, Timestamp::UNIX_EPOCH)
+}
+
+#[test]
+fn adoption_keeps_every_key_and_every_write_key() {
+    const SECRETS: &str = "secrets,deployments.apps: aescbc/a:1 key_1 aescbc/no aescbc/no kms/vault";
+    for (resources, rest) in [
+        (&["secrets", "configmaps"][..], "*.batch: secretbox/box; configmaps: identity key_1"),
+        (&["secrets", "jobs.batch"], "*.batch: secretbox/box key_1"),
+        (&["*.*"], "*.batch: secretbox/box key_1; *.*: identity key_1"),
+    ] {
+        let (_directory, path) = node();
+        let file = add(&path, 1, resources).expect("written");
+        let show = |rule: &Rule| {
+            let keys: Vec<String> = rule.keys.iter().map(KeyId::to_string).collect();
+            format!("{}: {}", rule.resources.join(","), keys.join(" "))
+        };
+        let shown: Vec<String> = file.keys.rules.iter().map(show).collect();
+        assert_eq!(shown.join("; "), format!("events: identity; {SECRETS}; {rest}"));
+        assert!(String::from_utf8_lossy(file.content.expose()).contains(r#""timeout":"7s""#));
+        assert_eq!(add(&path, 1, resources).expect("unchanged").content, file.content);
+    }
+}
+
+#[test]
+fn a_reader_sees_only_whole_files_whose_keys_are_in_the_history() {
+    let (directory, path) = node();
+    let history = directory.path().join("encryption-provider-history.bak");
+    std::fs::write(directory.path().join("encryption-provider-coffer.tmp"), "left by a crash")
+        .expect("written");
+    add(&path, 1, &["secrets"]).expect("written");
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            (2..=12).for_each(|revision| drop(add(&path, revision, &["secrets"]).expect("written")))
+        });
+        loop {
+            let file = KeyFile::parse("file", &std::fs::read(&path).expect("present")).expect("whole");
+            let recorded = KeyFile::default().add_history(&std::fs::read(&history).expect("present"));
+            assert_eq!(file.rules.len(), 3);
+            assert!(file.keys().all(|key| key.check_value.is_empty() || recorded.contains(key)));
+            if writer.is_finished() {
+                break;
+            }
+        }
+    });
+    let backups = directory.path().join("encryption-provider-bak");
+    let mut copies: Vec<PathBuf> =
+        backups.read_dir().expect("listed").map(|entry| entry.expect("an entry").path()).collect();
+    copies.sort();
+    assert_eq!((copies.len(), std::fs::read_to_string(&copies[0]).expect("read").as_str()), (12, FOREIGN));
+    let modes = [&path, &history, &copies[0], &backups]
+        .map(|path| path.metadata().expect("present").permissions().mode() & 0o777);
+    assert_eq!(modes, [0o600, 0o600, 0o600, 0o700]);
+}
+
+#[test]
+fn the_file_stays_unless_the_new_one_is_valid_and_the_old_one_is_saved() {
+    let (directory, path) = node();
+    assert!(add(&path, 1, &["Secrets"]).is_err_and(|error| error.to_string().contains("capital letters")));
+    std::fs::write(directory.path().join("encryption-provider-bak"), "").expect("written");
+    assert!(
+        add(&path, 1, &["secrets"]).is_err_and(|error| error.to_string().contains("encryption-provider-bak"))
+    );
+    assert_eq!(std::fs::read_to_string(&path).expect("read"), FOREIGN);
+}
+
+#[test]
+fn a_torn_history_line_costs_no_later_key() {
+    let (directory, path) = node();
+    let history = directory.path().join("encryption-provider-history.bak");
+    std::fs::write(&history, r#"{"keyName":"a"#).expect("written");
+    add(&path, 1, &["secrets"]).expect("written");
+    assert_eq!(KeyFile::default().add_history(&std::fs::read(&history).expect("read")).len(), 5);
+}
+
+#[test]
+fn a_load_is_proven_by_the_hash_or_by_a_later_reload() {
+    let info = "apiserver_encryption_config_controller_last_config_info";
+    let reload = "apiserver_encryption_config_controller_automatic_reload_last_timestamp_seconds";
+    let started = "process_start_time_seconds 1002";
+    for (metrics, expected) in [
+        (
+            format!("{info}{{apiserver_id_hash=\"id\",hash=\"old\"}} 1\n{reload}{{status=\"success\"}} 2000"),
+            "old",
+        ),
+        (format!("{reload}{{apiserver_id_hash=\"id\",status=\"success\"}} 1.002e+03"), "new"),
+        (format!("{reload}{{status=\"success\"}} 1000.5\n{reload}{{status=\"failure\"}} 2000"), ""),
+        (format!("{started}\napiserver_storage_transformation_operations_total{{status=\"OK\"}} 1"), "new"),
+        (started.to_owned(), ""),
+        ("404 page not found".to_owned(), ""),
+    ] {
+        assert_eq!(Proof::read(&metrics, "new", 1000).loaded_hash, expected, "{metrics}");
+    }
+}

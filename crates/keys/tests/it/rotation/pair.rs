@@ -1,0 +1,118 @@
+//! A model of two sites and the replicator, which uses the real rule of admission.
+
+use std::collections::VecDeque;
+
+use coffer_keys::rotation::machine::{Approval, Strategy, Wait};
+use coffer_keys::rotation::role::Role;
+use coffer_keys::sync::pair::{Keyring, admit};
+
+use super::site::{Mistake, REPLICATED, Site, Value};
+
+pub(super) struct Pair {
+    pub(super) active: Site,
+    /// The Standby or, after a failover, a second Active.
+    pub(super) other: Site,
+    pub(super) partitioned: bool,
+    /// The number of times that a value was held back.
+    pub(super) held: usize,
+    backlog: VecDeque<(usize, Value)>,
+}
+
+impl Pair {
+    pub(super) fn new(approval: Approval) -> Self {
+        let site = |name, role| Site::new(name, role, Strategy::Deterministic(approval));
+        let (active, other) = (site("east", Role::Active), site("west", Role::Standby));
+        Self { active, other, partitioned: false, held: 0, backlog: VecDeque::new() }
+    }
+
+    pub(super) fn is_split(&self) -> bool {
+        self.other.role == Role::Active
+    }
+
+    /// The Standby becomes Active, while the old Active keeps running.
+    pub(super) fn split(&mut self) {
+        (self.other.role, self.other.peer) = (Role::Active, None);
+        self.other.crash_manager();
+    }
+
+    /// One of two Actives becomes the Standby.
+    pub(super) fn join(&mut self, swap: bool) {
+        if swap {
+            std::mem::swap(&mut self.active, &mut self.other);
+        }
+        (self.other.role, self.other.peer) = (Role::Standby, None);
+        self.other.crash_manager();
+        self.copy_again();
+    }
+
+    /// The replicator has lost its position.
+    pub(super) fn copy_again(&mut self) {
+        self.active.changes.clear();
+        self.backlog = self.active.store.iter().cloned().enumerate().take(REPLICATED).collect();
+    }
+
+    /// Copies the bundles and up to `limit` changes. With `report`, each site learns the other's keys.
+    pub(super) fn replicate(&mut self, limit: usize, report: bool) {
+        if self.partitioned || self.is_split() {
+            return;
+        }
+        if self.other.bundles != self.active.bundles {
+            self.other.bundles = self.active.bundles.clone();
+            self.other.bundles.iter_mut().for_each(|bundle| bundle.approved = false);
+        }
+        self.backlog.extend(self.active.changes.drain(..));
+        let (source, target) = (self.active.keyring(), self.other.keyring());
+        for _ in 0..limit {
+            let Some((object, value)) = self.backlog.pop_front() else { break };
+            if self.admits(object, &value, &source, &target) {
+                self.other.store[object] = value;
+            } else if self.active.store[object] == value
+                && self.other.mistake != Some(Mistake::SyncDropsHeldValue)
+            {
+                self.held += 1;
+                self.backlog.push_front((object, value));
+                break;
+            }
+        }
+        if report {
+            self.other.peer = Some(source).filter(|source| !source.keys.is_empty());
+            self.active.peer = Some(target);
+        }
+    }
+
+    fn admits(&self, object: usize, Value { key, .. }: &Value, source: &Keyring, target: &Keyring) -> bool {
+        if !self.other.encrypts(object) || key.is_identity() {
+            key.is_identity() && (!self.other.encrypts(object) || target.holds("", ""))
+        } else if self.other.mistake == Some(Mistake::SyncComparesOnlyNames) {
+            target.keys.iter().any(|other| other.loaded && other.prefix == key.prefix)
+        } else {
+            admit(key.prefix.as_bytes(), source, target).is_ok()
+        }
+    }
+
+    /// Every part acts once. Returns whether both sites are idle with equal data and write keys.
+    pub(super) fn round(&mut self) -> Result<bool, String> {
+        self.replicate(usize::MAX, true);
+        let waits = [self.active.round()?, self.other.round()?];
+        Ok(waits.iter().all(|wait| *wait == Some(Wait::Idle))
+            && self.active.store[..REPLICATED] == self.other.store[..REPLICATED]
+            && self.active.state.plan.write == self.other.state.plan.write)
+    }
+
+    /// The liveness property.
+    pub(super) fn converge(&mut self) -> Result<(), String> {
+        for _ in 0..400 {
+            if self.round()? {
+                return Ok(());
+            }
+        }
+        let (active, other) = (&mut self.active, &mut self.other);
+        Err(format!(
+            "no convergence: {:?} with {}, {:?} with {}",
+            active.step(),
+            active.order(),
+            other.step(),
+            other.order()
+        ))
+    }
+}

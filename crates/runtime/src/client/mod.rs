@@ -84,6 +84,12 @@ impl Config {
         Self { server, user: User::default(), ..self.clone() }
     }
 
+    /// The same credentials for another server of the cluster. `None` unless `url` is an HTTPS URL.
+    pub fn with_server(self, url: &str) -> Option<Self> {
+        let server = reqwest::Url::parse(url).ok().filter(|url| url.scheme() == "https")?;
+        Some(Self { server, ..self })
+    }
+
     /// Loads the credentials, which may run an exec plugin, and returns a client. Sends no request.
     pub async fn connect(self, clock: Arc<dyn Clock>) -> Result<kube::Client, String> {
         let namespace = self.namespace.clone();

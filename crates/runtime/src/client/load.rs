@@ -72,7 +72,7 @@ impl Sources {
         self.config(cluster.cluster.clone(), user, &context.namespace)
     }
 
-    fn config(&self, cluster: Cluster, mut user: User, namespace: &str) -> Result<Config, String> {
+    pub(super) fn config(&self, cluster: Cluster, mut user: User, namespace: &str) -> Result<Config, String> {
         let server = server_url(&cluster.server)?;
         if server.scheme() == "http" {
             // Like kubectl, send no credentials in the clear.

@@ -9,6 +9,7 @@ mod kubeconfig;
 mod load;
 mod pool;
 mod transport;
+pub mod webhook;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

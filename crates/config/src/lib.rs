@@ -8,9 +8,12 @@
 //! ([`encryption::reload`]) that callers act on.
 
 pub mod audit;
+pub mod authentication;
+pub mod authorization;
 pub mod document;
 pub mod encryption;
 mod error;
+pub mod expression;
 mod strict;
 pub mod text;
 

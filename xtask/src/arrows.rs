@@ -18,7 +18,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("config", &["types", "crypto", "lang"]),
     ("store", &["types", "crypto", "http"]),
     ("runtime", &["types", "http"]),
-    ("auth", &["types", "lang", "http", "store", "runtime"]),
+    ("auth", &["types", "lang", "http", "config", "store", "runtime"]),
     ("admission", &["types", "lang", "http", "runtime", "auth"]),
     ("crd", &["types", "lang"]),
     (

@@ -3,6 +3,7 @@
 
 pub mod authn;
 pub mod authz;
+pub mod outbound;
 pub mod pki;
 pub mod pod_references;
 pub mod ports;

@@ -17,6 +17,7 @@ use coffer_types::{Status, Value};
 use futures::stream::BoxStream;
 use tokio_util::sync::CancellationToken;
 
+use crate::authz::Selectors;
 pub use crate::reinvocation::Reinvocation;
 pub use crate::trail::Trail;
 
@@ -69,9 +70,9 @@ pub enum AuthenticationSource {
     /// None: the request had no credentials.
     #[default]
     Anonymous,
-    /// A client certificate.
+    /// A client certificate, or an authenticating proxy that has one.
     ClientCertificate,
-    /// The token file.
+    /// The token file, a JWT issuer or the token webhook; [`Authenticator::identify`] names which.
     TokenFile,
     /// A token from TokenRequest.
     ServiceAccountToken,
@@ -114,6 +115,17 @@ pub struct Authenticated {
 pub trait Authenticator: Send + Sync + 'static {
     /// Authenticates one request, impersonation not included.
     async fn authenticate(&self, credentials: Credentials<'_>) -> Result<Authenticated, Status>;
+
+    /// Authenticates a request for `path`, and returns the authenticator's name for logs.
+    async fn identify(
+        &self,
+        credentials: Credentials<'_>,
+        _path: &str,
+    ) -> Result<(Authenticated, &'static str), Status> {
+        let found = self.authenticate(credentials).await?;
+        let name = found.source.as_str();
+        Ok((found, name))
+    }
 }
 
 /// What authorization looks at.
@@ -159,6 +171,20 @@ pub enum Decision {
 pub trait Authorizer: Send + Sync + 'static {
     /// Decides. An error is reported with the refusal (`evaluationError`).
     async fn authorize(&self, attributes: &Attributes) -> (Decision, Option<String>);
+
+    /// Decides on a request that `selectors` narrow.
+    async fn authorize_selected(
+        &self,
+        attributes: &Attributes,
+        _selectors: &Selectors,
+    ) -> (Decision, Option<String>) {
+        self.authorize(attributes).await
+    }
+
+    /// Returns a copy that no reload affects; `None` if this authorizer is never reloaded.
+    fn snapshot(&self) -> Option<Box<dyn Authorizer>> {
+        None
+    }
 }
 
 /// `CREATE`, `UPDATE`, `DELETE` or `CONNECT`.
@@ -293,6 +319,11 @@ pub trait Admit: Send + Sync + 'static {
 pub trait CreateOnly: Send + Sync + 'static {
     /// Answers a POST; `object` has been decoded by the tables. Answered with 201.
     async fn create(&self, attributes: &Attributes, object: Value, dry_run: bool) -> Result<Value, Status>;
+
+    /// Returns the warning header for a POST of `object`, if there is one.
+    fn warning(&self, _object: &Value) -> Option<String> {
+        None
+    }
 }
 
 /// Every admission plugin, in upstream's order.

@@ -3,6 +3,8 @@
 
 pub(crate) mod apiserver;
 pub(crate) mod audit;
+pub(crate) mod authentication;
+pub(crate) mod authorization;
 pub(crate) mod config;
 pub(crate) mod demo;
 pub(crate) mod go_flags;

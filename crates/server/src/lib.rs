@@ -2,6 +2,7 @@
 //!
 //! Absent on purpose: printing, arguments, environment, and any use of `node`, `keys` or `operator`.
 
+pub mod access;
 pub mod api;
 pub mod audit_log;
 pub mod body;

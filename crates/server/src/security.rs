@@ -10,6 +10,7 @@ use std::sync::atomic::AtomicBool;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
 
+use crate::access::Access;
 use crate::admission;
 use crate::authn::{
     Authn, BootstrapTokens, CertificateError, TokenAuthenticator, TokenCache, TokenFile, TokenUnion, X509,
@@ -20,7 +21,7 @@ use crate::ports::{AdmissionChain, CreateOnly, Objects};
 use crate::service_addresses::Range;
 use crate::tokens::discovery::{self, Documents};
 use crate::tokens::jws::{KeyError, PublicKey, SigningKey};
-use crate::tokens::request::TokenRequests;
+use crate::tokens::request::{LimitedTokenRequests, TokenRequests};
 use crate::tokens::{LegacyVerifier, Verifier};
 use crate::virtual_resources::{
     LocalSubjectAccessReviews, SelfSubjectAccessReviews, SelfSubjectReviews, SelfSubjectRulesReviews,
@@ -82,6 +83,11 @@ impl SecurityConfig {
             service_range: Range::default(),
         }
     }
+
+    /// The audiences of this server.
+    pub fn audiences(&self) -> &[String] {
+        if self.api_audiences.is_empty() { &self.issuers } else { &self.api_audiences }
+    }
 }
 
 /// Why it cannot be put together. Each is a fault of a file or flag; none holds key or token bytes.
@@ -140,15 +146,28 @@ impl Security {
         clock: Arc<dyn Clock>,
         random: Arc<dyn Random>,
     ) -> Result<Self, SecurityError> {
+        Self::with(config, &Access::default(), objects, clock, random)
+    }
+
+    /// Like [`Security::new`]; the settings of `access` take precedence over those of `config`.
+    ///
+    /// # Errors
+    /// When a file or flag cannot be used.
+    pub fn with(
+        config: SecurityConfig,
+        access: &Access,
+        objects: Arc<dyn Objects>,
+        clock: Arc<dyn Clock>,
+        random: Arc<dyn Random>,
+    ) -> Result<Self, SecurityError> {
         let issuer = config.issuers.first().cloned().ok_or(SecurityError::NoIssuer)?;
-        let api_audiences = if config.api_audiences.is_empty() {
-            config.issuers.clone()
-        } else {
-            config.api_audiences.clone()
-        };
+        let api_audiences = config.audiences().to_vec();
         let signing_key = SigningKey::from_pem(&config.signing_key)?;
         let keys = verification_keys(&signing_key, &config.verification_keys)?;
-        let discovery = discovery::documents(&issuer, &config.external_address, &keys);
+        let discovery = match &access.jwks_uri {
+            Some(uri) => discovery::documents_with_uri(&issuer, uri, &keys),
+            None => discovery::documents(&issuer, &config.external_address, &keys),
+        };
         let verifier = Verifier {
             issuers: config.issuers.clone(),
             keys,
@@ -156,14 +175,14 @@ impl Security {
             objects: objects.clone(),
             clock: clock.clone(),
         };
-        let tokens = token_authenticators(&config, &api_audiences, Arc::new(verifier))?;
-        let tokens = TokenCache::new(Arc::new(TokenUnion(tokens)), clock.clone(), &*random)?;
-        let x509 = config.client_ca.as_deref().map(|pem| X509::new(pem, clock.clone())).transpose()?;
-        let authn = Arc::new(Authn::new(x509, Arc::new(tokens), api_audiences.clone(), config.anonymous));
+        let authn = Arc::new(authenticator(&config, access, verifier, &*random)?);
 
         let rbac = Arc::new(Rbac::default());
         let node = Arc::new(NodeAuthorizer::new(objects.clone()).map_err(SecurityError::BootstrapPolicy)?);
-        let authorizer = Arc::new(Chain::new(config.modes.clone(), rbac.clone(), node.clone()));
+        let authorizer = Arc::new(match &access.authorizers {
+            Some(current) => Chain::reloadable(current.clone(), rbac.clone(), node.clone()),
+            None => Chain::new(config.modes.clone(), rbac.clone(), node.clone()),
+        });
         let admission = admission::chain(admission::Dependencies {
             objects: objects.clone(),
             clock: clock.clone(),
@@ -181,6 +200,9 @@ impl Security {
             clock: clock.clone(),
             random,
         };
+        let max_seconds = access.max_token_expiration.and_then(|max| max.as_secs().try_into().ok());
+        let token_requests =
+            LimitedTokenRequests { inner: token_requests, max_seconds: max_seconds.unwrap_or(i64::MAX) };
         let policy_ready = Arc::new(AtomicBool::new(false));
         let controllers = controllers::all(&controllers::Settings {
             root_ca: config.root_ca,
@@ -203,6 +225,26 @@ impl Security {
             policy_ready,
         })
     }
+}
+
+fn authenticator(
+    config: &SecurityConfig,
+    access: &Access,
+    verifier: Verifier,
+    random: &dyn Random,
+) -> Result<Authn, SecurityError> {
+    let clock = verifier.clock.clone();
+    let mut tokens = token_authenticators(config, config.audiences(), Arc::new(verifier))?;
+    tokens.extend(access.token_authenticators());
+    let tokens = TokenCache::new(Arc::new(TokenUnion(tokens)), clock.clone(), random)?;
+    let x509 = config.client_ca.as_deref().map(|pem| X509::new(pem, clock)).transpose()?;
+    let (anonymous, paths) = match &access.anonymous {
+        Some(anonymous) => (anonymous.enabled, anonymous.paths.clone()),
+        None => (config.anonymous, Vec::new()),
+    };
+    Ok(Authn::new(x509, Arc::new(tokens), config.audiences().to_vec(), anonymous)
+        .with_certificates(access.client_ca.clone(), access.front_proxy.clone())
+        .with_anonymous_paths(paths))
 }
 
 /// The signing key's public half and every key of the files, each once.
@@ -245,7 +287,7 @@ fn token_authenticators(
 fn create_only(
     authn: &Arc<Authn>,
     authorizer: &Arc<Chain>,
-    token_requests: TokenRequests,
+    token_requests: LimitedTokenRequests,
     clock: Arc<dyn Clock>,
 ) -> BTreeMap<String, Arc<dyn CreateOnly>> {
     let all: [(&str, Arc<dyn CreateOnly>); 7] = [

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use coffer_auth::authz::Selectors;
 use coffer_auth::ports::{Admission, Attributes, Authorizer, Decision};
 use coffer_lang::cel::libraries::authorizer::{self, Asked, User, Verdict as Decided};
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// Whom the expressions ask. Whoever decides here has what it needs in memory; where it would have to
-/// wait, the answer is that it failed.
+/// Gives expressions synchronous access to the authorizer.
 pub(super) struct Asker {
     authorizer: Arc<dyn Authorizer>,
     attributes: Attributes,
@@ -30,6 +32,7 @@ impl authorizer::Authorizer for Asker {
                 extra: user.extra.iter().cloned().collect(),
             };
         }
+        let mut selectors = Selectors::default();
         match asked {
             Asked::Path { path, verb } => {
                 wanted.path.clone_from(path);
@@ -44,9 +47,11 @@ impl authorizer::Authorizer for Asker {
                 wanted.subresource.clone_from(&resource.subresource);
                 wanted.namespace.clone_from(&resource.namespace);
                 wanted.name.clone_from(&resource.name);
+                selectors = Selectors::parse(&resource.field_selector, &resource.label_selector);
+                selectors.node().clone_into(&mut wanted.selected_node);
             }
         }
-        match self.authorizer.authorize(&wanted).now_or_never() {
+        match wait(self.authorizer.authorize_selected(&wanted, &selectors)) {
             Some((Decision::Allow(reason), error)) => Decided { allowed: true, reason, error },
             Some((Decision::Deny(reason) | Decision::NoOpinion(reason), error)) => {
                 Decided { allowed: false, reason, error }
@@ -54,6 +59,15 @@ impl authorizer::Authorizer for Asker {
             None => Decided { error: Some("the decision takes too long".to_owned()), ..Decided::default() },
         }
     }
+}
+
+/// Most decisions are immediate. For a call to a webhook, the runtime moves its other tasks off this thread.
+fn wait<T>(mut decision: BoxFuture<'_, T>) -> Option<T> {
+    (&mut decision).now_or_never().or_else(|| {
+        let runtime = Handle::try_current().ok()?;
+        (runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
+            .then(|| tokio::task::block_in_place(|| runtime.block_on(decision)))
+    })
 }
 
 /// Who makes the request.

@@ -10,7 +10,7 @@ use coffer_types::random::{Random, RandomError};
 use coffer_types::time::Clock;
 use parking_lot::Mutex;
 
-use super::{TokenAuthenticator, TokenUser};
+use super::{Identified, TokenAuthenticator, TokenUser};
 
 /// How long a success is remembered. A failure never is.
 pub(super) const SUCCESS_TTL: Duration = Duration::from_secs(10);
@@ -22,8 +22,13 @@ pub struct TokenCache {
     inner: Arc<dyn TokenAuthenticator>,
     clock: Arc<dyn Clock>,
     key: hmac::Key,
-    entries: Mutex<HashMap<[u8; 32], (Duration, TokenUser)>>,
+    success_ttl: Duration,
+    unknown_ttl: Duration,
+    entries: Mutex<HashMap<[u8; 32], Entry>>,
 }
+
+/// A result and its expiry on the monotonic clock.
+type Entry = (Duration, Option<Identified>);
 
 impl TokenCache {
     /// Over `inner`.
@@ -38,7 +43,19 @@ impl TokenCache {
         let mut key = zeroize::Zeroizing::new([0_u8; 32]);
         random.fill(&mut *key)?;
         let key = hmac::Key::new(hmac::HMAC_SHA256, &*key);
-        Ok(Self { inner, clock, key, entries: Mutex::new(HashMap::new()) })
+        Ok(Self {
+            inner,
+            clock,
+            key,
+            success_ttl: SUCCESS_TTL,
+            unknown_ttl: Duration::ZERO,
+            entries: Mutex::default(),
+        })
+    }
+
+    /// Caches both known and unknown tokens for `ttl`. Errors are never cached.
+    pub fn with_ttl(self, ttl: Duration) -> Self {
+        Self { success_ttl: ttl, unknown_ttl: ttl, ..self }
     }
 
     /// Each part is hashed with its length, so that no two requests share a key.
@@ -63,23 +80,32 @@ impl TokenAuthenticator for TokenCache {
         token: &str,
         audiences: Option<&[String]>,
     ) -> Result<Option<TokenUser>, String> {
+        Ok(self.identify(token, audiences).await?.map(|(user, _)| user))
+    }
+
+    async fn identify(
+        &self,
+        token: &str,
+        audiences: Option<&[String]>,
+    ) -> Result<Option<Identified>, String> {
         let key = self.key(token, audiences);
         let now = self.clock.monotonic();
         if let Some((expires, user)) = self.entries.lock().get(&key)
             && now < *expires
         {
-            return Ok(Some(user.clone()));
+            return Ok(user.clone());
         }
-        let found = self.inner.authenticate(token, audiences).await?;
-        if let Some(user) = &found {
+        let found = self.inner.identify(token, audiences).await?;
+        let ttl = if found.is_some() { self.success_ttl } else { self.unknown_ttl };
+        if !ttl.is_zero() {
             let mut entries = self.entries.lock();
             if MAX_ENTRIES <= entries.len() {
-                entries.retain(|_, (expires, _)| now < *expires);
+                entries.retain(|_, (expires, user)| now < *expires && user.is_some());
                 if MAX_ENTRIES <= entries.len() {
                     entries.clear();
                 }
             }
-            entries.insert(key, (now + SUCCESS_TTL, user.clone()));
+            entries.insert(key, (now + ttl, found.clone()));
         }
         Ok(found)
     }

@@ -1,12 +1,16 @@
 //! Authentication: who asks.
 //!
-//! The client certificate is looked at first, then the bearer token by each token
+//! A proxy's headers come first, then the client certificate, then the bearer token with each token
 //! authenticator in turn. The first success wins and failures before it are forgotten;
 //! without a success any failure is a 401, and a request without credentials is anonymous.
 
 mod bootstrap_token;
 mod cache;
+mod front_proxy;
+mod jwt;
 mod token_file;
+pub mod trust;
+mod webhook;
 mod x509;
 
 #[cfg(test)]
@@ -23,7 +27,10 @@ use http::HeaderMap;
 
 pub use self::bootstrap_token::BootstrapTokens;
 pub use self::cache::TokenCache;
+pub use self::front_proxy::FrontProxy;
+pub use self::jwt::JwtIssuers;
 pub use self::token_file::TokenFile;
+pub use self::webhook::TokenWebhook;
 pub use self::x509::{CertificateError, X509};
 use crate::ports::{Authenticated, AuthenticationSource, Authenticator, Credentials, UserInfo};
 
@@ -75,6 +82,16 @@ pub struct TokenUser {
     pub warnings: Vec<String>,
 }
 
+impl TokenUser {
+    /// A user that a JWT issuer or the token webhook vouches for.
+    fn external(user: UserInfo, audiences: Vec<String>) -> Self {
+        Self { user, source: AuthenticationSource::TokenFile, audiences, warnings: Vec::new() }
+    }
+}
+
+/// A token's user, and the name of the authenticator that accepted the token.
+pub type Identified = (TokenUser, &'static str);
+
 /// Finds out whose a token is.
 #[async_trait]
 pub trait TokenAuthenticator: Send + Sync + 'static {
@@ -85,6 +102,23 @@ pub trait TokenAuthenticator: Send + Sync + 'static {
         token: &str,
         audiences: Option<&[String]>,
     ) -> Result<Option<TokenUser>, String>;
+
+    /// The name in logs, if it is not that of [`TokenUser::source`].
+    fn name(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// Like [`TokenAuthenticator::authenticate`], with the name of the authenticator.
+    async fn identify(
+        &self,
+        token: &str,
+        audiences: Option<&[String]>,
+    ) -> Result<Option<Identified>, String> {
+        Ok(self.authenticate(token, audiences).await?.map(|found| {
+            let name = self.name().unwrap_or(found.source.as_str());
+            (found, name)
+        }))
+    }
 }
 
 /// What a kind of token that knows no audience gives for `wanted`; `None` when the server is not wanted.
@@ -104,9 +138,17 @@ impl TokenAuthenticator for TokenUnion {
         token: &str,
         audiences: Option<&[String]>,
     ) -> Result<Option<TokenUser>, String> {
+        Ok(self.identify(token, audiences).await?.map(|(user, _)| user))
+    }
+
+    async fn identify(
+        &self,
+        token: &str,
+        audiences: Option<&[String]>,
+    ) -> Result<Option<Identified>, String> {
         let mut errors = Vec::new();
         for authenticator in &self.0 {
-            match authenticator.authenticate(token, audiences).await {
+            match authenticator.identify(token, audiences).await {
                 Ok(Some(user)) => return Ok(Some(user)),
                 Ok(None) => {}
                 Err(error) => errors.push(error),
@@ -118,10 +160,12 @@ impl TokenAuthenticator for TokenUnion {
 
 /// How the server authenticates.
 pub struct Authn {
-    x509: Option<X509>,
+    front_proxy: Option<FrontProxy>,
+    x509: Option<Arc<X509>>,
     tokens: Arc<dyn TokenAuthenticator>,
     api_audiences: Vec<String>,
     anonymous: bool,
+    anonymous_paths: Vec<String>,
 }
 
 impl Authn {
@@ -132,7 +176,18 @@ impl Authn {
         api_audiences: Vec<String>,
         anonymous: bool,
     ) -> Self {
-        Self { x509, tokens, api_audiences, anonymous }
+        let x509 = x509.map(Arc::new);
+        Self { front_proxy: None, x509, tokens, api_audiences, anonymous, anonymous_paths: Vec::new() }
+    }
+
+    /// Uses a client CA that the caller can reload, and accepts the headers of `front_proxy`.
+    pub fn with_certificates(self, x509: Option<Arc<X509>>, front_proxy: Option<FrontProxy>) -> Self {
+        Self { x509: x509.or(self.x509), front_proxy, ..self }
+    }
+
+    /// Limits anonymous requests to these exact paths, unless the list is empty.
+    pub fn with_anonymous_paths(self, anonymous_paths: Vec<String>) -> Self {
+        Self { anonymous_paths, ..self }
     }
 
     /// The audiences of this server.
@@ -157,9 +212,26 @@ impl Authn {
         }
     }
 
-    async fn token(&self, token: &str) -> Result<TokenUser, String> {
+    fn certificate(
+        &self,
+        credentials: &Credentials<'_>,
+        errors: &mut Vec<String>,
+    ) -> Option<(UserInfo, &'static str)> {
+        let client = self.x509.as_ref().map_or(Ok(None), |x509| x509.authenticate(credentials.certificates));
+        let client = client.map_err(|error| errors.push(error.to_string())).ok().flatten();
+        // Failures are not cached, so an ordinary client must not be verified against the proxy's CA.
+        if let Some(proxy) = &self.front_proxy
+            && (client.is_none() || proxy.claimed_name(credentials.headers).is_some())
+            && let Ok(Some(user)) = proxy.authenticate(credentials).map_err(|error| errors.push(error))
+        {
+            return Some((user, "request-header"));
+        }
+        client.map(|user| (user, AuthenticationSource::ClientCertificate.as_str()))
+    }
+
+    async fn token(&self, token: &str) -> Result<Identified, String> {
         let audiences = (!self.api_audiences.is_empty()).then_some(self.api_audiences.as_slice());
-        match self.tokens.authenticate(token, audiences).await {
+        match self.tokens.identify(token, audiences).await {
             Ok(found) => found.ok_or_else(|| INVALID_TOKEN.to_owned()),
             Err(error) => Err(error),
         }
@@ -169,16 +241,18 @@ impl Authn {
 #[async_trait]
 impl Authenticator for Authn {
     async fn authenticate(&self, credentials: Credentials<'_>) -> Result<Authenticated, Status> {
+        Ok(self.identify(credentials, "").await?.0)
+    }
+
+    async fn identify(
+        &self,
+        credentials: Credentials<'_>,
+        path: &str,
+    ) -> Result<(Authenticated, &'static str), Status> {
         let mut errors = Vec::new();
         let mut warnings = Vec::new();
-        if let Some(x509) = self.x509.as_ref().filter(|_| !credentials.certificates.is_empty()) {
-            match x509.authenticate(credentials.certificates) {
-                Ok(Some(user)) => {
-                    return Ok(authenticated(user, AuthenticationSource::ClientCertificate, warnings));
-                }
-                Ok(None) => {}
-                Err(error) => errors.push(error.to_string()),
-            }
+        if let Some((user, name)) = self.certificate(&credentials, &mut errors) {
+            return Ok((authenticated(user, AuthenticationSource::ClientCertificate, warnings), name));
         }
         let mut tokens = Vec::new();
         match bearer(credentials.headers) {
@@ -192,9 +266,9 @@ impl Authenticator for Authn {
         }
         for token in tokens {
             match self.token(&token).await {
-                Ok(found) => {
+                Ok((found, name)) => {
                     warnings.extend(found.warnings);
-                    return Ok(authenticated(found.user, found.source, warnings));
+                    return Ok((authenticated(found.user, found.source, warnings), name));
                 }
                 Err(error) => errors.push(error),
             }
@@ -202,7 +276,8 @@ impl Authenticator for Authn {
         if !errors.is_empty() {
             return Err(Status::unauthorized().with_internal(aggregate(&errors)));
         }
-        if !self.anonymous {
+        let listed = self.anonymous_paths.is_empty() || self.anonymous_paths.iter().any(|open| open == path);
+        if !(self.anonymous && listed) {
             return Err(Status::unauthorized());
         }
         let user = UserInfo {
@@ -210,7 +285,8 @@ impl Authenticator for Authn {
             groups: vec![ALL_UNAUTHENTICATED.to_owned()],
             ..UserInfo::default()
         };
-        Ok(Authenticated { user, source: AuthenticationSource::Anonymous, warnings })
+        let source = AuthenticationSource::Anonymous;
+        Ok((Authenticated { user, source, warnings }, source.as_str()))
     }
 }
 
@@ -222,7 +298,7 @@ fn authenticated(mut user: UserInfo, source: AuthenticationSource, warnings: Vec
 /// Adds `system:authenticated` unless the user is already in one of the two groups.
 fn add_authenticated(user: &mut UserInfo) {
     let known = |group: &String| group == ALL_AUTHENTICATED || group == ALL_UNAUTHENTICATED;
-    if !user.groups.iter().any(known) {
+    if user.name != ANONYMOUS && !user.groups.iter().any(known) {
         user.groups.push(ALL_AUTHENTICATED.to_owned());
     }
 }

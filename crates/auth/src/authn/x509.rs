@@ -6,10 +6,12 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use aws_lc_rs::digest::{Context, SHA256, digest};
 use coffer_http::tls::{Bundle, Usage};
 use coffer_types::time::Clock;
 use parking_lot::Mutex;
+use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, UnixTime};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer as _;
@@ -49,8 +51,14 @@ pub(super) const MAX_CHAINS: usize = 1024;
 /// A chain that has been verified is remembered while all of its certificates are valid: a client
 /// sends the same one with every request, and nothing else that the outcome depends on changes.
 pub struct X509 {
-    anchors: Bundle,
+    trust: ArcSwap<Trust>,
     clock: Arc<dyn Clock>,
+}
+
+/// A CA and the chains that it has verified.
+struct Trust {
+    pem: Vec<u8>,
+    anchors: Bundle,
     verified: Mutex<HashMap<[u8; 32], Verified>>,
 }
 
@@ -68,10 +76,26 @@ impl X509 {
     /// # Errors
     /// When there is no valid one.
     pub fn new(ca_pem: &[u8], clock: Arc<dyn Clock>) -> Result<Self, CertificateError> {
-        let anchors = Bundle::from_pem(ca_pem).map_err(|_| {
-            CertificateError::Malformed("data does not contain any valid certificates".to_owned())
-        })?;
-        Ok(Self { anchors, clock, verified: Mutex::default() })
+        Ok(Self { trust: ArcSwap::from_pointee(Trust::new(ca_pem)?), clock })
+    }
+
+    /// Replaces the CA. Chains that the old one verified are verified again.
+    ///
+    /// # Errors
+    /// When there is no valid certificate; the old CA stays in use.
+    pub fn set_ca(&self, ca_pem: &[u8]) -> Result<(), CertificateError> {
+        self.trust.store(Arc::new(Trust::new(ca_pem)?));
+        Ok(())
+    }
+
+    /// The content of the CA file that is in use.
+    pub fn ca_pem(&self) -> Vec<u8> {
+        self.trust.load().pem.clone()
+    }
+
+    /// The DER of each certificate in a PEM file.
+    pub(super) fn certificates(pem: &[u8]) -> Vec<Vec<u8>> {
+        CertificateDer::pem_slice_iter(pem).flatten().map(|der| der.to_vec()).collect()
     }
 
     /// The user of a chain (leaf first); `None` when the leaf names nobody.
@@ -82,20 +106,21 @@ impl X509 {
         let Some((leaf, intermediates)) = chain.split_first() else { return Ok(None) };
         let now = self.clock.now().as_second();
         let id = chain_id(chain);
-        if let Some(known) = self.verified.lock().get(&id)
+        let trust = self.trust.load();
+        if let Some(known) = trust.verified.lock().get(&id)
             && known.valid.contains(&now)
         {
             return Ok(known.user.clone());
         }
         let (_, certificate) = X509Certificate::from_der(leaf)
             .map_err(|error| CertificateError::Malformed(error.to_string()))?;
-        self.verify(leaf, intermediates, now).map_err(|error| CertificateError::Untrusted {
+        trust.verify(leaf, intermediates, now).map_err(|error| CertificateError::Untrusted {
             serial: certificate.tbs_certificate.serial.to_string(),
             why: error.to_string(),
         })?;
         let user = user(&certificate, leaf)?;
         if let Some(valid) = validity(chain).filter(|valid| valid.contains(&now)) {
-            let mut verified = self.verified.lock();
+            let mut verified = trust.verified.lock();
             if MAX_CHAINS <= verified.len() {
                 verified.clear();
             }
@@ -107,7 +132,16 @@ impl X509 {
     /// How many chains are remembered.
     #[cfg(test)]
     pub(super) fn remembered(&self) -> usize {
-        self.verified.lock().len()
+        self.trust.load().verified.lock().len()
+    }
+}
+
+impl Trust {
+    fn new(pem: &[u8]) -> Result<Self, CertificateError> {
+        let anchors = Bundle::from_pem(pem).map_err(|_| {
+            CertificateError::Malformed("data does not contain any valid certificates".to_owned())
+        })?;
+        Ok(Self { pem: pem.to_vec(), anchors, verified: Mutex::default() })
     }
 
     fn verify(&self, leaf: &[u8], intermediates: &[Vec<u8>], now: i64) -> Result<(), webpki::Error> {

@@ -3,23 +3,27 @@
 //! A request is shown to each authorizer in turn until one has an opinion; the group
 //! `system:masters` may do anything before anyone else is asked.
 
+mod abac;
 pub mod bootstrap;
+mod chain;
 pub mod escalation;
 pub mod impersonation;
 pub mod node;
 pub mod rbac;
 pub mod rule;
+mod selectors;
+mod webhook;
 
-use std::sync::Arc;
-
-use async_trait::async_trait;
 use coffer_types::Status;
-use coffer_types::go::quote::{aggregate, go_quote as quote};
+use coffer_types::go::quote::go_quote as quote;
 
+pub use self::abac::Abac;
+pub use self::chain::{Authorizers, Chain};
 pub use self::node::NodeAuthorizer;
 pub use self::rbac::Rbac;
 use self::rule::Rule;
-use crate::ports::{Attributes, Authorizer, Decision, UserInfo};
+pub use self::selectors::Selectors;
+use crate::ports::{Attributes, UserInfo};
 
 /// The group that may do anything.
 pub const SUPERUSER_GROUP: &str = "system:masters";
@@ -28,6 +32,11 @@ pub const SUPERUSER_GROUP: &str = "system:masters";
 pub trait RuleResolver: Send + Sync + 'static {
     /// The rules and what could not be resolved.
     fn rules_for(&self, user: &UserInfo, namespace: &str) -> (Vec<Rule>, Vec<String>);
+
+    /// Whether the user may have permissions that cannot be listed.
+    fn is_incomplete(&self, _user: &UserInfo) -> bool {
+        false
+    }
 }
 
 /// An authorization mode.
@@ -56,78 +65,6 @@ impl Mode {
             "Node" => Ok(Self::Node),
             other => Err(format!("authorization-mode {} is not a valid mode", quote(other))),
         }
-    }
-}
-
-impl Mode {
-    /// By which a refusal names who said what.
-    fn name(self) -> &'static str {
-        match self {
-            Self::AlwaysAllow => "alwaysallow",
-            Self::AlwaysDeny => "alwaysdeny",
-            Self::Rbac => "rbac",
-            Self::Node => "node",
-        }
-    }
-}
-
-/// The authorizers of the configured modes, in order.
-pub struct Chain {
-    modes: Vec<Mode>,
-    rbac: Arc<Rbac>,
-    node: Arc<NodeAuthorizer>,
-}
-
-impl Chain {
-    /// A chain. `rbac` is used by [`Mode::Rbac`] only, `node` by [`Mode::Node`].
-    pub fn new(modes: Vec<Mode>, rbac: Arc<Rbac>, node: Arc<NodeAuthorizer>) -> Self {
-        Self { modes, rbac, node }
-    }
-}
-
-#[async_trait]
-impl Authorizer for Chain {
-    async fn authorize(&self, attributes: &Attributes) -> (Decision, Option<String>) {
-        if attributes.user.groups.iter().any(|group| group == SUPERUSER_GROUP) {
-            return (Decision::Allow(String::new()), None);
-        }
-        let mut reasons = Vec::new();
-        let mut errors = Vec::new();
-        for mode in &self.modes {
-            let (decision, error) = match mode {
-                Mode::AlwaysAllow => (Decision::Allow(String::new()), None),
-                Mode::AlwaysDeny => (Decision::NoOpinion("Everything is forbidden.".to_owned()), None),
-                Mode::Rbac => self.rbac.authorize(attributes).await,
-                Mode::Node => (self.node.authorize(attributes).await, None),
-            };
-            errors.extend(error.clone());
-            match decision {
-                Decision::NoOpinion(reason) if reason.is_empty() => {}
-                Decision::NoOpinion(reason) => reasons.push(format!("{}: {reason}", mode.name())),
-                opinion => return (opinion, error),
-            }
-        }
-        let error = (!errors.is_empty()).then(|| aggregate(&errors));
-        (Decision::NoOpinion(reasons.join("\n")), error)
-    }
-}
-
-impl RuleResolver for Chain {
-    fn rules_for(&self, user: &UserInfo, namespace: &str) -> (Vec<Rule>, Vec<String>) {
-        let (mut rules, mut errors) = (Vec::new(), Vec::new());
-        for mode in &self.modes {
-            match mode {
-                Mode::AlwaysAllow => rules.extend(parse_full_authority()),
-                // What a node may read depends on the object: upstream lists no rules either.
-                Mode::AlwaysDeny | Mode::Node => {}
-                Mode::Rbac => {
-                    let (more, more_errors) = self.rbac.rules_for(user, namespace);
-                    rules.extend(more);
-                    errors.extend(more_errors);
-                }
-            }
-        }
-        (rules, errors)
     }
 }
 
@@ -179,7 +116,10 @@ fn html_escape(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
+    use crate::ports::{Authorizer as _, Decision};
 
     fn attributes(text: &str) -> Attributes {
         let words: Vec<&str> = text.split(' ').map(|word| if word == "-" { "" } else { word }).collect();

@@ -146,7 +146,7 @@ impl Rbac {
         rules.cloned().ok_or_else(|| Status::not_found(super::bootstrap::GROUP, resource, name))
     }
 
-    fn decide(&self, attributes: &Attributes) -> Decision {
+    pub(super) fn decide(&self, attributes: &Attributes) -> Decision {
         let policy = self.policy.read();
         let mut reason = None;
         let mut errors = Vec::new();

@@ -27,6 +27,11 @@ pub struct Documents {
 /// # Errors
 /// Upstream's text when the issuer cannot be one; then the documents are not served.
 pub fn documents(issuer: &str, external_address: &str, keys: &[PublicKey]) -> Result<Documents, String> {
+    documents_with_uri(issuer, &format!("https://{external_address}{JWKS_PATH}"), keys)
+}
+
+/// Like [`documents`], for a key set that is published at `jwks_uri`.
+pub fn documents_with_uri(issuer: &str, jwks_uri: &str, keys: &[PublicKey]) -> Result<Documents, String> {
     if issuer.is_empty() {
         return Err("empty issuer URL".to_owned());
     }
@@ -46,7 +51,7 @@ pub fn documents(issuer: &str, external_address: &str, keys: &[PublicKey]) -> Re
     let configuration = format!(
         r#"{{"issuer":{},"jwks_uri":{},"response_types_supported":["id_token"],"subject_types_supported":["public"],"id_token_signing_alg_values_supported":{}}}"#,
         json(issuer),
-        json(&format!("https://{external_address}{JWKS_PATH}")),
+        json(jwks_uri),
         serde_json::Value::from(algorithms),
     );
     let jwks = jwks(keys).map_err(|error| error.to_string())?;

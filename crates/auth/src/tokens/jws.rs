@@ -117,6 +117,31 @@ impl PublicKey {
         if keys.is_empty() { Err(KeyError::NoPublicKey) } else { Ok(keys) }
     }
 
+    /// Reads an RSA or ECDSA JSON Web Key, keeping its `kid`.
+    pub(crate) fn from_jwk(jwk: &Json) -> Option<Self> {
+        let bytes = |name: &str| URL_SAFE_NO_PAD.decode(jwk[name].as_str()?.trim_end_matches('=')).ok();
+        let kind = match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
+            ("RSA", _) => KeyKind::Rsa,
+            ("EC", Some("P-256")) => KeyKind::P256,
+            ("EC", Some("P-384")) => KeyKind::P384,
+            ("EC", Some("P-521")) => KeyKind::P521,
+            _ => return None,
+        };
+        let der = if kind == KeyKind::Rsa {
+            let (n, e) = (bytes("n")?, bytes("e")?);
+            signature::RsaPublicKeyComponents { n: without_leading_zeros(&n), e: without_leading_zeros(&e) }
+                .as_der()
+        } else {
+            let uncompressed = [vec![4], bytes("x")?, bytes("y")?].concat();
+            signature::ParsedPublicKey::new(kind.verification(kind.algorithm())?, uncompressed).ok()?.as_der()
+        };
+        Some(Self {
+            kind,
+            der: der.ok()?.as_ref().to_vec(),
+            id: jwk["kid"].as_str().unwrap_or_default().to_owned(),
+        })
+    }
+
     /// From SubjectPublicKeyInfo.
     fn from_der(der: &[u8]) -> Result<Self, KeyError> {
         let (_, info) =
@@ -353,6 +378,11 @@ impl<'a> Jws<'a> {
             key_id: text("kid"),
             claims: object(claims)?,
         })
+    }
+
+    /// The header's `alg`.
+    pub(crate) fn algorithm(&self) -> &str {
+        &self.algorithm
     }
 }
 

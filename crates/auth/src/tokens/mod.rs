@@ -3,6 +3,7 @@
 //! Nothing here has a `Debug` that shows a token.
 
 pub mod claims;
+pub mod cleanup;
 pub mod discovery;
 pub mod jws;
 pub mod request;

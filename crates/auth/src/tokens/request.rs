@@ -94,6 +94,36 @@ impl CreateOnly for TokenRequests {
     }
 }
 
+/// Issues tokens within `--service-account-max-token-expiration`.
+pub struct LimitedTokenRequests {
+    /// Issues the tokens.
+    pub inner: TokenRequests,
+    /// Requests for a longer lifetime are shortened to this.
+    pub max_seconds: i64,
+}
+
+#[async_trait]
+impl CreateOnly for LimitedTokenRequests {
+    async fn create(
+        &self,
+        attributes: &Attributes,
+        mut object: Value,
+        dry_run: bool,
+    ) -> Result<Value, Status> {
+        if self.warning(&object).is_some() {
+            object.set(&["spec", "expirationSeconds"], self.max_seconds);
+        }
+        self.inner.create(attributes, object, dry_run).await
+    }
+
+    fn warning(&self, object: &Value) -> Option<String> {
+        let seconds = object.at(&["spec", "expirationSeconds"])?.as_i64()?;
+        (self.max_seconds < seconds && seconds <= MAXIMUM_SECONDS).then(|| {
+            format!("requested expiration of {seconds} seconds shortened to {} seconds", self.max_seconds)
+        })
+    }
+}
+
 /// What a request has when it is left out.
 pub fn set_defaults(request: &mut Value) {
     if request.at(&["spec", "expirationSeconds"]).is_none_or(Value::is_null) {

@@ -10,7 +10,7 @@ use coffer_types::meta::Meta as _;
 use coffer_types::validation::field::{FieldError, Path, Shown, to_status};
 use coffer_types::{Map, Status, Value};
 
-use crate::authz::RuleResolver;
+use crate::authz::{RuleResolver, Selectors};
 use crate::ports::{Attributes, Authorizer, CreateOnly, Decision, UserInfo};
 
 const GROUP: &str = "authorization.k8s.io";
@@ -103,7 +103,7 @@ impl CreateOnly for SelfSubjectRulesReviews {
         answer.set(&["spec"], Value::object());
         answer.set(&["status", "resourceRules"], resource_rules);
         answer.set(&["status", "nonResourceRules"], path_rules);
-        answer.set(&["status", "incomplete"], false);
+        answer.set(&["status", "incomplete"], self.0.is_incomplete(&attributes.user));
         if !errors.is_empty() {
             answer.set(&["status", "evaluationError"], aggregate(&errors));
         }
@@ -122,7 +122,9 @@ async fn answer(
         // Upstream's text begins with a dot, because the decoded object no longer knows its kind.
         return Err(to_status(GROUP, "", "", causes));
     }
-    let (decision, error) = authorizer.authorize(&attributes_of(user, &object)).await;
+    let selected = given(&object, "resourceAttributes").map(Selectors::of_review).unwrap_or_default();
+    let attributes = Attributes { selected_node: selected.node().to_owned(), ..attributes_of(user, &object) };
+    let (decision, error) = authorizer.authorize_selected(&attributes, &selected).await;
     let (allowed, denied, reason) = match decision {
         Decision::Allow(reason) => (true, false, reason),
         Decision::Deny(reason) => (false, true, reason),

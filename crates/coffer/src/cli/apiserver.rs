@@ -109,9 +109,11 @@ pub(crate) struct Apiserver {
     )]
     pub(crate) kubelet_preferred_address_types: Vec<String>,
 
-    /// Ordered list of authorizers: AlwaysAllow, AlwaysDeny, Node, RBAC
-    #[arg(long, value_name = "MODE,…", value_delimiter = ',', default_value = "RBAC")]
-    pub(crate) authorization_mode: Vec<String>,
+    #[command(flatten)]
+    pub(crate) authentication: super::authentication::AuthenticationFlags,
+
+    #[command(flatten)]
+    pub(crate) authorization: super::authorization::AuthorizationFlags,
 
     /// Admission plugins to enable in addition to the defaults: OwnerReferencesPermissionEnforcement
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]

@@ -8,7 +8,6 @@ use coffer_config::encryption::Reload;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use coffer_server::admission::Enabled;
-use coffer_server::authz::Mode;
 use coffer_server::kubelet::Kubelets;
 use coffer_server::security::{SecurityConfig, SecurityError};
 use coffer_types::SecretBytes;
@@ -18,7 +17,7 @@ use coffer_types::time::Clock;
 use crate::cli::Apiserver;
 use crate::control_plane::encryption::{Configured, FeatureGates};
 use crate::control_plane::listen::bind;
-use crate::control_plane::{ControlPlane, ServerOptions, StartError, audit_log, certificate, store};
+use crate::control_plane::{ControlPlane, ServerOptions, StartError, access, audit_log, certificate, store};
 use crate::exit::{Exit, Failure};
 use crate::say;
 use crate::signals::{self, Signals};
@@ -59,6 +58,7 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
         }
         None => Configured::none(),
     };
+    let access = access::load(flags, &security, &clock, &random, &encryption.metrics).await?;
     let directory = flags.data_dir.as_deref().unwrap_or(Path::new(""));
     // Before the port: who has the directory says more than who has the port.
     let clusters =
@@ -71,6 +71,7 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
         prefix: flags.etcd.etcd_prefix.clone(),
         encryption,
         security,
+        access,
         clock,
         random,
         settings: store::Settings::from(&flags.storage),
@@ -177,7 +178,6 @@ fn security(flags: &Apiserver) -> Result<SecurityConfig, Failure> {
         }
         None => None,
     };
-    let modes = flags.authorization_mode.iter().map(|mode| Mode::parse(mode));
     // Clients inside verify the server with the CA of its certificate; without one that is the certificate itself.
     let root_ca = match &client_ca {
         Some(ca) => ca.clone(),
@@ -186,10 +186,10 @@ fn security(flags: &Apiserver) -> Result<SecurityConfig, Failure> {
     Ok(SecurityConfig {
         client_ca,
         token_file,
-        bootstrap_tokens: false,
-        anonymous: true,
+        bootstrap_tokens: flags.authentication.enable_bootstrap_token_auth,
+        anonymous: access::anonymous(flags),
         issuers: flags.service_account_issuer.clone(),
-        api_audiences: Vec::new(),
+        api_audiences: flags.authentication.api_audiences.clone(),
         signing_key: store::read(
             "--service-account-signing-key-file",
             &flags.service_account_signing_key_file,
@@ -199,10 +199,9 @@ fn security(flags: &Apiserver) -> Result<SecurityConfig, Failure> {
             .iter()
             .map(|file| store::read("--service-account-key-file", file))
             .collect::<Result<_, _>>()?,
-        extend_expiration: true,
-        modes: modes
-            .collect::<Result<_, _>>()
-            .map_err(|error| Failure::usage(error).next("write it as: --authorization-mode RBAC"))?,
+        extend_expiration: flags.authentication.service_accounts.service_account_extend_token_expiration,
+        // `Access` has the authorizers.
+        modes: Vec::new(),
         admission: Enabled::parse(flags.enable_admission_plugins.iter().map(String::as_str)).map_err(
             |error| {
                 Failure::usage(error)

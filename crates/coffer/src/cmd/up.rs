@@ -124,6 +124,7 @@ impl Chain {
         };
         let (ca, account_key) = (file("ca.crt")?, file("service-account.key")?);
         let control_plane = ControlPlane::start(ServerOptions {
+            access: coffer_server::access::Access::default(),
 clusters: Clusters::one(kv),
             prefix: options.etcd.etcd_prefix.clone(),
             encryption,

@@ -1,5 +1,6 @@
 //! Puts the parts together: what `up`, `apiserver` and `demo` start.
 
+pub(crate) mod access;
 pub(crate) mod at_rest;
 pub(crate) mod audit;
 pub(crate) mod audit_log;
@@ -19,6 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use coffer_runtime::metrics::Registry as MetricsRegistry;
+use coffer_server::access::Access;
 use coffer_server::api::{ApiServer, ApiServerConfig, Foundation};
 use coffer_server::audit_log::{AuditLog, Sink};
 use coffer_server::controllers;
@@ -45,6 +47,7 @@ pub(crate) struct ServerOptions {
     pub(crate) prefix: String,
     pub(crate) encryption: Configured,
     pub(crate) security: SecurityConfig,
+    pub(crate) access: Access,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
     pub(crate) settings: store::Settings,
@@ -82,6 +85,7 @@ impl ControlPlane {
             prefix,
             encryption,
             security,
+            access,
             clock,
             random,
             settings,
@@ -107,8 +111,8 @@ impl ControlPlane {
         })
         .map_err(|error| StartError::Prefix(error.to_string()))?;
         let objects = foundation.objects();
-        let security =
-            Security::new(security, objects.clone(), clock.clone(), random).map_err(StartError::Security)?;
+        let security = Security::with(security, &access, objects.clone(), clock.clone(), random)
+            .map_err(StartError::Security)?;
         let mut policy = policy::policy(&security);
         policy.kubelets = kubelets;
         policy.audit_log = audit_log.map(|(rules, sink)| AuditLog::new(rules, sink, clock.clone(), &metrics));
@@ -131,6 +135,7 @@ impl ControlPlane {
         if let Some(watched) = watched {
             tasks.spawn(watched.reloader(encryption, storage.clone()).run());
         }
+        tasks.spawn(access.run(objects.clone(), clock.clone()));
         let policy_fed = Arc::new(AtomicBool::new(false));
         tasks.spawn(controllers::feed_policy(security.rbac, objects.clone(), policy_fed.clone()));
         tasks.spawn(controllers::feed_node_graph(security.node, objects.clone()));

@@ -61,6 +61,7 @@ pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Respo
             object.set_meta_str("name", &scope.name);
         }
         scope.validate(Operation::Create, None, Some(&object)).await?;
+        scope.warnings.extend(answerer.warning(&object));
         answerer.create(&scope.attributes, object, dry_run).await
     }
     .await;

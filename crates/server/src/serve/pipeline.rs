@@ -20,12 +20,14 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::warnings;
 use crate::audit_log::{AuditLog, Entry, Received};
-use crate::authz::{self, impersonation};
+use crate::authz::{self, Selectors, impersonation};
 use crate::body::{self, Body};
 use crate::handlers::call::Call;
 use crate::handlers::dispatch::dispatch;
 use crate::negotiate;
-use crate::ports::{Attributes, Authenticated, AuthenticationSource, Credentials, Decision, Trail, UserInfo};
+use crate::ports::{
+    Attributes, Authenticated, AuthenticationSource, Authorizer, Credentials, Decision, Trail, UserInfo,
+};
 use crate::query::{self, Query};
 use crate::respond;
 use crate::route::RequestInfo;
@@ -88,7 +90,7 @@ struct Record {
     /// Warning headers.
     warnings: Vec<String>,
     /// Who asked, and who vouched for them; `None` when the request did not get that far.
-    user: Option<(String, AuthenticationSource)>,
+    user: Option<(String, &'static str)>,
     /// As whom the request was carried out, when that is somebody else.
     acting_as: Option<String>,
     /// Where the audit log wants the request.
@@ -218,19 +220,23 @@ impl Pipeline {
         let deadline = deadline.inspect_err(|_| record.entry = self.entry(parts, info, peer, None))?;
         let must_end = deadline.map(|(limit, _)| self.server.clock.monotonic() + limit);
         let run = async {
-            let authenticated = self.authenticate(parts, peer).await;
+            let authenticated = self.authenticate(parts, info, peer).await;
             record.entry = self.entry(parts, info, peer, authenticated.as_ref().ok());
-            let authenticated = authenticated?;
+            let (authenticated, authenticator) = authenticated?;
             record.warnings.extend(authenticated.warnings);
-            record.user = Some((authenticated.user.name.clone(), authenticated.source));
-            let user = match self.impersonated(parts, info, authenticated.user, record).await {
+            record.user = Some((authenticated.user.name.clone(), authenticator));
+            // An impersonated request needs several decisions, which a reload must not separate.
+            let impersonates = parts.headers.contains_key("impersonate-user");
+            let snapshot = impersonates.then(|| self.server.authorizer.snapshot()).flatten();
+            let authorizer = snapshot.as_deref().unwrap_or(&*self.server.authorizer);
+            let user = match Self::impersonated(authorizer, parts, info, authenticated.user, record).await {
                 Ok(user) => user,
                 Err(status) => return Ok(unsniffable(record.refusal(&status, parts, query))),
             };
             record.note_acting_as(&user);
             let Some(_slot) = self.slot(&parts.method, info, &user) else { return Ok(too_many()) };
             let attributes = attributes(info, user);
-            if let Some(refusal) = self.refusal(&attributes, query, parts, record).await? {
+            if let Some(refusal) = Self::refusal(authorizer, &attributes, query, parts, record).await? {
                 return Ok(refusal);
             }
             // Custom resources are not behind that router.
@@ -263,16 +269,21 @@ impl Pipeline {
         }
     }
 
-    async fn authenticate(&self, parts: &Head, peer: &Peer) -> Result<Authenticated, Status> {
+    async fn authenticate(
+        &self,
+        parts: &Head,
+        info: &RequestInfo,
+        peer: &Peer,
+    ) -> Result<(Authenticated, &'static str), Status> {
         if let Some(user) = &peer.user {
-            return Ok(Authenticated {
-                user: user.clone(),
-                source: AuthenticationSource::InProcess,
-                warnings: Vec::new(),
-            });
+            let source = AuthenticationSource::InProcess;
+            return Ok((Authenticated { user: user.clone(), source, warnings: Vec::new() }, source.as_str()));
         }
         let credentials = Credentials { headers: &parts.headers, certificates: &peer.certificates };
-        self.server.authenticator.authenticate(credentials).await
+        self.server.authenticator.identify(credentials, &info.path).await.inspect_err(|status| {
+            let error = status.internal.as_deref().unwrap_or("no credentials");
+            tracing::info!(audit_id = parts.audit_id, error, "unable to authenticate the request");
+        })
     }
 
     /// The entry in the audit log, if there is a log and it wants the request.
@@ -281,21 +292,21 @@ impl Pipeline {
         parts: &Head,
         info: &RequestInfo,
         peer: &Peer,
-        who: Option<&Authenticated>,
+        who: Option<&(Authenticated, &str)>,
     ) -> Option<Entry> {
         let Head { audit_id: id, uri, headers, .. } = parts;
         let received =
-            Received { id, uri, headers, address: peer.address, info, user: who.map(|who| &who.user) };
+            Received { id, uri, headers, address: peer.address, info, user: who.map(|(who, _)| &who.user) };
         let entry = self.audit_log.as_ref()?.begin(&received)?;
-        if let Some(who) = who {
-            entry.trail.annotate("coffer.dev/authenticator", || who.source.as_str().to_owned());
+        if let Some((_, authenticator)) = who {
+            entry.trail.annotate("coffer.dev/authenticator", || (*authenticator).to_owned());
         }
         Some(entry)
     }
 
     /// The user whom the request wants to act as, when it may.
     async fn impersonated(
-        &self,
+        authorizer: &dyn Authorizer,
         parts: &Head,
         info: &RequestInfo,
         user: UserInfo,
@@ -305,7 +316,7 @@ impl Pipeline {
             None => Ok(user),
             Some(wanted) => {
                 let asking = attributes(info, user);
-                let user = impersonation::authorize(&*self.server.authorizer, &wanted, &asking).await?;
+                let user = impersonation::authorize(authorizer, &wanted, &asking).await?;
                 record.audit(|entry| entry.impersonates(&user));
                 Ok(user)
             }
@@ -330,31 +341,36 @@ impl Pipeline {
 
     /// The 403, or the 500 of an authorizer that failed; `None` when the request may pass.
     async fn refusal(
-        &self,
+        authorizer: &dyn Authorizer,
         attributes: &Attributes,
         query: &Query,
         parts: &Head,
         record: &mut Record,
     ) -> Result<Option<Response<Body>>, Status> {
-        let (decision, error) = self.server.authorizer.authorize(attributes).await;
+        let selectors = match attributes.verb.as_str() {
+            "list" | "watch" | "deletecollection" => {
+                Selectors::parse(query.text("fieldSelector"), query.text("labelSelector"))
+            }
+            _ => Selectors::default(),
+        };
+        let (decision, error) = authorizer.authorize_selected(attributes, &selectors).await;
         let (allowed, reason) = match decision {
             Decision::Allow(reason) => (true, reason),
             Decision::Deny(reason) | Decision::NoOpinion(reason) => (false, reason),
         };
         let trail = record.trail();
+        if let Some(error) = error.filter(|_| !allowed) {
+            trail.annotate("authorization.k8s.io/reason", || "internal error".to_owned());
+            let uri = crate::quote(parts.uri.path_and_query().map_or("", |uri| uri.as_str()));
+            let message = escape(&format!("Internal Server Error: {uri}: {error}"));
+            return Ok(Some(respond::text(StatusCode::INTERNAL_SERVER_ERROR, &message)));
+        }
         trail.annotate("authorization.k8s.io/decision", || {
             if allowed { "allow" } else { "forbid" }.to_owned()
         });
         trail.annotate("authorization.k8s.io/reason", || reason.clone());
         if allowed {
             return Ok(None);
-        }
-        if let Some(error) = error {
-            let path = coffer_types::validation::field::go_quote(&attributes.path);
-            return Ok(Some(respond::text(
-                StatusCode::INTERNAL_SERVER_ERROR,
-                &escape(&format!("Internal Server Error: {path}: {error}")),
-            )));
         }
         let response = record.refusal(&authz::forbidden(attributes, &reason), parts, query);
         Ok(Some(unsniffable(response)))
@@ -391,7 +407,7 @@ impl Record {
     }
 
     fn authenticator(&self) -> &'static str {
-        self.user.as_ref().map_or("", |(_, source)| source.as_str())
+        self.user.as_ref().map_or("", |(_, authenticator)| authenticator)
     }
 
     fn note_acting_as(&mut self, user: &UserInfo) {

@@ -1,0 +1,180 @@
+//! Authentication and authorization that depend on other services or on files that are reloaded.
+
+mod files;
+mod reload;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+pub use coffer_auth::outbound::Services;
+use coffer_config::authentication::{Anonymous, AuthenticationConfiguration};
+use coffer_config::authorization::AuthorizationConfiguration;
+use coffer_types::Status;
+use coffer_types::time::Clock;
+use futures::future::join_all;
+
+use self::files::{AuthenticationFile, AuthorizationFile, CaFile};
+pub use self::reload::LoadedFile;
+use self::reload::{AUTHENTICATION_METRICS, AUTHORIZATION_METRICS, Reloader};
+use crate::authn::{FrontProxy, JwtIssuers, TokenAuthenticator, TokenCache, TokenWebhook, X509, trust};
+use crate::authz::{Abac, Authorizers};
+use crate::ports::Objects;
+use crate::security::SecurityConfig;
+use crate::tokens::cleanup::LegacyTokenCleaner;
+
+const PUBLISH_INTERVAL: Duration = Duration::from_secs(60);
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+const FIRST_RETRY: Duration = Duration::from_millis(50);
+/// Earlier failures are expected at first start, before `kube-system` exists.
+const QUIET_RETRIES: Duration = Duration::from_secs(5);
+
+/// Returns whether a path is a regular file.
+pub type Stat = fn(&str) -> Result<bool, String>;
+
+/// Extends a [`SecurityConfig`]. The default adds nothing.
+#[derive(Default)]
+pub struct Access {
+    /// `--service-account-max-token-expiration`.
+    pub max_token_expiration: Option<Duration>,
+    /// `--service-account-jwks-uri`.
+    pub jwks_uri: Option<String>,
+    /// See [`LegacyTokenCleaner::period`]. `None` runs no cleaner.
+    pub legacy_token_period: Option<Duration>,
+    pub(crate) authorizers: Option<Arc<ArcSwap<Authorizers>>>,
+    pub(crate) anonymous: Option<Anonymous>,
+    pub(crate) client_ca: Option<Arc<X509>>,
+    pub(crate) front_proxy: Option<FrontProxy>,
+    issuers: Option<Arc<ArcSwap<JwtIssuers>>>,
+    token_webhook: Option<Arc<dyn TokenAuthenticator>>,
+    reloaders: Vec<Reloader>,
+}
+
+impl Access {
+    /// Sets the authorizers. If they come from a file, it is reloaded.
+    pub async fn set_authorization(
+        &mut self,
+        initial: AuthorizationConfiguration,
+        abac: Option<Abac>,
+        file: Option<(LoadedFile, Stat)>,
+        services: &Services,
+    ) -> Result<(), String> {
+        let abac = abac.map(Arc::new);
+        let current =
+            Arc::new(ArcSwap::from_pointee(Authorizers::load(&initial, abac.as_ref(), services).await?));
+        self.authorizers = Some(current.clone());
+        if let Some((file, stat)) = file {
+            let target = AuthorizationFile { initial, current, abac, stat, services: services.clone() };
+            self.reloaders.push(Reloader::new(file, target).with_metrics(AUTHORIZATION_METRICS, services));
+        }
+        Ok(())
+    }
+
+    /// Sets the JWT issuers and the anonymous paths. If they come from a file, it is reloaded.
+    pub fn set_authentication(
+        &mut self,
+        initial: AuthenticationConfiguration,
+        file: Option<LoadedFile>,
+        security: &SecurityConfig,
+        services: &Services,
+    ) -> Result<(), String> {
+        let audiences = security.audiences().to_vec();
+        let current =
+            Arc::new(ArcSwap::from_pointee(JwtIssuers::new(&initial.jwt, audiences.clone(), services)?));
+        self.issuers = Some(current.clone());
+        self.anonymous.clone_from(&initial.anonymous);
+        if let Some(file) = file {
+            let reserved = security.issuers.clone();
+            let target =
+                AuthenticationFile { initial, current, reserved, audiences, services: services.clone() };
+            self.reloaders.push(Reloader::new(file, target).with_metrics(AUTHENTICATION_METRICS, services));
+        }
+        Ok(())
+    }
+
+    /// Sends unknown tokens to the webhook of `kubeconfig`, and caches its responses for `ttl`.
+    pub async fn set_token_webhook(
+        &mut self,
+        kubeconfig: &Path,
+        version: &str,
+        ttl: Duration,
+        security: &SecurityConfig,
+        services: &Services,
+    ) -> Result<(), String> {
+        let webhook =
+            TokenWebhook::load(kubeconfig, version, security.audiences().to_vec(), services).await?;
+        let cache = TokenCache::new(Arc::new(webhook), services.clock.clone(), &*services.random);
+        self.token_webhook = Some(Arc::new(cache.map_err(|error| error.to_string())?.with_ttl(ttl)));
+        Ok(())
+    }
+
+    /// Sets the CAs of clients and of an authenticating proxy. Their files are reloaded.
+    pub fn set_authorities(
+        &mut self,
+        clients: Option<(Arc<X509>, LoadedFile)>,
+        proxy: Option<(FrontProxy, LoadedFile)>,
+    ) -> Result<(), String> {
+        let ((clients, clients_file), (proxy, proxy_file)) = (clients.unzip(), proxy.unzip());
+        let proxies = proxy.as_ref().map(|proxy| proxy.authority.clone());
+        for (own, file, other) in [(&clients, clients_file, &proxies), (&proxies, proxy_file, &clients)] {
+            if let Some((authority, file)) = own.clone().zip(file) {
+                let target = CaFile { authority, other: proxy.clone().zip(other.clone()) };
+                target.check(file.content.expose())?;
+                self.reloaders.push(Reloader::new(file, target));
+            }
+        }
+        (self.client_ca, self.front_proxy) = (clients, proxy);
+        Ok(())
+    }
+
+    /// Reloads the files, publishes the CAs and retires legacy tokens until it is dropped.
+    pub async fn run(self, objects: Arc<dyn Objects>, clock: Arc<dyn Clock>) {
+        let Self { reloaders, issuers, client_ca, front_proxy, legacy_token_period, .. } = self;
+        let reload = join_all(reloaders.into_iter().map(|reloader| reloader.run(clock.clone())));
+        let prefetch = async {
+            // A failure is logged, and the first token of that issuer causes another attempt.
+            issuers?.load_full().check().await.ok()
+        };
+        let publish = async {
+            if client_ca.is_some() || front_proxy.is_some() {
+                let once =
+                    || trust::publish(&*objects, client_ca.as_deref(), front_proxy.as_ref(), clock.now());
+                repeat("publish the client CAs", PUBLISH_INTERVAL, &*clock, once).await;
+            }
+        };
+        let clean = async {
+            if let Some(period) = legacy_token_period {
+                let cleaner = LegacyTokenCleaner { objects: objects.clone(), clock: clock.clone(), period };
+                repeat("clean up legacy tokens", CLEANUP_INTERVAL, &*clock, || cleaner.sweep()).await;
+            }
+        };
+        tokio::join!(reload, prefetch, publish, clean);
+    }
+
+    /// The authenticators that follow the built-in ones, in upstream's order.
+    pub(crate) fn token_authenticators(&self) -> impl Iterator<Item = Arc<dyn TokenAuthenticator>> {
+        let issuers = self.issuers.clone().map(|issuers| issuers as Arc<dyn TokenAuthenticator>);
+        issuers.into_iter().chain(self.token_webhook.clone())
+    }
+}
+
+/// Runs `task` at every `interval`, and with exponential backoff after a failure.
+async fn repeat<F: Future<Output = Result<(), Status>>>(
+    action: &str,
+    interval: Duration,
+    clock: &dyn Clock,
+    task: impl Fn() -> F,
+) {
+    loop {
+        let mut delay = FIRST_RETRY;
+        while let Err(error) = task().await {
+            if QUIET_RETRIES < delay {
+                tracing::warn!(%error, "cannot {action}");
+            }
+            clock.sleep(delay).await;
+            delay = interval.min(delay * 2);
+        }
+        clock.sleep(interval).await;
+    }
+}

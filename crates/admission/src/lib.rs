@@ -22,6 +22,7 @@ pub mod resource_quota;
 mod rule;
 pub mod runtime_class;
 pub mod service_account;
+mod token_audience;
 pub mod webhook;
 pub mod webhooks;
 
@@ -127,7 +128,7 @@ pub fn chain(dependencies: Dependencies) -> AdmissionChain {
         Arc::new(NamespaceLifecycle::new(objects.clone(), clock.clone())),
         Arc::new(LimitRanges::new(objects.clone())),
         Arc::new(ServiceAccounts::new(objects.clone(), clock.clone(), random.clone())),
-        Arc::new(NodeRestriction::new(objects.clone())),
+        Arc::new(NodeRestriction::new(objects.clone()).with_authorizer(authorizer.clone())),
         Arc::new(NodeTaint),
         Arc::new(PodPriority::new(objects.clone())),
         Arc::new(PodTolerations),

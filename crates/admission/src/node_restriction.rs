@@ -8,12 +8,12 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use coffer_auth::authz::node::{LEASE_NAMESPACE, MIRROR_ANNOTATION, node_name};
 use coffer_auth::pod_references::{config_maps, secret_references};
-use coffer_auth::ports::{Admission, Admit, GroupResource, Objects, Operation};
+use coffer_auth::ports::{Admission, Admit, Authorizer, GroupResource, Objects, Operation};
 use coffer_types::go::quote::go_quote as quote;
 use coffer_types::meta::Meta as _;
 use coffer_types::{Status, Value};
 
-use super::forbid;
+use super::{forbid, token_audience};
 
 /// Labels below these domains that a node may set on itself.
 const OWN_LABELS: [&str; 9] = [
@@ -36,12 +36,18 @@ const RESTRICTED_DOMAIN: &str = "node-restriction.kubernetes.io";
 /// The plugin.
 pub struct NodeRestriction {
     objects: Arc<dyn Objects>,
+    authorizer: Option<Arc<dyn Authorizer>>,
 }
 
 impl NodeRestriction {
     /// Over the stored pods.
     pub fn new(objects: Arc<dyn Objects>) -> Self {
-        Self { objects }
+        Self { objects, authorizer: None }
+    }
+
+    /// Also limits token audiences to those that the pod uses or that `authorizer` grants.
+    pub fn with_authorizer(self, authorizer: Arc<dyn Authorizer>) -> Self {
+        Self { authorizer: Some(authorizer), ..self }
     }
 }
 
@@ -108,7 +114,8 @@ impl NodeRestriction {
         if pod.str_at(&["spec", "nodeName"]) != node {
             return Ok(Err("node requested token bound to a pod scheduled on a different node".to_owned()));
         }
-        Ok(Ok(()))
+        let (Some(authorizer), Some(token)) = (&self.authorizer, object) else { return Ok(Ok(())) };
+        Ok(token_audience::check(&*self.objects, &**authorizer, request.attributes, token, &pod).await)
     }
 }
 

@@ -1,0 +1,99 @@
+//! NodeRestriction's limit on token audiences: a node gets only those that the pod's volumes use.
+
+use coffer_auth::ports::{Attributes, Authorizer, Decision, GroupResource, Objects};
+use coffer_types::Value;
+use coffer_types::go::quote::{aggregate, go_quote};
+use coffer_types::meta::Meta as _;
+
+/// Grants further audiences. The resource is the audience, and the name is the service account.
+const VERB: &str = "request-serviceaccounts-token-audience";
+
+/// In-tree volume types and the CSI drivers that serve them.
+const MIGRATED: [(&str, &str); 7] = [
+    ("awsElasticBlockStore", "ebs.csi.aws.com"),
+    ("azureDisk", "disk.csi.azure.com"),
+    ("azureFile", "file.csi.azure.com"),
+    ("cinder", "cinder.csi.openstack.org"),
+    ("gcePersistentDisk", "pd.csi.storage.gke.io"),
+    ("portworxVolume", "pxd.portworx.com"),
+    ("vsphereVolume", "csi.vsphere.vmware.com"),
+];
+
+/// Checks a node's TokenRequest that is bound to `pod`.
+pub(crate) async fn check(
+    objects: &dyn Objects,
+    authorizer: &dyn Authorizer,
+    request: &Attributes,
+    token: &Value,
+    pod: &Value,
+) -> Result<(), String> {
+    let audience = match token.items_at(&["spec", "audiences"]) {
+        [] => "",
+        [one] => one.as_str().unwrap_or_default(),
+        _ => return Err("node may only request 0 or 1 audiences".to_owned()),
+    };
+    let (node, quoted, mut errors) = (&request.user.name, go_quote(audience), Vec::new());
+    for volume in pod.items_at(&["spec", "volumes"]) {
+        match uses(objects, pod, volume, audience).await {
+            Ok(true) => return Ok(()),
+            other => errors.extend(other.err()),
+        }
+    }
+    if !errors.is_empty() {
+        return Err(format!("error validating audience {quoted}: {}", aggregate(&errors)));
+    }
+    let grant = Attributes {
+        verb: VERB.to_owned(),
+        resource: audience.to_owned(),
+        subresource: String::new(),
+        ..request.clone()
+    };
+    match authorizer.authorize(&grant).await {
+        (Decision::Allow(_), _) => Ok(()),
+        (_, Some(error)) => {
+            Err(format!("error authorizing {node} to request tokens for audience {quoted}: {error}"))
+        }
+        (_, None) => Err(format!("{node} is not authorized to request tokens for audience {quoted}")),
+    }
+}
+
+async fn uses(objects: &dyn Objects, pod: &Value, volume: &Value, audience: &str) -> Result<bool, String> {
+    let matches = |token: &Value| token.str_at(&["audience"]) == audience;
+    let sources = volume.items_at(&["projected", "sources"]);
+    if sources.iter().any(|source| source.present("serviceAccountToken").is_some_and(matches)) {
+        return Ok(true);
+    }
+    let Some(driver) = driver(objects, pod, volume).await? else { return Ok(false) };
+    let driver = get(objects, "storage.k8s.io", "csidriver", "", &driver).await?;
+    Ok(driver.items_at(&["spec", "tokenRequests"]).iter().any(matches))
+}
+
+/// The CSI driver of a pod's volume, directly or through its claim.
+async fn driver(objects: &dyn Objects, pod: &Value, volume: &Value) -> Result<Option<String>, String> {
+    let claim = match (volume.present("ephemeral"), volume.present("persistentVolumeClaim")) {
+        (Some(_), _) => format!("{}-{}", pod.name(), volume.str_at(&["name"])),
+        (None, Some(claim)) => claim.str_at(&["claimName"]).to_owned(),
+        (None, None) => return Ok(driver_of_source(volume)),
+    };
+    let claim = get(objects, "", "persistentvolumeclaim", pod.namespace(), &claim).await?;
+    let bound = get(objects, "", "persistentvolume", "", claim.str_at(&["spec", "volumeName"])).await?;
+    Ok(bound.get("spec").and_then(driver_of_source))
+}
+
+fn driver_of_source(source: &Value) -> Option<String> {
+    let migrated =
+        MIGRATED.iter().find(|(field, _)| source.present(field).is_some()).map(|(_, driver)| *driver);
+    source.present("csi").map(|csi| csi.str_at(&["driver"])).or(migrated).map(str::to_owned)
+}
+
+async fn get(
+    objects: &dyn Objects,
+    group: &str,
+    singular: &str,
+    namespace: &str,
+    name: &str,
+) -> Result<Value, String> {
+    let found = objects.get(&GroupResource::new(group, &format!("{singular}s")), namespace, name, true).await;
+    let missing = || coffer_types::Status::not_found(group, singular, name).message;
+    found.map_err(|status| status.message)?.ok_or_else(missing)
+}

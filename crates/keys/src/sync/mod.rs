@@ -1,3 +1,112 @@
 //! The etcd replicator of a disaster-recovery pair.
+//!
+//! It runs on the Standby and copies stored bytes one way: a full copy at one revision of the source, then a
+//! watch. Keys keep their names, because ciphertext is bound to them. The source is only read.
 
+mod batch;
+mod check;
+mod checkpoint;
+mod cluster;
+mod copy;
+mod diff;
+mod follow;
+mod gate;
+mod metrics;
+mod monitor;
+mod owners;
 pub mod pair;
+mod replicator;
+mod rule_maps;
+mod rules;
+mod writer;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use coffer_runtime::api::ApiError;
+use coffer_store::kv::{KeyValue, Kv, KvError, RangeRequest, RangeResponse, Revision};
+use coffer_types::time::Clock;
+
+pub use check::{Differences, Finding, check};
+pub use cluster::Standby;
+pub use gate::KeyProof;
+pub use monitor::Monitor;
+pub use replicator::{Options, Replicator};
+pub use rule_maps::load_rules;
+pub use rules::{Decision, LOCAL_NAMESPACES, Rule, RuleKind, Rules};
+
+/// The stores of both sites.
+#[derive(Clone)]
+pub struct Link {
+    /// The Active's store.
+    pub source: Arc<dyn Kv>,
+    /// The Standby's store.
+    pub target: Arc<dyn Kv>,
+    /// The prefix of both, such as `/registry/`.
+    pub root: String,
+    /// The evidence that the Standby can decrypt a value.
+    pub proof: KeyProof,
+    /// For intervals and deadlines.
+    pub clock: Arc<dyn Clock>,
+}
+
+/// Why replication or a check stopped. Never contains a value.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// A request to the source failed.
+    #[error("the source etcd failed: {0}")]
+    Source(KvError),
+    /// A request to the target failed.
+    #[error("the target etcd failed: {0}")]
+    Target(KvError),
+    /// A request to an API server failed.
+    #[error("an API request failed: {0}")]
+    Api(#[from] ApiError),
+    /// The rules cannot be used.
+    #[error("RulesInvalid: {0}")]
+    Rules(String),
+    /// The stores or kubeconfigs do not form a pair.
+    #[error("{0}")]
+    Misconfigured(String),
+    /// The checkpoint does not apply, so copying could overwrite newer data.
+    #[error("{0}; to overwrite the target from this source, run once with --accept-new-source")]
+    NewSource(String),
+    /// Another replicator has taken over.
+    #[error("another replicator has taken over the target")]
+    Displaced,
+}
+
+#[derive(Clone, Copy)]
+enum Side {
+    Source,
+    Target,
+}
+
+impl Link {
+    async fn range(&self, side: Side, request: RangeRequest) -> Result<RangeResponse, Error> {
+        match side {
+            Side::Source => self.source.range(request).await.map_err(Error::Source),
+            Side::Target => self.target.range(request).await.map_err(Error::Target),
+        }
+    }
+
+    async fn get(&self, side: Side, key: Bytes) -> Result<Option<KeyValue>, Error> {
+        Ok(self.range(side, RangeRequest { start: key, ..RangeRequest::default() }).await?.items.pop())
+    }
+
+    /// The source's latest revision. Fails if revision `at` cannot be read; 0 always can.
+    async fn source_revision(&self, at: Revision) -> Result<Revision, Error> {
+        let request = RangeRequest { start: self.key(""), revision: at, ..RangeRequest::default() };
+        Ok(self.range(Side::Source, request).await?.revision)
+    }
+
+    fn key(&self, path: &str) -> Bytes {
+        format!("{}{path}", self.root).into()
+    }
+}
+
+/// A key as one printable line.
+fn printable(key: &[u8]) -> String {
+    String::from_utf8_lossy(key).escape_debug().to_string()
+}

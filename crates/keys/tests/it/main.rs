@@ -6,3 +6,4 @@ mod migrate;
 mod plugin;
 mod rotation;
 mod snapshot;
+mod sync;

@@ -1,0 +1,208 @@
+//! Compares the stores without writing to either.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use coffer_store::kv::{KeyValue, Revision};
+use serde::Serialize;
+
+use super::checkpoint::{Checkpoint, require_data};
+use super::diff::{Diff, Entry};
+use super::gate::Gate;
+use super::pair::Problem;
+use super::rules::BUNDLES;
+use super::{Error, KeyProof, Link, Rules, Side, printable};
+
+const MAX_LISTED: usize = 1000;
+/// How long a running replicator gets to reach the revision at which the check began.
+const CATCH_UP: Duration = Duration::from_secs(3);
+const POLL: Duration = Duration::from_millis(50);
+/// The interval between comparisons while waiting for consistency.
+const RETRY: Duration = Duration::from_millis(500);
+
+/// The keys with one kind of difference.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Finding {
+    /// Their number.
+    pub count: usize,
+    /// The first 1,000.
+    pub keys: Vec<String>,
+}
+
+impl Finding {
+    fn add(&mut self, item: &KeyValue) {
+        self.count += 1;
+        if self.count <= MAX_LISTED {
+            self.keys.push(printable(&item.key));
+        }
+    }
+}
+
+/// The result of a check.
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Differences {
+    /// Whether nothing was found.
+    pub consistent: bool,
+    /// The revision of the source that was compared.
+    pub source_revision: Revision,
+    /// The number of replicated keys in the source.
+    pub compared: usize,
+    /// The same, by the origin of the deciding rule.
+    pub keys_by_rule: BTreeMap<String, usize>,
+    /// The namespaces that are neither replicated nor compared.
+    pub local_namespaces: Vec<String>,
+    /// Keys that only the source has.
+    pub missed: Finding,
+    /// Keys that only the target has.
+    pub surplus: Finding,
+    /// Keys whose values differ.
+    pub different: Finding,
+    /// Values in the target that the Standby is not proven to decrypt.
+    pub undecryptable: Finding,
+    /// False if the encryption keys were assumed to be equal.
+    pub keys_verified: bool,
+    /// The reason for which values are, or will be, held back.
+    pub problem: Option<Problem>,
+}
+
+/// Compares the stores, repeating for up to `wait` until they are consistent.
+///
+/// The target is compared with the source at the target's checkpoint, so concurrent writes are no difference.
+///
+/// # Errors
+/// A store cannot be read, or the source is empty.
+pub async fn check(link: &Link, rules: &Rules, wait: Duration) -> Result<Differences, Error> {
+    require_data(link).await?;
+    let deadline = link.clock.monotonic().saturating_add(wait);
+    loop {
+        let differences = compare(link, rules).await?;
+        if differences.consistent || link.clock.monotonic() >= deadline {
+            return Ok(differences);
+        }
+        link.clock.sleep(RETRY).await;
+    }
+}
+
+/// The revisions of the source and the target to compare.
+async fn revisions(link: &Link) -> Result<(Revision, Revision), Error> {
+    let (began, deadline) = (link.source_revision(0).await?, link.clock.monotonic() + CATCH_UP);
+    loop {
+        match Checkpoint::read(link).await? {
+            (Some(checkpoint), target) if checkpoint.complete && checkpoint.revision >= began => {
+                let applies = checkpoint.verify(link).await.is_ok();
+                return Ok((if applies { checkpoint.revision } else { began }, target));
+            }
+            (Some(checkpoint), _) if checkpoint.complete && link.clock.monotonic() < deadline => {
+                link.clock.sleep(POLL).await;
+            }
+            (_, target) => return Ok((began, target)),
+        }
+    }
+}
+
+async fn compare(link: &Link, rules: &Rules) -> Result<Differences, Error> {
+    let (source_revision, target_revision) = revisions(link).await?;
+    let gate = Gate::read(link).await?;
+    let mut found = Differences {
+        source_revision,
+        local_namespaces: rules.local_namespaces().to_vec(),
+        keys_verified: !matches!(link.proof, KeyProof::Assumed),
+        problem: gate.foresee(link).await?,
+        ..Differences::default()
+    };
+    for span in rules.stages().concat() {
+        let mut diff = Diff::new(span, source_revision, target_revision);
+        while let Some(entries) = diff.next(link, rules).await? {
+            for entry in entries {
+                let Some(source) = found.record(link, &gate, entry) else { continue };
+                found.compared += 1;
+                *found.keys_by_rule.entry(rules.explain(&source.key).origin.to_owned()).or_default() += 1;
+                if found.problem.is_none()
+                    && let Err(problem) = gate.admit(link, Side::Source, &source.key, &source.value)
+                {
+                    found.problem = Some(gate.diagnose(link, &source.value, problem).await?);
+                }
+            }
+        }
+    }
+    found.consistent = found.problem.is_none() && found.findings().iter().all(|(_, keys)| keys.count == 0);
+    Ok(found)
+}
+
+impl Differences {
+    /// Each kind of difference with its name.
+    pub fn findings(&self) -> [(&'static str, &Finding); 4] {
+        [
+            ("missed", &self.missed),
+            ("surplus", &self.surplus),
+            ("different", &self.different),
+            ("undecryptable", &self.undecryptable),
+        ]
+    }
+
+    /// Returns the source's side of the entry.
+    fn record(&mut self, link: &Link, gate: &Gate, entry: Entry) -> Option<KeyValue> {
+        let (source, target, writer) = match entry {
+            Entry::Missed(source) => {
+                self.missed.add(&source);
+                return Some(source);
+            }
+            Entry::Surplus(target) if target.key.starts_with(&link.key(BUNDLES)) => return None,
+            Entry::Surplus(target) => {
+                self.surplus.add(&target);
+                (None, target, Side::Target)
+            }
+            Entry::Both { source, target } if source.value == target.value => {
+                (Some(source), target, Side::Source)
+            }
+            Entry::Both { source, target } => {
+                let [one, other] = [&source, &target].map(|item| gate.decrypt(link, &item.key, &item.value));
+                if one.is_none() || one != other {
+                    self.different.add(&target);
+                }
+                (Some(source), target, Side::Target)
+            }
+        };
+        if gate.admit(link, writer, &target.key, &target.value).is_err() {
+            self.undecryptable.add(&target);
+        }
+        source
+    }
+}
+
+/// The first two headings are those of Alauda's monitor, which runbooks match.
+impl fmt::Display for Differences {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (kind, finding) in self.findings() {
+            if kind == "undecryptable" && !self.keys_verified {
+                writeln!(out, "LOCAL ETCD {kind} keys: not checked")?;
+                continue;
+            }
+            writeln!(out, "LOCAL ETCD {kind} keys: {}", finding.count)?;
+            finding.keys.iter().try_for_each(|key| writeln!(out, "  {key}"))?;
+            if finding.count > finding.keys.len() {
+                writeln!(out, "  and {} more", finding.count - finding.keys.len())?;
+            }
+        }
+        writeln!(out, "Namespaces that are not replicated: {}", self.local_namespaces.join(", "))?;
+        if let Some(problem) = &self.problem {
+            writeln!(out, "{problem}")?;
+        } else if self.different.count + self.surplus.count > 0 {
+            writeln!(
+                out,
+                "Restarting `coffer sync run` overwrites different keys and, with --prune, deletes surplus keys.\n\
+                 To keep the Standby's version of a key, add the key to ignore-equal.txt."
+            )?;
+        }
+        let verdict = if self.consistent { "Consistent" } else { "Not consistent" };
+        writeln!(
+            out,
+            "{verdict}: compared {} keys at source revision {}.",
+            self.compared, self.source_revision
+        )
+    }
+}

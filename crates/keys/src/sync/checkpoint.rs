@@ -1,0 +1,104 @@
+//! The replicator's two keys in the target, and the checks before it writes anything else.
+
+use bytes::Bytes;
+use coffer_store::kv::{Op, RangeRequest, Revision, SharedValue, Txn, prefix_end};
+use serde::{Deserialize, Serialize};
+
+use super::owners::Lineage;
+use super::rules::{IDENTITY, MARKER};
+use super::{Error, Link, Side};
+
+/// How far the target is.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Checkpoint {
+    /// The UID of the source's `kube-system` namespace; empty if it has none in plaintext.
+    pub(super) source: String,
+    /// The source's revision that the target has, or is receiving.
+    pub(super) revision: Revision,
+    /// False during a full copy.
+    pub(super) complete: bool,
+    /// Whether the target had the marker. If it is gone, the target has been promoted.
+    pub(super) marked: bool,
+}
+
+impl Checkpoint {
+    fn key(link: &Link) -> Bytes {
+        format!("coffer-sync{}checkpoint", link.root).into()
+    }
+
+    /// Also returns the target's revision at that moment.
+    pub(super) async fn read(link: &Link) -> Result<(Option<Self>, Revision), Error> {
+        let request = RangeRequest { start: Self::key(link), ..RangeRequest::default() };
+        let found = link.range(Side::Target, request).await?;
+        let stored = found.items.first().map(|item| serde_json::from_slice(&item.value)).transpose();
+        Ok((stored.map_err(|_| Error::NewSource("the checkpoint is damaged".to_owned()))?, found.revision))
+    }
+
+    pub(super) fn put(&self, link: &Link) -> Op {
+        let value = serde_json::json!(self).to_string();
+        Op::Put { key: Self::key(link), value: SharedValue(value.into()), lease: 0 }
+    }
+
+    /// Fails unless the stores are still the pair that this checkpoint describes.
+    pub(super) async fn verify(&self, link: &Link) -> Result<(), Error> {
+        let source = cluster_id(link, Side::Source).await?;
+        let latest = link.source_revision(0).await?;
+        let cause = if !self.source.is_empty() && source != self.source {
+            format!("the source is cluster {source:?}, but the target was copied from {:?}", self.source)
+        } else if latest < self.revision {
+            format!("the source is at revision {latest}, before the checkpoint {}", self.revision)
+        } else {
+            return Ok(());
+        };
+        Err(Error::NewSource(cause))
+    }
+}
+
+pub(super) async fn cluster_id(link: &Link, side: Side) -> Result<String, Error> {
+    let namespace = link.get(side, link.key(IDENTITY)).await?;
+    Ok(namespace.and_then(|item| Lineage::of(&item.value)).unwrap_or_default().uid)
+}
+
+pub(super) async fn has_marker(link: &Link, side: Side) -> Result<bool, Error> {
+    Ok(link.get(side, link.key(MARKER)).await?.is_some())
+}
+
+/// Rejects a source that is empty, which usually means a wrong address or prefix.
+pub(super) async fn require_data(link: &Link) -> Result<(), Error> {
+    let (start, end) = (link.key(""), prefix_end(link.root.as_bytes()));
+    let request = RangeRequest { start, end, count_only: true, ..RangeRequest::default() };
+    if link.range(Side::Source, request).await?.count > 0 {
+        return Ok(());
+    }
+    Err(Error::Misconfigured(format!(
+        "the source has no key below {}; check --source-etcd-servers and --etcd-prefix",
+        link.root
+    )))
+}
+
+/// The error for a source that has the marker. Replicating from it could form a loop.
+pub(super) fn source_is_standby() -> Error {
+    Error::Misconfigured(
+        "the source is a Standby: it has the ConfigMap kube-public/etcd-sync; check the direction, \
+         or promote the source first"
+            .to_owned(),
+    )
+}
+
+/// Every write compares this key's revision, so requests of an earlier claim fail even if they arrive late.
+pub(super) fn owner_key(link: &Link) -> Bytes {
+    format!("coffer-sync{}owner", link.root).into()
+}
+
+/// Takes the target over, and returns the revision of the claim.
+pub(super) async fn claim(link: &Link, identity: &str) -> Result<Revision, Error> {
+    let value = Bytes::from(identity.to_owned());
+    let put = Op::Put { key: owner_key(link), value: SharedValue(value.clone()), lease: 0 };
+    let claimed =
+        link.target.txn(Txn { success: vec![put], ..Txn::default() }).await.map_err(Error::Target)?;
+    let echo = link.get(Side::Source, owner_key(link)).await?;
+    if echo.is_some_and(|echo| echo.value == value && echo.mod_revision == claimed.revision) {
+        return Err(Error::Misconfigured("the source and the target are the same etcd".to_owned()));
+    }
+    Ok(claimed.revision)
+}

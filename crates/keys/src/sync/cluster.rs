@@ -1,0 +1,170 @@
+//! The replicator's use of the Kubernetes API: the election, the rules, the marker and the report to the Active.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use coffer_runtime::api::{Api, CONFIG_MAPS, NAMESPACES, ObjectKey};
+use coffer_runtime::lease::{DEFAULT_TIMES, Election, ElectionConfig, Ended};
+use coffer_types::time::rfc3339;
+use serde_json::{Value as Json, json};
+use tokio_util::sync::CancellationToken;
+
+use super::checkpoint::cluster_id;
+use super::pair::{self, MarkerStatus, StandbyReport};
+use super::{Error, Replicator, Rules, Side, load_rules};
+
+const MANAGER: &str = "coffer-sync";
+/// An unchanged report is renewed this often, so that the Active can tell that it is current.
+const HEARTBEAT: Duration = Duration::from_secs(30);
+/// Rules are read once in this many poll intervals.
+const RULES_INTERVAL: u32 = 5;
+
+/// A replicator as part of the Standby cluster.
+pub struct Standby<'a> {
+    /// Its initial rules are the base to which those of the ConfigMaps are added.
+    pub replicator: &'a Replicator,
+    /// The Standby's API server.
+    pub api: Api,
+    /// The Active's API server, if it is to receive reports.
+    pub active: Option<Api>,
+}
+
+impl Standby<'_> {
+    /// Joins the election and replicates as its leader, until `stop`. The marker stays.
+    ///
+    /// # Errors
+    /// The configuration is wrong, or leadership was lost.
+    pub async fn run(&self, stop: CancellationToken) -> Result<(), Error> {
+        let replicator = self.replicator;
+        let base = replicator.rules();
+        self.verify(&self.api, Side::Target, "--kubeconfig and --target-etcd-servers").await?;
+        replicator.set_rules(load_rules(&self.api, Rules::clone(&base)).await?);
+        let (lease_duration, renew_deadline, retry_period) = DEFAULT_TIMES;
+        let (lease, identity) =
+            (ObjectKey::new("kube-system", pair::LEASE), replicator.options.identity.clone());
+        let config = ElectionConfig { lease, identity, lease_duration, renew_deadline, retry_period };
+        let mut outcome = None;
+        let slot = &mut outcome;
+        let lead =
+            |stop: CancellationToken| async move { *slot = stop.run_until_cancelled(self.lead()).await };
+        let ended = tokio::select! {
+            ended = Election::new(config, self.api.clone(), replicator.link.clock.clone()).run(stop, lead) => ended,
+            never = self.reload_rules(&base) => match never {},
+        };
+        match (outcome, ended) {
+            (Some(Err(error)), _) => Err(error),
+            (_, Ended::Shutdown) => Ok(()),
+            _ => Err(Error::Displaced),
+        }
+    }
+
+    /// A marker on the wrong cluster would demote the Active.
+    async fn verify(&self, api: &Api, side: Side, flags: &str) -> Result<(), Error> {
+        let link = &self.replicator.link;
+        let namespace: Json =
+            api.get(&NAMESPACES, &ObjectKey::new("", "kube-system")).await?.unwrap_or_default();
+        let stored = link.get(side, link.key(super::rules::IDENTITY)).await?;
+        // The revision is known even if namespaces are encrypted.
+        let revision = stored.map(|stored| stored.mod_revision.to_string()).unwrap_or_default();
+        let (uid, metadata) = (cluster_id(link, side).await?, &namespace["metadata"]);
+        if metadata["uid"] == uid || (uid.is_empty() && metadata["resourceVersion"] == revision) {
+            return Ok(());
+        }
+        Err(Error::Misconfigured(format!("{flags} select different clusters, or --etcd-prefix is wrong")))
+    }
+
+    async fn lead(&self) -> Result<Infallible, Error> {
+        tracing::info!("Acquired leader lease");
+        let start = self.replicator.prepare().await?;
+        self.mark().await?;
+        tokio::select! {
+            error = self.replicator.run_from(start) => Err(error),
+            never = self.keep_marker() => match never {},
+            never = self.keep_report() => match never {},
+        }
+    }
+
+    async fn reload_rules(&self, base: &Rules) -> Infallible {
+        let (replicator, mut warning) = (self.replicator, Warning::default());
+        loop {
+            replicator.link.clock.sleep(replicator.options.poll_interval * RULES_INTERVAL).await;
+            let loaded = load_rules(&self.api, base.clone()).await.map(|rules| replicator.set_rules(rules));
+            replicator.metrics.rules_invalid.set(&[], f64::from(matches!(loaded, Err(Error::Rules(_)))));
+            warning.update("keeping the previous rules", loaded);
+        }
+    }
+
+    async fn keep_marker(&self) -> Infallible {
+        let mut warning = Warning::default();
+        loop {
+            self.replicator.pause().await;
+            warning.update("cannot update the marker", self.mark().await);
+        }
+    }
+
+    async fn mark(&self) -> Result<(), Error> {
+        let observed = self.replicator.observed.lock().clone();
+        let status = observed.gate.map(|gate| MarkerStatus {
+            source: gate.active.clone(),
+            local_namespaces: self.replicator.rules().local_namespaces().to_vec(),
+            problem: observed.problem,
+        });
+        publish(&self.api, pair::MARKER, status.map(|status| json!(status))).await
+    }
+
+    async fn keep_report(&self) -> Infallible {
+        let Some(active) = &self.active else { return std::future::pending().await };
+        let (mut warning, mut sent) = (Warning::default(), None);
+        loop {
+            self.replicator.pause().await;
+            warning.update("cannot report to the Active", self.report(active, &mut sent).await);
+        }
+    }
+
+    async fn report(&self, active: &Api, sent: &mut Option<(StandbyReport, Duration)>) -> Result<(), Error> {
+        let (observed, clock) = (self.replicator.observed.lock().clone(), &self.replicator.link.clock);
+        let Some(gate) = observed.gate.filter(|_| observed.reachable) else { return Ok(()) };
+        let keyring = gate.standby.clone().unwrap_or_default();
+        let report = StandbyReport { keyring, problem: observed.problem, observed_at: String::new() };
+        match sent {
+            Some((last, at)) if *last == report && clock.monotonic() < *at + HEARTBEAT => return Ok(()),
+            Some(_) => {}
+            None => {
+                self.verify(active, Side::Source, "--source-kubeconfig and --source-etcd-servers").await?
+            }
+        }
+        let dated = StandbyReport { observed_at: rfc3339(clock.now()), ..report.clone() };
+        publish(active, pair::REPORT, Some(json!(dated))).await?;
+        *sent = Some((report, clock.monotonic()));
+        Ok(())
+    }
+}
+
+/// Creates the ConfigMap if it is absent, and stores `status` in it if that is known and has changed.
+async fn publish(api: &Api, name: &str, status: Option<Json>) -> Result<(), Error> {
+    let key = ObjectKey::new(pair::NAMESPACE, name);
+    let mut wanted = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}});
+    if let Some(status) = &status {
+        wanted["data"][pair::DATA_KEY] = status.to_string().into();
+    }
+    let _: Json = match api.get::<Json>(&CONFIG_MAPS, &key).await? {
+        None => api.create(&CONFIG_MAPS, &key, "", &wanted, MANAGER).await?,
+        Some(map) if status.is_none() || map["data"][pair::DATA_KEY] == wanted["data"][pair::DATA_KEY] => map,
+        Some(_) => api.merge_patch(&CONFIG_MAPS, &key, "", &wanted, MANAGER).await?,
+    };
+    Ok(())
+}
+
+/// Logs a repeated failure once.
+#[derive(Default)]
+struct Warning(Option<String>);
+
+impl Warning {
+    fn update(&mut self, consequence: &str, result: Result<(), Error>) {
+        let message = result.err().map(|error| error.to_string());
+        if let Some(error) = message.as_ref().filter(|_| message != self.0) {
+            tracing::warn!("{consequence}: {error}");
+        }
+        self.0 = message;
+    }
+}

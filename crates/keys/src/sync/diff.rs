@@ -1,0 +1,100 @@
+//! Walks one span of both stores in key order, a page at a time.
+
+use std::cmp::Ordering;
+use std::collections::VecDeque;
+
+use coffer_store::kv::{KeyValue, RangeRequest, Revision};
+
+use super::rules::Span;
+use super::{Error, Link, Rules, Side};
+
+/// etcd limits pages by keys only, so their number adapts towards this size.
+const PAGE_BYTES: usize = 2 << 20;
+const FIRST_PAGE: usize = 16;
+const LARGEST_PAGE: usize = 2032;
+
+/// One replicated key in both stores.
+pub(super) enum Entry {
+    Missed(KeyValue),
+    Surplus(KeyValue),
+    Both { source: KeyValue, target: KeyValue },
+}
+
+/// The rest of a span in one store.
+struct Cursor {
+    side: Side,
+    revision: Revision,
+    unread: Option<Span>,
+    limit: usize,
+    items: VecDeque<KeyValue>,
+}
+
+impl Cursor {
+    async fn fill(&mut self, link: &Link) -> Result<(), Error> {
+        let Some(Span { start, end }) = self.unread.take_if(|_| self.items.is_empty()) else { return Ok(()) };
+        let (revision, limit) = (self.revision, self.limit as i64);
+        let request = RangeRequest { start, end: end.clone(), revision, limit, ..RangeRequest::default() };
+        let page = link.range(self.side, request).await?;
+        if let Some(last) = page.items.last().filter(|_| page.more) {
+            self.unread = Some([&last.key[..], &[0]].concat().into()..end);
+            let bytes: usize = page.items.iter().map(|item| item.key.len() + item.value.len()).sum();
+            self.limit = (self.limit * PAGE_BYTES / bytes).clamp(1, LARGEST_PAGE.min(self.limit * 8));
+        }
+        self.items = page.items.into();
+        Ok(())
+    }
+
+    fn needs_page(&self) -> bool {
+        self.items.is_empty() && self.unread.is_some()
+    }
+}
+
+/// A comparison in progress.
+pub(super) struct Diff {
+    source: Cursor,
+    target: Cursor,
+}
+
+impl Diff {
+    /// Compares the stores at these revisions; 0 means the latest.
+    pub(super) fn new(span: Span, source: Revision, target: Revision) -> Self {
+        let cursor = |side, revision| Cursor {
+            side,
+            revision,
+            unread: Some(span.clone()),
+            limit: FIRST_PAGE,
+            items: VecDeque::new(),
+        };
+        Self { source: cursor(Side::Source, source), target: cursor(Side::Target, target) }
+    }
+
+    /// The next entries, or `None` at the end. Keys with a lease belong to their site and are omitted.
+    pub(super) async fn next(&mut self, link: &Link, rules: &Rules) -> Result<Option<Vec<Entry>>, Error> {
+        futures::try_join!(self.source.fill(link), self.target.fill(link))?;
+        if self.source.items.is_empty() && self.target.items.is_empty() {
+            return Ok(None);
+        }
+        let replicated = |entry: &Entry| {
+            let (Entry::Missed(item) | Entry::Surplus(item) | Entry::Both { source: item, .. }) = entry;
+            item.lease == 0 && rules.copies(&item.key)
+        };
+        Ok(Some(std::iter::from_fn(|| self.pop()).filter(replicated).collect()))
+    }
+
+    fn pop(&mut self) -> Option<Entry> {
+        if self.source.needs_page() || self.target.needs_page() {
+            return None;
+        }
+        let (source, target) = (&mut self.source.items, &mut self.target.items);
+        let order = match (source.front(), target.front()) {
+            (Some(source), Some(target)) => source.key.cmp(&target.key),
+            (Some(_), None) => Ordering::Less,
+            (None, _) => Ordering::Greater,
+        };
+        Some(match order {
+            Ordering::Less => Entry::Missed(source.pop_front()?),
+            Ordering::Greater => Entry::Surplus(target.pop_front()?),
+            Ordering::Equal => Entry::Both { source: source.pop_front()?, target: target.pop_front()? },
+        })
+    }
+}

@@ -1,0 +1,154 @@
+//! The watch: applies the source's changes in order, each batch together with its checkpoint.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use bytes::Bytes;
+use coffer_store::kv::{KvError, Revision, WatchMessage, WatchRequest, WatchStream};
+use futures::{FutureExt as _, StreamExt as _};
+
+use super::Error;
+use super::batch::{Change, at_revision};
+use super::checkpoint::Checkpoint;
+use super::rules::{CONFIG, MARKER};
+use super::writer::Writer;
+
+/// Events are read ahead up to this size while earlier ones are written.
+const READ_AHEAD: usize = 4 << 20;
+
+/// Events that have been received but not written.
+#[derive(Default)]
+struct Backlog {
+    changes: Vec<Change>,
+    bytes: usize,
+    /// The revision of the last event, replicated or not; 0 if there is none.
+    revision: Revision,
+    keys_changed: bool,
+    /// Ends the watch after the changes before it have been written.
+    failure: Option<Error>,
+}
+
+struct Follower<'a> {
+    writer: &'a Writer<'a>,
+    watch: WatchStream,
+    backlog: Backlog,
+}
+
+pub(super) async fn run(writer: &Writer<'_>, mut checkpoint: Checkpoint) -> Result<Infallible, Error> {
+    let (replicator, link) = (writer.replicator, writer.link);
+    // A watch of all keys reports every revision, so silence behind the source's revision proves a stall.
+    let all = Bytes::from_static(&[0]);
+    let request = WatchRequest {
+        start: all.clone(),
+        end: all,
+        from: checkpoint.revision + 1,
+        ..WatchRequest::default()
+    };
+    let watch = link.source.watch(request).await.map_err(Error::Source)?;
+    tracing::info!(revision = checkpoint.revision, "Start Sync update");
+    let mut follower = Follower { writer, watch, backlog: Backlog::default() };
+    let (mut reached, mut saved, mut alive) = (checkpoint.revision, Duration::ZERO, link.clock.monotonic());
+    loop {
+        let backlog = follower.next().await;
+        if backlog.keys_changed {
+            writer.refresh().await?;
+        }
+        tokio::select! {
+            biased;
+            applied = apply(writer, &backlog, &mut checkpoint) => applied?,
+            never = follower.read_ahead() => match never {},
+        }
+        reached = reached.max(backlog.revision);
+        replicator.metrics.applied(reached);
+        let now = link.clock.monotonic();
+        // Ignored events advance the checkpoint too, or compaction would overtake it.
+        let due = backlog.failure.is_some() || now >= saved + replicator.options.poll_interval;
+        if due && checkpoint.revision < reached {
+            (checkpoint.revision, saved) = (reached, now);
+            writer.commit(&[], Some(&checkpoint)).await?;
+        }
+        if let Some(failure) = backlog.failure {
+            return Err(failure);
+        }
+        if backlog.revision > 0 || link.source_revision(0).await? == reached {
+            alive = now;
+        } else if now > alive + replicator.options.stall_timeout {
+            return Err(Error::Source(KvError::Unavailable("the watch has stalled".to_owned())));
+        }
+    }
+}
+
+async fn apply(writer: &Writer<'_>, backlog: &Backlog, checkpoint: &mut Checkpoint) -> Result<(), Error> {
+    let mut changes = &backlog.changes[..];
+    while !changes.is_empty() {
+        let fitting = writer.fitting(changes);
+        let held = writer.gate().await?.first_held(writer.link, &changes[..fitting]);
+        let before_held = held.and_then(|(index, _)| at_revision(changes, index));
+        let (batch, rest) =
+            changes.split_at(before_held.or(at_revision(changes, fitting)).unwrap_or(fitting));
+        // After part of an oversized revision, the checkpoint stays before that revision.
+        checkpoint.revision = rest.first().map_or(backlog.revision, |next| next.revision - 1);
+        writer.commit(batch, Some(checkpoint)).await?;
+        writer.replicator.metrics.applied(checkpoint.revision);
+        changes = rest;
+    }
+    Ok(())
+}
+
+impl Follower<'_> {
+    /// Takes the events that have arrived, waiting at most one poll interval for the first.
+    async fn next(&mut self) -> Backlog {
+        if self.backlog.revision == 0 && self.has_room() {
+            let replicator = self.writer.replicator;
+            tokio::select! {
+                () = self.receive() => {}
+                () = replicator.pause() => {}
+            }
+        }
+        self.read_ahead().now_or_never();
+        std::mem::take(&mut self.backlog)
+    }
+
+    fn has_room(&self) -> bool {
+        self.backlog.bytes < READ_AHEAD && self.backlog.failure.is_none()
+    }
+
+    async fn read_ahead(&mut self) -> Infallible {
+        while self.has_room() {
+            self.receive().await;
+        }
+        std::future::pending().await
+    }
+
+    async fn receive(&mut self) {
+        let ended = || Err(KvError::Unavailable("the watch ended".to_owned()));
+        let backlog = &mut self.backlog;
+        let events = match self.watch.next().await.unwrap_or_else(ended) {
+            Ok(WatchMessage::Events(events)) => events,
+            Ok(WatchMessage::Created(_) | WatchMessage::Progress(_)) => return,
+            Err(error) => {
+                backlog.failure = Some(Error::Source(error));
+                return;
+            }
+        };
+        for event in events {
+            let path = event.kv.key.strip_prefix(self.writer.link.root.as_bytes()).unwrap_or_default();
+            if path == MARKER.as_bytes() && event.created() {
+                // The next attempt checks whether the marker still exists.
+                backlog.failure =
+                    Some(Error::Source(KvError::Other("it was marked as a Standby".to_owned())));
+            }
+            backlog.keys_changed |= path == CONFIG.as_bytes();
+            backlog.revision = event.kv.mod_revision;
+            // Ignored events count, because they share a buffer with the others.
+            backlog.bytes += event.kv.key.len() + event.kv.value.len();
+            if event.kv.lease == 0 && self.writer.rules.copies(&event.kv.key) {
+                backlog.changes.push(if event.deleted {
+                    Change::delete(event.kv)
+                } else {
+                    Change::put(event.kv)
+                });
+            }
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Orders objects so that the Standby's garbage collector never sees a dependent without its owner.
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+use prost::Message as _;
+use serde::Deserialize;
+
+/// `runtime.Unknown`, whose raw bytes are the object.
+#[derive(prost::Message)]
+struct Envelope {
+    #[prost(message, optional, tag = "2")]
+    raw: Option<Object>,
+}
+
+#[derive(prost::Message, Deserialize)]
+struct Object {
+    #[prost(message, optional, tag = "1")]
+    metadata: Option<Lineage>,
+}
+
+/// The UIDs in `ObjectMeta`.
+#[derive(prost::Message, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Lineage {
+    #[prost(string, tag = "5")]
+    pub(super) uid: String,
+    #[prost(message, repeated, tag = "13")]
+    owner_references: Vec<Owner>,
+}
+
+#[derive(prost::Message, Deserialize)]
+struct Owner {
+    #[prost(string, tag = "4")]
+    uid: String,
+}
+
+impl Lineage {
+    /// `None` for ciphertext and anything else that is not an object in protobuf or JSON.
+    pub(super) fn of(stored: &[u8]) -> Option<Self> {
+        match stored {
+            [b'k', b'8', b's', 0, envelope @ ..] => Envelope::decode(envelope).ok()?.raw?.metadata,
+            [b'{', ..] => serde_json::from_slice::<Object>(stored).ok()?.metadata,
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_dependent(&self) -> bool {
+        !self.owner_references.is_empty()
+    }
+}
+
+/// Removes and returns the keys whose owners are not waiting, or all keys if only cycles are left.
+pub(super) fn next_generation(waiting: &mut Vec<(Bytes, Lineage)>) -> Vec<Bytes> {
+    let uids: HashSet<&str> = waiting.iter().map(|(_, lineage)| lineage.uid.as_str()).collect();
+    let free = |lineage: &Lineage| !lineage.owner_references.iter().any(|owner| uids.contains(&*owner.uid));
+    let ready: Vec<bool> = waiting.iter().map(|(_, lineage)| free(lineage)).collect();
+    let cycle = !ready.contains(&true);
+    let mut ready = ready.into_iter();
+    waiting.extract_if(.., |_| cycle || ready.next() == Some(true)).map(|(key, _)| key).collect()
+}

@@ -1,0 +1,319 @@
+//! Which keys are replicated, and in what order.
+
+use bytes::Bytes;
+use coffer_store::kv::prefix_end;
+use coffer_store::stored_resource::stored_resource;
+use serde::Serialize;
+
+use super::Error;
+
+/// The namespaces that each site keeps to itself by default.
+pub const LOCAL_NAMESPACES: &str = "cert-manager,cpaas-solution,cpaas-system,cpaas-system-global-credentials,\
+    default,global-credentials,kube-ovn,kubevirt,nativestor-system,nsx-system,operators";
+const SYSTEM_NAMESPACES: [&str; 3] = ["kube-node-lease", "kube-public", "kube-system"];
+
+pub(super) const BUNDLES: &str = "cluster.alauda.io/etcdkeyseedbundles/";
+pub(super) const CONFIG: &str = "cluster.alauda.io/etcdencryptionconfigs/default";
+pub(super) const MARKER: &str = "configmaps/kube-public/etcd-sync";
+/// Its UID identifies a cluster.
+pub(super) const IDENTITY: &str = "namespaces/kube-system";
+const CRDS: &str = "apiextensions.k8s.io/customresourcedefinitions/";
+
+/// Prefixes that hold a site's role and keys. No rule replicates them.
+const PROTECTED: &[&str] = &[
+    "cluster.alauda.io/etcdencryptionconfigs/",
+    "cluster.alauda.io/etcdkeyseedbundlestates/",
+    "configmaps/kube-public/etcd-encryption-",
+    "leases/kube-system/etcd-",
+    "secrets/kube-system/etcd-derivation-root",
+    "secrets/kube-system/etcd-encryption-",
+];
+
+/// Prefixes that describe a site's own machines and control plane.
+const SITE: &[&str] = &[
+    "apiextensions.k8s.io/customresourcedefinitions/etcdencryptionconfigs.cluster.alauda.io",
+    "apiextensions.k8s.io/customresourcedefinitions/etcdkeyseedbundles.cluster.alauda.io",
+    "apiextensions.k8s.io/customresourcedefinitions/etcdkeyseedbundlestates.cluster.alauda.io",
+    "apiregistration.k8s.io/",
+    "certificatesigningrequests/",
+    "clusterrolebindings/system:",
+    "clusterroles/system:",
+    "csinodes/",
+    "csistoragecapacities/",
+    "endpointslices/",
+    "events/",
+    "flowschemas/",
+    "ipaddresses/",
+    "leases/",
+    "masterleases/",
+    "minions/",
+    "mutatingwebhookconfigurations/",
+    "peerserverleases/",
+    "pods/",
+    "priorityclasses/system-",
+    "prioritylevelconfigurations/",
+    "ranges/",
+    "resourceslices/",
+    "servicecidrs/",
+    "services/endpoints/",
+    "storageversions/",
+    "validatingwebhookconfigurations/",
+    "volumeattachments/",
+];
+
+/// Each site's controller manager publishes its own CA under this name in every namespace.
+const ROOT_CA: &str = "kube-root-ca.crt";
+const BUILT_IN: &str = "built-in";
+/// Every change is matched against every rule.
+const MAX_RULES: usize = 10_000;
+
+/// The kinds of rules, from the highest precedence to the lowest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum RuleKind {
+    /// Never copy this key.
+    IgnoreEqual,
+    /// Copy this key.
+    SyncEqual,
+    /// Never copy keys with this prefix.
+    IgnorePrefix,
+    /// Copy keys with this prefix, and no keys that lack a sync rule.
+    SyncPrefix,
+}
+
+impl RuleKind {
+    const ALL: [Self; 4] = [Self::IgnoreEqual, Self::SyncEqual, Self::IgnorePrefix, Self::SyncPrefix];
+
+    /// The ConfigMap data key that lists such rules.
+    pub fn file(self) -> &'static str {
+        match self {
+            Self::IgnoreEqual => "ignore-equal.txt",
+            Self::SyncEqual => "sync-equal.txt",
+            Self::IgnorePrefix => "ignore-prefix-file.txt",
+            Self::SyncPrefix => "sync-prefix-file.txt",
+        }
+    }
+
+    fn copies(self) -> bool {
+        matches!(self, Self::SyncEqual | Self::SyncPrefix)
+    }
+}
+
+/// One line of a rule file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Rule {
+    /// Its effect.
+    pub kind: RuleKind,
+    /// The key or prefix.
+    pub pattern: String,
+    /// The provider, file and line.
+    pub origin: String,
+}
+
+impl Rule {
+    fn matches(&self, key: &[u8]) -> bool {
+        match self.kind {
+            RuleKind::IgnoreEqual | RuleKind::SyncEqual => key == self.pattern.as_bytes(),
+            RuleKind::IgnorePrefix | RuleKind::SyncPrefix => key.starts_with(self.pattern.as_bytes()),
+        }
+    }
+
+    fn decision(&self) -> Decision<'_> {
+        let replicated = self.kind.copies();
+        let reason = if replicated { "sync rule" } else { "ignore rule" };
+        Decision { replicated, reason, pattern: &self.pattern, origin: &self.origin }
+    }
+}
+
+/// Whether a key is replicated, and why.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Decision<'a> {
+    /// Whether it is.
+    pub replicated: bool,
+    /// The type of the deciding rule.
+    pub reason: &'static str,
+    /// The key, prefix or namespace that matched; may be empty.
+    pub pattern: &'a str,
+    /// Where the rule is written.
+    pub origin: &'a str,
+}
+
+/// The built-in rules and those of all providers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Rules {
+    root: String,
+    local_namespaces: Vec<String>,
+    /// Whole keys below the root that no rule replicates.
+    protected: Vec<String>,
+    rules: Vec<Rule>,
+}
+
+/// The keys from `start` up to, but excluding, `end`.
+pub(super) type Span = std::ops::Range<Bytes>;
+
+impl Rules {
+    /// The default rules for the prefix `root`, which ends with a slash.
+    pub fn builtin(root: &str) -> Self {
+        Self::new(root, LOCAL_NAMESPACES.split(','))
+    }
+
+    /// The default rules with other local namespaces. Kubernetes' system namespaces are always local.
+    pub fn new<'a>(root: &str, local_namespaces: impl Iterator<Item = &'a str>) -> Self {
+        let names = local_namespaces.map(str::trim).filter(|name| !name.is_empty()).chain(SYSTEM_NAMESPACES);
+        Self {
+            root: root.to_owned(),
+            local_namespaces: names.map(str::to_owned).collect(),
+            protected: vec![MARKER.to_owned(), IDENTITY.to_owned()],
+            rules: Vec::new(),
+        }
+    }
+
+    pub(super) fn protect_root_secret(&mut self, name: &str) {
+        self.protected.push(format!("secrets/kube-system/{name}"));
+    }
+
+    /// Adds the rule file `file` of `provider`.
+    ///
+    /// # Errors
+    /// The file's name is unknown, or a line is not a key below the root.
+    pub fn with(mut self, provider: &str, file: &str, text: &str) -> Result<Self, Error> {
+        let kind = RuleKind::ALL.into_iter().find(|kind| kind.file() == file).ok_or_else(|| {
+            let known = RuleKind::ALL.map(RuleKind::file).join(", ");
+            Error::Rules(format!("{provider}: {file:?} is not one of {known}"))
+        })?;
+        let lines =
+            text.trim_start_matches('\u{feff}').lines().flat_map(|line| line.split('\r')).map(str::trim);
+        for (number, line) in (1..).zip(lines).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+        {
+            let origin = format!("{provider}/{file}:{number}");
+            let invalid = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '*' | ',');
+            let Some(path) = line.strip_prefix(&self.root).filter(|path| !path.contains(invalid)) else {
+                let root = &self.root;
+                return Err(Error::Rules(format!(
+                    "{origin}: a rule starts with {root} and contains no space, comma or wildcard"
+                )));
+            };
+            let stored = stored_spelling(path).map(|path| format!("{}{path}", self.root));
+            let patterns = [line.to_owned()].into_iter().chain(stored);
+            self.rules.extend(patterns.map(|pattern| Rule { kind, pattern, origin: origin.clone() }));
+            if self.rules.len() > MAX_RULES {
+                return Err(Error::Rules(format!("{origin}: there are more than {MAX_RULES} rules")));
+            }
+        }
+        Ok(self)
+    }
+
+    /// The providers' rules, with both spellings of custom resources.
+    pub fn provided(&self) -> &[Rule] {
+        &self.rules
+    }
+
+    /// The namespaces that are not replicated.
+    pub fn local_namespaces(&self) -> &[String] {
+        &self.local_namespaces
+    }
+
+    /// Describes each pattern that is both synced and ignored.
+    pub fn conflicts(&self) -> Vec<String> {
+        let conflict = |sync: &Rule| {
+            let ignore =
+                self.rules.iter().find(|rule| !rule.kind.copies() && rule.pattern == sync.pattern)?;
+            Some(format!("{} is synced by {} and ignored by {}", sync.pattern, sync.origin, ignore.origin))
+        };
+        self.rules.iter().filter(|rule| rule.kind.copies()).filter_map(conflict).collect()
+    }
+
+    /// Whether the key is replicated.
+    pub fn copies(&self, key: &[u8]) -> bool {
+        self.explain(key).replicated
+    }
+
+    /// Finds the rule that decides on a key.
+    pub fn explain(&self, key: &[u8]) -> Decision<'_> {
+        let built_in =
+            |replicated, reason, pattern| Decision { replicated, reason, pattern, origin: BUILT_IN };
+        let Some(path) = key.strip_prefix(self.root.as_bytes()) else {
+            return built_in(false, "outside the prefix", self.root.as_str());
+        };
+        let below = |all: &[&'static str]| all.iter().copied().find(|one| path.starts_with(one.as_bytes()));
+        let whole = self.protected.iter().map(String::as_str).find(|one| one.as_bytes() == path);
+        if let Some(pattern) = whole.or(below(PROTECTED)) {
+            return built_in(false, "protected", pattern);
+        }
+        let matching = self.rules.iter().filter(|rule| rule.matches(key));
+        let rule = matching.min_by_key(|rule| (rule.kind, std::cmp::Reverse(rule.pattern.len())));
+        if let Some(rule) = rule.filter(|rule| rule.kind != RuleKind::SyncPrefix) {
+            return rule.decision();
+        }
+        if let Some(namespace) = self.local_namespace(key) {
+            return built_in(false, "local namespace", namespace);
+        }
+        let named = rule.map_or(0, |rule| rule.pattern.len() - self.root.len());
+        let root_ca = path.starts_with(b"configmaps/") && path.ends_with(b"/kube-root-ca.crt");
+        if let Some(pattern) = below(SITE).filter(|site| named < site.len()).or(root_ca.then_some(ROOT_CA)) {
+            return built_in(false, "site-specific", pattern);
+        }
+        match rule {
+            Some(rule) => rule.decision(),
+            None if path.starts_with(BUNDLES.as_bytes()) => built_in(true, "seed bundle", BUNDLES),
+            None if self.has_allow_list() => built_in(false, "not in sync-prefix-file.txt", ""),
+            None => built_in(true, "no rule excludes it", ""),
+        }
+    }
+
+    fn local_namespace(&self, key: &[u8]) -> Option<&str> {
+        let (resource, rest) = stored_resource(&self.root, std::str::from_utf8(key).ok()?)?;
+        let namespace = if resource.is("namespaces") { rest } else { rest.split_once('/')?.0 };
+        self.local_namespaces.iter().map(String::as_str).find(|local| *local == namespace)
+    }
+
+    fn has_allow_list(&self) -> bool {
+        self.rules.iter().any(|rule| rule.kind == RuleKind::SyncPrefix)
+    }
+
+    pub(super) fn span(&self, path: &str) -> Span {
+        let start = Bytes::from(format!("{}{path}", self.root));
+        Span { end: prefix_end(&start), start }
+    }
+
+    /// Disjoint spans that cover all replicated keys, in the stages of a full copy.
+    ///
+    /// ConfigMaps and Secrets come last: they are usually encrypted, so their owners are unknown.
+    pub(super) fn stages(&self) -> [Vec<Span>; 2] {
+        let synced = self.rules.iter().filter(|rule| rule.kind.copies());
+        let mut listed: Vec<&str> = synced.map(|rule| &rule.pattern[self.root.len()..]).collect();
+        let wanted = |large: &&str| listed.iter().any(|path| path.starts_with(large));
+        let unread: Vec<&str> = ["events/", "pods/"].into_iter().filter(|large| !wanted(large)).collect();
+        listed.extend((!self.has_allow_list()).then_some(""));
+        let mut covered: Vec<Span> = Vec::new();
+        let mut take = |paths: &[&str]| {
+            let mut taken = Vec::new();
+            for span in paths.iter().map(|path| self.span(path)) {
+                taken.extend(covered.iter().fold(vec![span.clone()], subtract));
+                covered.push(span);
+            }
+            taken
+        };
+        take(&unread);
+        let (first, last) = (take(&[BUNDLES, CRDS, "namespaces/"]), take(&["configmaps/", "secrets/"]));
+        [[first, take(&listed)].concat(), last]
+    }
+}
+
+fn subtract(spans: Vec<Span>, hole: &Span) -> Vec<Span> {
+    let around = |span: Span| {
+        let before = span.start.clone()..span.end.clone().min(hole.start.clone());
+        [before, span.start.max(hole.end.clone())..span.end]
+    };
+    spans.into_iter().flat_map(around).filter(|span| !span.is_empty()).collect()
+}
+
+/// Rewrites `PLURAL.GROUP/REST` to `GROUP/PLURAL/REST`, where an API server stores custom resources.
+fn stored_spelling(path: &str) -> Option<String> {
+    let (first, rest) = path.split_once('/').unwrap_or((path, ""));
+    let (plural, group) = first.split_once('.')?;
+    group.contains('.').then(|| format!("{group}/{plural}/{rest}"))
+}

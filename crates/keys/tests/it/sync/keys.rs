@@ -1,0 +1,141 @@
+//! No value reaches a Standby that cannot read it.
+
+use coffer_config::encryption::{Reload, Transformers, generate, parse};
+use coffer_keys::sync::pair::Reason;
+use coffer_sim::SeededRandom;
+use parking_lot::Mutex;
+use serde_json::{Value as Json, json};
+
+use super::faulty::Fault;
+use super::*;
+
+const PREFIX: &str = "k8s:enc:aesgcm:v1:key_1:";
+const BUNDLE: &str = "cluster.alauda.io/etcdkeyseedbundles/rev-1";
+
+fn listed(check_value: &str, loaded: bool) -> Json {
+    json!({"prefix": PREFIX, "checkValue": check_value, "loaded": loaded})
+}
+
+/// Publishes a keyring with key 1, except for `changes`.
+fn keyring(changes: Json) -> Op {
+    let mut keyring =
+        json!({"group": "g", "rootCheckValue": "r", "resources": ["secrets"], "keys": [listed("a", true)]});
+    for (field, value) in changes.as_object().into_iter().flatten() {
+        keyring[field] = value.clone();
+    }
+    put(
+        "cluster.alauda.io/etcdencryptionconfigs/default",
+        json!({"status": {"keyring": keyring}}).to_string(),
+    )
+}
+
+async fn paired(active: Json, standby: Json) -> Pair {
+    let pair = Pair::new().await;
+    pair.source.write(vec![keyring(active), put(BUNDLE, r#"{"spec":{"revision":1}}"#)]).await;
+    pair.target.write(vec![keyring(standby)]).await;
+    pair
+}
+
+impl Running {
+    async fn reports(&self, reason: Reason) {
+        let reported = async || self.replicator.problem().is_some_and(|problem| problem.reason == reason);
+        until(&format!("{reason:?}"), reported).await;
+    }
+
+    async fn holds(&self, reason: Reason) {
+        until("a held value", async || self.metric("coffer_sync_held") == 1.0).await;
+        self.reports(reason).await;
+    }
+}
+
+#[tokio::test]
+async fn unreadable_values_wait_in_order_until_the_standby_has_the_key() {
+    let same = || json!({});
+    let both = json!({"keys": [listed("a", true), listed("b", true), {"prefix": "", "loaded": true}]});
+    for (active, standby, value, reason) in [
+        (same(), json!({"keys": []}), PREFIX, Reason::KeyNotLoaded),
+        (same(), json!({"keys": [listed("a", false)]}), PREFIX, Reason::KeyNotLoaded),
+        (same(), json!({"keys": [listed("b", true)]}), PREFIX, Reason::KeyCheckMismatch),
+        (both.clone(), same(), PREFIX, Reason::KeyCheckMismatch),
+        (same(), json!({"keys": [], "rootCheckValue": "other"}), PREFIX, Reason::KeyCheckMismatch),
+        (same(), json!({"keys": [], "group": "other"}), PREFIX, Reason::GroupMismatch),
+        (same(), json!({"resources": ["configmaps"]}), PREFIX, Reason::KeyNotLoaded),
+        (same(), json!({"keys": "garbled"}), PREFIX, Reason::KeyUnknown),
+        (json!({"keys": []}), same(), PREFIX, Reason::KeyUnknown),
+        (same(), same(), "plaintext", Reason::KeyNotLoaded),
+    ] {
+        let pair = paired(active, standby).await;
+        drop(pair.synced().await);
+        for (path, value) in [("roles/shop/before", ""), ("secrets/shop/db", value), ("roles/shop/after", "")]
+        {
+            pair.source.put(path, value).await;
+        }
+        let running = pair.start();
+        running.holds(reason).await;
+        assert_eq!(pair.target.names("roles/shop/").await, ["before"]);
+        assert!(pair.target.names("secrets/").await.is_empty());
+        for store in [&pair.source, &pair.target] {
+            store.write(vec![keyring(both.clone())]).await;
+        }
+        pair.catch_up(&running).await;
+        assert!(running.replicator.check().await.expect("checked").consistent);
+    }
+}
+
+#[tokio::test]
+async fn an_ignored_bundle_is_reported_before_its_key_is_used() {
+    let mut pair = paired(json!({}), json!({"keys": []})).await;
+    pair.rules =
+        pair.rules.with("test", "ignore-prefix-file.txt", &format!("{ROOT}{BUNDLE}")).expect("valid");
+    pair.synced().await.reports(Reason::BundleMissing).await;
+}
+
+#[tokio::test]
+async fn bundles_overtake_a_held_copy_and_a_rewritten_value_releases_it() {
+    let pair = paired(json!({}), json!({})).await;
+    pair.source.put("secrets/shop/db", "k8s:enc:aescbc:v1:retired:").await;
+    let running = pair.start();
+    running.holds(Reason::KeyUnknown).await;
+    until("the lag to grow", async || running.metric("coffer_sync_lag_seconds") > 0.05).await;
+    pair.source.put(&format!("{BUNDLE}0"), "{}").await;
+    until("the bundle", async || pair.target.names(BUNDLE).await.len() == 2).await;
+    pair.source.put("secrets/shop/db", PREFIX).await;
+    pair.catch_up(&running).await;
+    let stored = &pair.target.items("secrets/", 0).await[0];
+    assert_eq!((&*stored.value, stored.version), (PREFIX.as_bytes(), 1));
+    until("the lag to clear", async || running.metric("coffer_sync_lag_seconds") == 0.0).await;
+}
+
+#[tokio::test]
+async fn withdrawing_a_key_stops_a_transaction_in_flight() {
+    let pair = paired(json!({}), json!({})).await;
+    let running = pair.synced().await;
+    *pair.target.fault.lock() = Some(Fault::Overtaken(keyring(json!({"keys": [listed("a", false)]}))));
+    pair.source.put("secrets/shop/db", PREFIX).await;
+    running.holds(Reason::KeyNotLoaded).await;
+    assert!(pair.target.names("secrets/").await.is_empty());
+}
+
+fn transformers(key_seed: u64, nonce_seed: u64) -> Transformers {
+    let file = generate(&["secrets"], &SeededRandom::new(key_seed)).expect("generated");
+    let config = parse("test", file.expose(), Reload::Never).expect("valid");
+    Transformers::build("test", &config, Arc::new(SeededRandom::new(nonce_seed))).expect("built")
+}
+
+#[tokio::test]
+async fn a_configuration_file_admits_and_compares_values_by_decrypting_them() {
+    let (mut pair, path, installed) = (Pair::new().await, "secrets/shop/db", Arc::new(Mutex::new(2)));
+    let encrypt = |nonce| transformers(1, nonce).transformer_for("", "secrets").to_storage(b"{}", &key(path));
+    let file = installed.clone();
+    pair.proof = KeyProof::Decryption(Arc::new(move || Ok(transformers(*file.lock(), 0))));
+    pair.source.put(path, encrypt(1).expect("encrypted")).await;
+    let running = pair.start();
+    running.holds(Reason::KeyUnknown).await;
+    assert!(pair.target.names("secrets/").await.is_empty());
+    *installed.lock() = 1;
+    pair.catch_up(&running).await;
+    pair.target.put(path, encrypt(2).expect("encrypted")).await;
+    assert!(running.replicator.check().await.expect("checked").consistent);
+    *installed.lock() = 2;
+    assert_eq!(running.replicator.check().await.expect("checked").undecryptable.count, 1);
+}

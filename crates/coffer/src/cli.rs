@@ -14,6 +14,7 @@ pub(crate) mod node;
 pub(crate) mod operator;
 pub(crate) mod shared;
 pub(crate) mod storage;
+pub(crate) mod sync;
 pub(crate) mod template;
 pub(crate) mod trace;
 pub(crate) mod up;
@@ -123,6 +124,9 @@ pub(crate) enum Command {
     Trace(Trace),
     /// Derive encryption keys and re-encrypt stored objects
     Keys(KeysCommand),
+    /// Replicate etcd to a disaster-recovery Standby, and compare the two sites
+    #[command(subcommand)]
+    Sync(sync::SyncCommand),
     /// Report which provider and key encrypt each stored object, and any problems
     Audit(Audit),
     /// Describe one stored value: its provider, key, layout and object

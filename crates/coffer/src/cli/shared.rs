@@ -10,6 +10,9 @@ use super::Cli;
 /// Commands and the flags of [`super::Global`] that act on them. A command without a row has none.
 const ACTING: &[(&[&str], &[&str])] = &[
     (&["demo"], &["color", "verbose"]),
+    (&["sync", "run"], &["kubeconfig", "context", "verbose"]),
+    (&["sync", "check"], &["kubeconfig", "context", "output", "verbose"]),
+    (&["sync", "explain"], &["kubeconfig", "context", "output", "verbose"]),
     (&["up"], &["verbose"]),
     (&["apiserver"], &["verbose"]),
     (&["operator"], &["namespace", "kubeconfig", "context", "verbose"]),

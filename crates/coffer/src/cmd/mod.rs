@@ -11,6 +11,7 @@ mod kms_plugin;
 mod node;
 mod operator;
 mod stored;
+mod sync;
 mod template;
 mod trace;
 mod up;
@@ -31,6 +32,7 @@ pub(crate) async fn run(cli: Cli) -> Result<Exit, Failure> {
         Command::Node(flags) => node::run(&cli.global, &flags).await,
         Command::Trace(flags) => trace::run(&cli.global, &flags).await,
         Command::Keys(command) => keys::run(&cli.global, &command.command).await,
+        Command::Sync(command) => sync::run(&cli.global, &command).await,
         Command::Audit(flags) => audit::run(&cli.global, &flags).await,
         Command::Inspect(flags) => inspect::run(&cli.global, &flags).await,
         Command::KmsPlugin(flags) => kms_plugin::run(&flags).await,

@@ -3,7 +3,7 @@
 pub(super) mod certcontroller;
 mod install;
 mod plan;
-mod process;
+pub(super) mod process;
 mod start;
 pub(super) mod webhook;
 

@@ -119,7 +119,7 @@ impl<'a> Process<'a> {
 }
 
 /// Listens on `address`. On a machine without IPv6, all addresses means all IPv4 addresses.
-pub(super) async fn bind(address: SocketAddr, flag: &str) -> Result<(TcpListener, SocketAddr), Failure> {
+pub(crate) async fn bind(address: SocketAddr, flag: &str) -> Result<(TcpListener, SocketAddr), Failure> {
     let listener = match listen::bind(address, flag).await {
         Err(_) if address.ip() == Ipv6Addr::UNSPECIFIED => {
             listen::bind((Ipv4Addr::UNSPECIFIED, address.port()).into(), flag).await?

@@ -1,0 +1,144 @@
+//! The flags of `coffer sync`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use coffer_keys::sync::LOCAL_NAMESPACES;
+
+use super::go_duration;
+use super::go_flags::ListenAddress;
+
+/// `coffer sync`.
+#[derive(Debug, Clone, Subcommand)]
+pub(crate) enum SyncCommand {
+    /// Replicate the Active's etcd into the Standby's; --kubeconfig selects the Standby
+    Run(Box<Run>),
+    /// Compare both etcds; exit with 1 if the Standby differs or lacks a key
+    Check(Box<Check>),
+    /// Show whether a key is replicated and which rule decides, or list the rules
+    Explain(Explain),
+}
+
+/// `coffer sync run`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Run {
+    #[command(flatten)]
+    pub(crate) link: LinkFlags,
+
+    /// Kubeconfig of the Active, to report the Standby's keys there; required for ready-approval
+    #[arg(long, value_name = "FILE", conflicts_with = "no_api_server")]
+    pub(crate) source_kubeconfig: Option<PathBuf>,
+
+    /// In a full copy, delete replicated keys that the source does not have
+    #[arg(long)]
+    pub(crate) prune: bool,
+
+    /// Start over if the source was replaced or restored, or the target was promoted
+    #[arg(long)]
+    pub(crate) accept_new_source: bool,
+
+    /// Address of /metrics, /healthz, /readyz and /check, without authentication; 0 disables them
+    #[arg(long, value_name = "ADDR", default_value = "0")]
+    pub(crate) listen: ListenAddress,
+
+    /// Interval between comparisons of both etcds; 0 disables them
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = go_duration)]
+    pub(crate) check_interval: Duration,
+
+    /// Interval between reads of the sites' keys and the source's revision
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = go_duration)]
+    pub(crate) poll_interval: Duration,
+
+    /// Operations per transaction, including the checkpoint; at most the target's --max-txn-ops
+    #[arg(long, value_name = "N", default_value_t = 128, value_parser = clap::value_parser!(u16).range(2..))]
+    pub(crate) max_txn_ops: u16,
+}
+
+/// `coffer sync check`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Check {
+    #[command(flatten)]
+    pub(crate) link: LinkFlags,
+
+    /// Repeat the comparison for up to this long, until the sites are consistent
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = go_duration)]
+    pub(crate) wait: Duration,
+}
+
+/// `coffer sync explain`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Explain {
+    /// An etcd key, such as /registry/secrets/shop/db
+    pub(crate) key: Option<String>,
+
+    #[command(flatten)]
+    pub(crate) rules: RuleFlags,
+}
+
+/// The two etcds.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct LinkFlags {
+    /// Client URLs of the Active's etcd, which is only read
+    #[arg(long, value_name = "URL,…", value_delimiter = ',', required = true)]
+    pub(crate) source_etcd_servers: Vec<String>,
+
+    /// Certificate authority of the source
+    #[arg(long, value_name = "FILE")]
+    pub(crate) source_etcd_cafile: Option<PathBuf>,
+
+    /// Client certificate for the source
+    #[arg(long, value_name = "FILE", requires = "source_etcd_keyfile")]
+    pub(crate) source_etcd_certfile: Option<PathBuf>,
+
+    /// Key of the client certificate for the source
+    #[arg(long, value_name = "FILE", requires = "source_etcd_certfile")]
+    pub(crate) source_etcd_keyfile: Option<PathBuf>,
+
+    /// Client URLs of the Standby's etcd
+    #[arg(long, value_name = "URL,…", value_delimiter = ',', required = true)]
+    pub(crate) target_etcd_servers: Vec<String>,
+
+    /// Certificate authority of the target
+    #[arg(long, value_name = "FILE")]
+    pub(crate) target_etcd_cafile: Option<PathBuf>,
+
+    /// Client certificate for the target
+    #[arg(long, value_name = "FILE", requires = "target_etcd_keyfile")]
+    pub(crate) target_etcd_certfile: Option<PathBuf>,
+
+    /// Key of the client certificate for the target
+    #[arg(long, value_name = "FILE", requires = "target_etcd_certfile")]
+    pub(crate) target_etcd_keyfile: Option<PathBuf>,
+
+    /// Test each value against this EncryptionConfiguration of the Standby; for sites without `coffer keys run`
+    #[arg(long, value_name = "FILE")]
+    pub(crate) encryption_provider_config: Option<PathBuf>,
+
+    /// Require no proof that the Standby can decrypt values; for sites that share a KMS
+    #[arg(long, conflicts_with = "encryption_provider_config")]
+    pub(crate) assume_same_keys: bool,
+
+    #[command(flatten)]
+    pub(crate) rules: RuleFlags,
+}
+
+/// The selection of keys.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct RuleFlags {
+    /// Prefix of all keys, in both etcds
+    #[arg(long, value_name = "PREFIX", default_value = "/registry")]
+    pub(crate) etcd_prefix: String,
+
+    /// Namespaces that are not replicated, besides kube-system, kube-public and kube-node-lease
+    #[arg(long, value_name = "NAME,…", default_value = LOCAL_NAMESPACES)]
+    pub(crate) local_namespaces: String,
+
+    /// Directory of rule files, such as ignore-prefix-file.txt, in addition to the rule ConfigMaps
+    #[arg(long, value_name = "DIR")]
+    pub(crate) rules_dir: Option<PathBuf>,
+
+    /// Work without the Standby's API server: no rule ConfigMaps, marker or leader election
+    #[arg(long)]
+    pub(crate) no_api_server: bool,
+}

@@ -1,0 +1,142 @@
+//! `coffer sync`: replicates etcd to a Standby, compares the sites and explains rules.
+
+mod setup;
+
+use std::sync::Arc;
+
+use coffer_keys::sync::{self, Monitor, Options, Replicator, Rules, Standby};
+use coffer_runtime::api::Api;
+use coffer_runtime::metrics::Registry;
+use coffer_runtime::random::SystemRandom;
+use coffer_runtime::serve::serve;
+use coffer_types::random::uuid;
+use serde_json::json;
+use tokio_util::sync::CancellationToken;
+
+use super::operator::process::bind;
+use crate::cli::sync::{Check, Explain, Run, SyncCommand};
+use crate::cli::{Global, Output};
+use crate::exit::{Exit, Failure};
+use crate::print::{columns, document};
+use crate::signals::{self, Signals};
+use crate::{client, put, say};
+
+pub(crate) async fn run(global: &Global, command: &SyncCommand) -> Result<Exit, Failure> {
+    match command {
+        SyncCommand::Run(flags) => run_until_signal(global, flags).await,
+        SyncCommand::Check(flags) => check(global, flags).await,
+        SyncCommand::Explain(flags) => explain(global, flags).await,
+    }
+}
+
+async fn run_until_signal(global: &Global, flags: &Run) -> Result<Exit, Failure> {
+    let (mut signals, stop) = (Signals::listen()?, CancellationToken::new());
+    let cancel = stop.clone();
+    tokio::spawn(async move {
+        signals.asked_to_end().await;
+        cancel.cancel();
+    });
+    Box::pin(replicate(global, flags, stop)).await?;
+    signals::ended();
+    Ok(Exit::Done)
+}
+
+async fn replicate(global: &Global, flags: &Run, stop: CancellationToken) -> Result<(), Failure> {
+    let (options, rules) = (options(flags)?, setup::local_rules(&flags.link.rules)?);
+    let api = setup::api(global, &flags.link.rules).await?;
+    let mut active = None;
+    if flags.source_kubeconfig.is_some() {
+        let global = Global { kubeconfig: flags.source_kubeconfig.clone(), context: None, ..global.clone() };
+        active = Some(Api::new(client::connect(&global).await?.client));
+    }
+    let (link, registry) = (setup::link(&flags.link).await?, Arc::new(Registry::default()));
+    say(&format!(
+        "coffer: connected to both etcds; these namespaces stay local: {}",
+        rules.local_namespaces().join(", ")
+    ));
+    let replicator = Arc::new(Replicator::new(link, rules, options, &registry));
+    if let Some(address) = flags.listen.0 {
+        let (listener, address) = bind(address, "--listen").await?;
+        say(&format!("coffer: serving http://{address}/metrics and /check"));
+        tokio::spawn(serve(
+            listener,
+            None,
+            Arc::new(Monitor::new(replicator.clone(), registry)),
+            stop.clone(),
+        ));
+    }
+    match api {
+        Some(api) => Ok(Standby { replicator: &replicator, api, active }.run(stop).await?),
+        None => stop.run_until_cancelled(replicator.run()).await.map_or(Ok(()), |error| Err(error.into())),
+    }
+}
+
+fn options(flags: &Run) -> Result<Options, Failure> {
+    if flags.poll_interval.is_zero() {
+        return Err(Failure::usage("--poll-interval must be greater than zero"));
+    }
+    let id = uuid(&SystemRandom::new()).map_err(Failure::problem)?;
+    let mut options = Options::new(format!("{}_{id}", super::node::host_name()));
+    options.prune = flags.prune;
+    options.accept_new_source = flags.accept_new_source;
+    options.max_txn_ops = flags.max_txn_ops.into();
+    options.poll_interval = flags.poll_interval;
+    options.check_interval = flags.check_interval;
+    Ok(options)
+}
+
+async fn check(global: &Global, flags: &Check) -> Result<Exit, Failure> {
+    let rules = setup::all_rules(global, &flags.link.rules).await?;
+    let found = sync::check(&setup::link(&flags.link).await?, &rules, flags.wait).await?;
+    put(&match global.output {
+        Output::Table => found.to_string(),
+        Output::Name => lines(found.findings().iter().flat_map(|(_, finding)| &finding.keys)),
+        format => document(&found, format)?,
+    })?;
+    Ok(if found.consistent { Exit::Done } else { Exit::Problem })
+}
+
+async fn explain(global: &Global, flags: &Explain) -> Result<Exit, Failure> {
+    let rules = setup::all_rules(global, &flags.rules).await?;
+    for conflict in rules.conflicts() {
+        say(&format!("coffer: {conflict}"));
+    }
+    put(&match &flags.key {
+        Some(key) => decision(&rules, key, global.output)?,
+        None => listing(&rules, global.output)?,
+    })?;
+    Ok(Exit::Done)
+}
+
+fn decision(rules: &Rules, key: &str, output: Output) -> Result<String, Failure> {
+    let decision = rules.explain(key.as_bytes());
+    match output {
+        Output::Table => {
+            let verdict = if decision.replicated { "replicated" } else { "not replicated" };
+            let reason = format!("{} {}", decision.reason, decision.pattern);
+            Ok(format!("{key} is {verdict}: {} ({})\n", reason.trim_end(), decision.origin))
+        }
+        Output::Name => Ok(if decision.replicated { format!("{key}\n") } else { String::new() }),
+        format => document(&decision, format),
+    }
+}
+
+fn listing(rules: &Rules, output: Output) -> Result<String, Failure> {
+    match output {
+        Output::Table => {
+            let mut rows = vec![vec!["PATTERN".to_owned(), "ORIGIN".to_owned()]];
+            rows.extend(rules.provided().iter().map(|rule| vec![rule.pattern.clone(), rule.origin.clone()]));
+            let table =
+                if rows.len() > 1 { columns(&rows, "") } else { "Only built-in rules apply.\n".to_owned() };
+            Ok(format!("{table}Local namespaces: {}\n", rules.local_namespaces().join(", ")))
+        }
+        Output::Name => Ok(lines(rules.provided().iter().map(|rule| &rule.pattern))),
+        format => {
+            document(&json!({"rules": rules.provided(), "localNamespaces": rules.local_namespaces()}), format)
+        }
+    }
+}
+
+fn lines<'a>(items: impl Iterator<Item = &'a String>) -> String {
+    items.flat_map(|item| [item.as_str(), "\n"]).collect()
+}

@@ -1,0 +1,128 @@
+//! Turns the flags of `coffer sync` into connections and rules.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use coffer_config::encryption::{Reload, Transformers, parse};
+use coffer_keys::sync::{Error, KeyProof, Link, Rules, load_rules};
+use coffer_runtime::api::Api;
+use coffer_runtime::clock::SystemClock;
+use coffer_runtime::random::SystemRandom;
+use coffer_store::etcd::{ConnectError, EtcdConfig, EtcdKv};
+use coffer_store::key::clean_prefix;
+use coffer_store::kv::Kv;
+use coffer_types::SecretBytes;
+
+use crate::cli::Global;
+use crate::cli::sync::{LinkFlags, RuleFlags};
+use crate::client;
+use crate::control_plane::store::read;
+use crate::exit::Failure;
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Source(_) | Error::Target(_) | Error::Api(_) => Self::unreachable(error),
+            Error::Misconfigured(_) | Error::Rules(_) => Self::usage(error),
+            _ => Self::problem(error),
+        }
+    }
+}
+
+pub(super) async fn link(flags: &LinkFlags) -> Result<Link, Failure> {
+    if let Some(url) = flags.source_etcd_servers.iter().find(|url| flags.target_etcd_servers.contains(url)) {
+        return Err(Failure::usage(format!(
+            "{} is both a source and a target",
+            coffer_http::redact_url(url)
+        )));
+    }
+    let proof = match flags.encryption_provider_config.clone() {
+        Some(file) => {
+            transformers(&file)?;
+            KeyProof::Decryption(Arc::new(move || transformers(&file).map_err(|failure| failure.message)))
+        }
+        None if flags.assume_same_keys => KeyProof::Assumed,
+        None => KeyProof::Published,
+    };
+    let source = [&flags.source_etcd_cafile, &flags.source_etcd_certfile, &flags.source_etcd_keyfile];
+    let target = [&flags.target_etcd_cafile, &flags.target_etcd_certfile, &flags.target_etcd_keyfile];
+    Ok(Link {
+        root: root(&flags.rules)?,
+        source: etcd("--source-etcd", &flags.source_etcd_servers, source).await?,
+        target: etcd("--target-etcd", &flags.target_etcd_servers, target).await?,
+        proof,
+        clock: Arc::new(SystemClock::new()),
+    })
+}
+
+async fn etcd(
+    flag: &str,
+    servers: &[String],
+    [ca, certificate, key]: [&Option<PathBuf>; 3],
+) -> Result<Arc<dyn Kv>, Failure> {
+    let file = |name: &str, path: &Option<PathBuf>| {
+        path.as_deref().map(|path| read(&format!("{flag}-{name}"), path)).transpose()
+    };
+    let mut config = EtcdConfig::new(servers.to_vec(), Arc::new(SystemClock::new()));
+    config.ca = file("cafile", ca)?;
+    config.identity = file("certfile", certificate)?.zip(file("keyfile", key)?.map(SecretBytes::new));
+    match EtcdKv::connect(config).await {
+        Ok(store) => Ok(Arc::new(store)),
+        Err(error @ ConnectError::Unreachable(_)) => Err(Failure::unreachable(error)
+            .next(format!("check {flag}-servers and, for TLS, {flag}-cafile, -certfile and -keyfile"))),
+        Err(error) => Err(Failure::usage(format!("{flag}-servers: {error}"))),
+    }
+}
+
+fn transformers(file: &Path) -> Result<Transformers, Failure> {
+    let (name, bytes) =
+        (file.to_string_lossy(), SecretBytes::new(read("--encryption-provider-config", file)?));
+    let config = parse(&name, bytes.expose(), Reload::Never).map_err(Failure::usage)?;
+    Transformers::build(&name, &config, Arc::new(SystemRandom::new())).map_err(Failure::usage)
+}
+
+fn root(flags: &RuleFlags) -> Result<String, Failure> {
+    clean_prefix(&flags.etcd_prefix).map_err(|error| Failure::usage(format!("--etcd-prefix: {error}")))
+}
+
+/// The Standby's API server, unless the flags exclude it.
+pub(super) async fn api(global: &Global, flags: &RuleFlags) -> Result<Option<Api>, Failure> {
+    if !flags.no_api_server {
+        let hint = "select the Standby with --kubeconfig, or work without it with --no-api-server";
+        return Ok(Some(Api::new(
+            client::connect(global).await.map_err(|failure| failure.next(hint))?.client,
+        )));
+    }
+    if global.kubeconfig.is_some() || global.context.is_some() {
+        return Err(Failure::usage("--kubeconfig and --context have no effect with --no-api-server"));
+    }
+    Ok(None)
+}
+
+/// The built-in rules and those of `--rules-dir`.
+pub(super) fn local_rules(flags: &RuleFlags) -> Result<Rules, Failure> {
+    let mut rules = Rules::new(&root(flags)?, flags.local_namespaces.split(','));
+    let Some(directory) = &flags.rules_dir else { return Ok(rules) };
+    let names: std::io::Result<Vec<_>> = std::fs::read_dir(directory)
+        .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
+    let mut names = names
+        .map_err(|error| Failure::unreachable(format!("cannot read {}: {error}", directory.display())))?;
+    names.sort();
+    // A mounted ConfigMap has hidden entries.
+    for name in names.iter().map(|name| name.to_string_lossy()).filter(|name| !name.starts_with('.')) {
+        let path = directory.join(&*name);
+        let text = String::from_utf8(read("--rules-dir", &path)?)
+            .map_err(|_| Failure::usage(format!("{} is not UTF-8; save it as UTF-8", path.display())))?;
+        rules = rules.with(&directory.to_string_lossy(), &name, &text)?;
+    }
+    Ok(rules)
+}
+
+/// The local rules and those of the ConfigMaps.
+pub(super) async fn all_rules(global: &Global, flags: &RuleFlags) -> Result<Rules, Failure> {
+    let rules = local_rules(flags)?;
+    match api(global, flags).await? {
+        Some(api) => Ok(load_rules(&api, rules).await?),
+        None => Ok(rules),
+    }
+}

@@ -28,6 +28,15 @@ pub(crate) fn store() -> anyhow::Result<()> {
     measure("store")
 }
 
+/// Replication between two etcds, compared with `etcdctl make-mirror`.
+pub(crate) fn sync(sizes: &[&str]) -> anyhow::Result<()> {
+    if let Some(size) = sizes.iter().find(|size| size.parse::<std::num::NonZeroU32>().is_err()) {
+        anyhow::bail!("{size:?} is not a number of keys");
+    }
+    install(&["etcd", "etcdctl"])?;
+    measure_with("sync", sizes)
+}
+
 /// Many watches, server-side apply and their memory beside kube-apiserver, against their targets.
 pub(crate) fn clients() -> anyhow::Result<()> {
     install(&["etcd", "kube-apiserver", "kubectl", "load"])?;

@@ -55,6 +55,21 @@ pub(crate) fn etcd() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The replicator through 100,000 random operations, then the runbooks on two sites of each server.
+pub(crate) fn dr(servers: &[&str]) -> anyhow::Result<()> {
+    install(&["etcd", "etcdctl", "kube-apiserver", "kubectl"])?;
+    run(cargo()
+        .args(["test", "--package", "coffer-keys", "--test", "it", "sync::"])
+        .env("COFFER_SYNC_OPERATIONS", "100000"))?;
+    servers.iter().try_for_each(|server| {
+        run(cargo()
+            .args(["test", "--package", "coffer", "--features", "peers", "--test", "peers"])
+            .args(["dr::", "--", "--nocapture"])
+            .env("COFFER_PEERS", cache()?)
+            .env("COFFER_DR_SERVER", server))
+    })
+}
+
 /// The Vault provider against HashiCorp Vault, in a network namespace that has only loopback.
 pub(crate) fn vault() -> anyhow::Result<()> {
     const RUNNER: &str = r#"['unshare', '-rn', 'sh', '-c', 'ip link set lo up && exec "$@"', 'sh']"#;

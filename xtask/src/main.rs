@@ -53,6 +53,8 @@ Long suites:
   conformance linearizability [--minutes N]
                          Check concurrent clients under faults for N minutes per engine (default: 5)
   conformance etcd       Run the store's suites on etcd 3.4, 3.5, 3.6 and 3.7
+  conformance dr [coffer|kube-apiserver]
+                         Run the disaster-recovery runbooks on two sites under load (default: both servers)
   conformance vault      the provider suite on HashiCorp Vault, with LDAP and AWS logins; needs micromamba
   conformance kubernetes [--alone] [--json] [--focus EXPRESSION]
                          Run Kubernetes' API conformance tests; --alone omits kube-controller-manager,
@@ -77,6 +79,7 @@ Long suites:
 Benchmarks:
   bench trip             Compare create, get, list, watch and memory with kube-apiserver on one etcd
   bench store            Compare writes, reads, memory and start-up time with kube-apiserver
+  bench sync [KEYS ...]  Compare replication with etcdctl make-mirror (default: 20000 200000)
   bench clients          Measure 1,000 watchers, server-side apply and memory per watch
   bench transform        Compare encryption and decryption with kube-apiserver's code
   bench template         Compare a whole template render with External Secrets' engine
@@ -134,6 +137,8 @@ fn main() -> ExitCode {
         ["conformance", "differential", filters @ ..] => test::live(filters),
         ["conformance", "vault"] => conformance::vault(),
         ["conformance", "etcd"] => conformance::etcd(),
+        ["conformance", "dr"] => conformance::dr(&["coffer", "kube-apiserver"]),
+        ["conformance", "dr", server @ ("coffer" | "kube-apiserver")] => conformance::dr(&[server]),
         ["conformance", "clients"] => conformance::clients(20_000),
         ["conformance", "clients", "--changes", changes] => number(changes).and_then(conformance::clients),
         ["conformance", "kubernetes", options @ ..] => kubernetes_run(options),
@@ -150,6 +155,7 @@ fn main() -> ExitCode {
         ["conformance", "fuzz", "--minutes", minutes] => number(minutes).and_then(conformance::fuzz),
         ["bench", "trip"] => bench::trip(),
         ["bench", "store"] => bench::store(),
+        ["bench", "sync", sizes @ ..] => bench::sync(sizes),
         ["bench", "clients"] => bench::clients(),
         ["bench", "transform"] => bench::transform(),
         ["bench", "admission"] => bench::admission(),

@@ -10,6 +10,7 @@ mod client_certificates;
 mod clients;
 mod custom_resources;
 mod differential;
+mod dr;
 mod eso_chart;
 mod helm;
 mod interchange;

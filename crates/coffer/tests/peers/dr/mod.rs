@@ -1,0 +1,158 @@
+//! A disaster-recovery pair of real processes. `cargo xtask conformance dr` runs the long versions.
+
+mod clients;
+mod replicator;
+mod runbook;
+mod site;
+
+use coffer_sim::peers::{run, until};
+
+use clients::{Client, SECRETS, Work};
+use runbook::{Runbook, section};
+
+const CHECK: &str = "coffer sync check $SITES --wait 5m";
+const ROOT: &str = "etcd-derivation-root";
+
+fn installed() -> Runbook {
+    let mut book = Runbook::start();
+    book.ok("kubectl --kubeconfig $ACTIVE create namespace shop");
+    Client::start(&book.active, Work::Fill).finish();
+    book.follow("Install");
+    book
+}
+
+/// Both sites serve the same Secrets, stored under the Active's write key, which each derived for itself.
+fn assert_equal_sites(book: &mut Runbook) {
+    book.ok(CHECK);
+    let revision = book.active.revision();
+    let [active, standby] = [&book.active, &book.standby].map(|site| {
+        assert_eq!(site.stored_under(&format!("k8s:enc:aesgcm:v1:key_{revision}:")), SECRETS);
+        let listed = site.kubectl.ok(&[
+            "-nshop",
+            "get",
+            "secrets",
+            "-ojsonpath={.items[*].metadata.uid}{.items[*].data}",
+        ]);
+        (site.secret(&format!("etcd-encryption-key-{revision}"), "key"), listed)
+    });
+    assert!(active == standby, "the sites have different keys or Secrets");
+}
+
+/// Returns the number of writes.
+fn rotate_under_load(book: &mut Runbook, rotations: u32) -> usize {
+    let (before, writer) = (book.active.revision(), Client::start(&book.active, Work::Write));
+    (0..rotations).for_each(|_| book.follow("Rotate"));
+    assert_eq!(book.active.revision(), before + rotations);
+    writer.finish() * 3
+}
+
+fn fail_over(book: &mut Runbook) {
+    book.follow("Fail over");
+    book.follow("Promote the Standby");
+    let (code, output) = book.run("coffer sync run $SITES");
+    assert!(code == 1 && output.contains("the target was promoted"), "{output}");
+    book.swap_roles();
+}
+
+fn lose_roots(book: &mut Runbook) {
+    book.follow("Only the root file is left");
+    book.ok("coffer inspect --snapshot snapshot.db --config recovered.yaml --reveal /registry/secrets/shop/kept-9");
+    let delete = |site| format!("kubectl --kubeconfig {site} -nkube-system delete secret {ROOT}");
+    book.ok(&format!("rm root.key && {}", delete("$STANDBY")));
+    book.follow("One copy is left");
+    assert!(book.active.secret(ROOT, "root-key") == book.standby.secret(ROOT, "root-key"));
+    book.ok(&format!("rm root.key && {} && {}", delete("$STANDBY"), delete("$ACTIVE")));
+    let before = book.active.revision();
+    book.follow("No copy is left");
+    assert!(book.active.revision() > before);
+}
+
+#[test]
+#[allow(clippy::print_stderr, reason = "the long run reports its progress")]
+fn the_runbooks_keep_all_secrets_readable_on_both_sites() {
+    let long = std::env::var_os("COFFER_DR_SERVER").is_some();
+    let book = &mut installed();
+    let root = book.active.secret(ROOT, "root-key");
+    book.follow("Pair");
+    let readers = [&book.active, &book.standby].map(|site| Client::start(site, Work::List));
+    let mut writes = rotate_under_load(book, if long { 3 } else { 1 });
+    assert_equal_sites(book);
+    eprintln!("both sites use key {}", book.active.revision());
+
+    fail_over(book);
+    book.ok("kubectl --kubeconfig $STANDBY -nshop create secret generic never-replicated");
+    writes += rotate_under_load(book, 1);
+    book.follow("Fail back");
+    if long {
+        fail_over(book);
+        book.follow("Fail back");
+    }
+    assert_equal_sites(book);
+    eprintln!("failed over and back; both sites use key {}", book.active.revision());
+
+    lose_roots(book);
+    assert_equal_sites(book);
+    eprintln!("{writes} writes and {:?} complete lists, without a failure", readers.map(Client::finish));
+    book.assert_no_key_was_shown(&root);
+}
+
+/// Waits until `sync check` and both sites' status name the reason.
+fn assert_reported(book: &mut Runbook, reason: &str) {
+    for line in [
+        "coffer keys status --kubeconfig $ACTIVE",
+        "coffer keys status --kubeconfig $STANDBY",
+        "coffer sync check $SITES",
+    ] {
+        until(&format!("{reason} from {line}"), || {
+            let (code, output) = book.run(line);
+            (code == 1 && output.contains(reason)).then_some(())
+        });
+    }
+    assert_eq!(book.standby.stored_under("k8s:enc:"), 0, "ciphertext reached the Standby despite {reason}");
+    assert_eq!(book.active.revision(), 1, "the Active promoted a key despite {reason}");
+    book.ok("kubectl --kubeconfig $STANDBY get secrets -A");
+}
+
+/// The Standby has one mistake after another while a rotation waits for it, and then none.
+#[test]
+fn a_missing_bundle_and_a_different_group_or_root_are_reported_before_ciphertext_flows() {
+    const KUBECTL: &str = "kubectl --kubeconfig $STANDBY -nkube-system";
+    let book = &mut installed();
+    let rule = "ignore-prefix-file.txt=/registry/etcdkeyseedbundles.cluster.alauda.io/";
+    book.ok(&format!("{KUBECTL} create configmap etcd-sync-ignore-text --from-literal={rule}"));
+    for line in section("Pair").iter().filter(|line| !line.starts_with("coffer sync check")) {
+        book.ok(line);
+    }
+    book.ok("coffer keys rotate --kubeconfig $ACTIVE");
+    assert_reported(book, "BundleMissing");
+
+    book.ok("coffer keys init --kubeconfig $STANDBY --group another");
+    book.ok(&format!("{KUBECTL} delete configmap etcd-sync-ignore-text"));
+    assert_reported(book, "GroupMismatch");
+
+    let install = |file| {
+        format!(
+            "{KUBECTL} delete secret {ROOT} && coffer keys root create --kubeconfig $STANDBY --root-file {file}"
+        )
+    };
+    book.ok(&install("another.key"));
+    book.ok("coffer keys init --kubeconfig $STANDBY --group $GROUP");
+    book.ok("kubectl --kubeconfig $STANDBY wait --for=create eksb/rev-2 --timeout=5m");
+    assert_reported(book, "KeyCheckMismatch");
+
+    book.ok(&install("root.key"));
+    book.ok("kubectl --kubeconfig $ACTIVE wait eec/default --for=jsonpath={.status.revision}=2 --timeout=5m");
+    book.ok("coffer keys status --kubeconfig $ACTIVE --wait");
+    book.ok(CHECK);
+    assert_eq!(book.standby.stored_under("k8s:enc:aesgcm:v1:key_2:"), SECRETS);
+    assert_eq!(book.ok("kubectl --kubeconfig $STANDBY get secrets -A").matches("kept-").count(), SECRETS);
+    let root = book.active.secret(ROOT, "root-key");
+    book.assert_no_key_was_shown(&root);
+}
+
+#[test]
+fn the_demo_rotates_a_key_and_fails_over() {
+    let output = run(crate::quiet().args(["demo", "--dr", "--once"]));
+    assert_eq!(output.code, 0, "{}{}", output.stdout, output.stderr);
+    assert!(output.stdout.contains("site-b is Active and serves shop/db"), "{}", output.stdout);
+}

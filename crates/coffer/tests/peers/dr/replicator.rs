@@ -1,0 +1,128 @@
+//! `coffer sync` without a key manager.
+
+use std::process::Command;
+
+use coffer_sim::peers::{Etcd, Pki, Process, free_port, program, request, run, until};
+
+use super::site::Site;
+use crate::quiet;
+
+fn sync(verb: &str, source: &str, target: &str) -> Command {
+    let mut command = quiet();
+    command.args(["sync", verb, "--source-etcd-servers", source, "--target-etcd-servers", target]);
+    command
+}
+
+#[test]
+fn replicas_take_turns_and_follow_rule_configmaps() {
+    let (active, standby) = (Site::start(b'a'), Site::start(b'a'));
+    let command = |verb, site: &Site| {
+        let mut command = sync(verb, active.etcd.url(), standby.etcd.url());
+        command
+            .arg("--kubeconfig")
+            .arg(&site.sync_kubeconfig)
+            .arg("--encryption-provider-config")
+            .arg(&standby.file);
+        command
+    };
+    let wrong = run(&mut command("run", &active));
+    assert!(wrong.code == 2 && wrong.stderr.contains("select different clusters"), "{}", wrong.stderr);
+
+    let page = std::fs::read_to_string(coffer_sim::pages::path("docs/sync.md")).expect("the page");
+    let rules = page.split("```").find_map(|block| block.strip_prefix("yaml\n")).expect("the example");
+    assert_eq!(standby.kubectl.run_with_input(&["create", "--validate=false", "-f-"], rules).code, 0);
+    let explain = ["sync", "explain", "/registry/configmaps/shop/site", "--kubeconfig"];
+    let explained = run(quiet().args(explain).arg(&standby.sync_kubeconfig)).stdout;
+    assert!(
+        explained.contains("not replicated") && explained.contains("monitoring/ignore-equal.txt:1"),
+        "{explained}"
+    );
+
+    let address = format!("127.0.0.1:{}", free_port());
+    let get =
+        |path| request(&format!("http://{address}"), "GET", path, &[], "").map(|response| response.body);
+    let start = |name, listen: &str| {
+        let flags = ["-v", "--poll-interval=100ms", "--listen", listen];
+        Process::start(name, command("run", &standby).args(flags), standby.etcd.directory())
+    };
+    let mut first = start("first", "0");
+    until("the first leader", || first.log().contains("Start Sync update").then_some(()));
+    let second = start("second", &address);
+    assert_eq!(until("the probe", || get("/readyz")), "ok");
+    assert!(!second.log().contains("Acquired leader lease"));
+    first.terminate();
+    until("the second leader", || second.log().contains("Start Sync update").then_some(()));
+
+    standby.kubectl.ok(&[
+        "-nkube-system",
+        "patch",
+        "configmap/monitoring",
+        "-p",
+        r#"{"data":{"ignore-equal.txt":"typo"}}"#,
+    ]);
+    until("rejected rules", || get("/metrics")?.contains("\ncoffer_sync_rules_invalid 1").then_some(()));
+    for object in ["namespace shop", "configmap site", "secret generic db"] {
+        active.kubectl.ok(&["-nshop", "create"].into_iter().chain(object.split(' ')).collect::<Vec<_>>());
+    }
+    until("consistency", || get("/check?format=json")?.contains(r#""consistent":true"#).then_some(()));
+    standby.kubectl.ok(&["-nshop", "get", "secret/db"]);
+    assert!(standby.etcd.value("/registry/configmaps/shop/site").is_empty());
+    standby.kubectl.ok(&["-nkube-system", "delete", "configmap/monitoring"]);
+    standby.kubectl.ok(&["-nshop", "wait", "--for=create", "configmap/site", "--timeout=3m"]);
+    drop(second);
+    standby.kubectl.ok(&["-nkube-public", "get", "configmap/etcd-sync"]);
+}
+
+#[test]
+fn replication_over_tls_survives_a_source_crash_and_compaction() {
+    let mut source = Etcd::start();
+    let directory = tempfile::tempdir().expect("a directory");
+    let (home, url) = (directory.path(), source.url().to_owned());
+    Pki::create(home);
+    let target = format!("https://127.0.0.1:{}", free_port());
+    let peer = format!("http://127.0.0.1:{}", free_port());
+    let mut etcd = Command::new(program("etcd"));
+    etcd.current_dir(home).args(["--listen-client-urls", &target, "--advertise-client-urls", &target]);
+    etcd.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+    etcd.arg(format!("--initial-cluster=default={peer}"));
+    etcd.args(["--cert-file=apiserver.crt", "--key-file=apiserver.key", "--trusted-ca-file=ca.crt"]);
+    let _etcd = Process::start("etcd", etcd.arg("--client-cert-auth"), home);
+    let anonymous = |verb| {
+        let mut command = sync(verb, &url, &target);
+        command.current_dir(home).args(["--no-api-server", "--target-etcd-cafile=ca.crt"]);
+        command
+    };
+    let identity = ["--target-etcd-certfile=admin.crt", "--target-etcd-keyfile=admin.key"];
+    let check = |wait| run(anonymous("check").args(identity).args(["--wait", wait]));
+    let start = || {
+        Process::start(
+            "sync",
+            anonymous("run").args(identity).args(["--prune", "--poll-interval=100ms"]),
+            home,
+        )
+    };
+
+    source.put("/registry/roles/shop/a", b"1");
+    let before = until("the target", || Some(check("0s")).filter(|output| output.code == 1));
+    assert!(
+        before.stdout.contains("LOCAL ETCD missed keys: 1\n  /registry/roles/shop/a\n"),
+        "{}",
+        before.stdout
+    );
+    assert_eq!(run(&mut anonymous("check")).code, 3);
+
+    let mut replicator = start();
+    assert_eq!(check("2m").code, 0, "{}", replicator.log());
+    source.kill();
+    source.restart();
+    source.put("/registry/roles/shop/b", b"1");
+    assert_eq!(check("2m").code, 0, "{}", replicator.log());
+
+    replicator.kill();
+    source.ctl(&["del", "/registry/roles/shop/a"]);
+    source.put("/registry/roles/shop/c", b"1");
+    source.ctl(&["compact", "5"]);
+    let replicator = start();
+    assert_eq!(check("2m").code, 0, "{}", replicator.log());
+    assert!(replicator.log().contains("compacted the checkpoint's revision"), "{}", replicator.log());
+}

@@ -25,7 +25,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "server",
         &["types", "crypto", "lang", "http", "config", "store", "runtime", "auth", "admission", "crd"],
     ),
-    ("node", &["types", "runtime"]),
+    ("node", &["types", "http", "runtime"]),
     ("keys", &["types", "crypto", "http", "config", "store", "runtime"]),
     ("providers", &["types", "lang", "template", "http"]),
     ("operator", &["types", "lang", "template", "http", "runtime", "providers"]),

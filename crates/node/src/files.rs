@@ -113,6 +113,31 @@ impl Files for RealFiles {
     }
 }
 
+/// Runs file operations on a thread that may block.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .unwrap_or_else(|_| Err(io::Error::other("a file operation stopped")))
+}
+
+/// Treats a file that does not exist as removed.
+pub(crate) fn tolerate_missing(result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other,
+    }
+}
+
+/// Replaces a private JSON file in one step.
+pub(crate) fn replace_json(files: &dyn Files, path: &Path, value: &impl serde::Serialize) -> io::Result<()> {
+    let next = path.with_added_extension("next");
+    tolerate_missing(files.remove_file(&next))?;
+    files.write_new(&next, &serde_json::to_vec(value)?, 0o600)?;
+    files.rename(&next, path)
+}
+
 /// Removes a volume whose pod is gone: every file is overwritten with zeros first, which on a
 /// tmpfs is the memory itself. Never for a version that a reader may still have open.
 pub fn wipe_and_remove(path: &Path) -> io::Result<()> {

@@ -10,6 +10,12 @@ pub(crate) struct Metrics {
     pub(crate) propagation: Arc<Family>,
     /// Warnings about pods, by reason.
     pub(crate) pod_warnings: Arc<Family>,
+    /// Consumers that hold an old value.
+    pub(crate) stale_consumers: Arc<Family>,
+    /// The age of each pod's oldest token.
+    pub(crate) token_age: Arc<Family>,
+    /// The time until each pod's first token expires.
+    pub(crate) token_remaining: Arc<Family>,
 }
 
 impl Metrics {
@@ -20,6 +26,21 @@ impl Metrics {
                 "Time from a Secret's watch event to the update of its volume",
                 &[],
                 SECONDS,
+            ),
+            stale_consumers: registry.gauge(
+                "coffer_node_stale_consumers",
+                "Volumes, subPath mounts and environments that hold an old value of a Secret",
+                &["namespace", "secret", "kind"],
+            ),
+            token_age: registry.gauge(
+                "coffer_node_token_age_seconds",
+                "Age of a pod's oldest service account token",
+                &["namespace", "pod"],
+            ),
+            token_remaining: registry.gauge(
+                "coffer_node_token_remaining_seconds",
+                "Time until the first of a pod's service account tokens expires",
+                &["namespace", "pod"],
             ),
             pod_warnings: registry.counter(
                 "coffer_node_pod_warnings_total",

@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::{Pod, Volume};
 
 use crate::references::containers;
+use crate::volume::source::unsupported;
 
 /// One warning: the event's reason and message.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,6 +22,9 @@ pub fn pod_warnings(pod: &Pod) -> Vec<PodWarning> {
     let mut warnings = Vec::new();
     let volumes: &[Volume] = pod.spec.as_ref().and_then(|spec| spec.volumes.as_deref()).unwrap_or_default();
     let secret = |name: &str| volumes.iter().any(|volume| volume.name == name && volume.secret.is_some());
+    warnings.extend(
+        unsupported(pod).into_iter().map(|message| PodWarning { reason: "UnsupportedVolume", message }),
+    );
     for volume in volumes {
         let Some(source) = &volume.secret else { continue };
         let items = source.items.iter().flatten().filter_map(|item| item.mode);

@@ -4,6 +4,36 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod, Volume};
 
+use crate::manager::table::{Key, Kind};
+use crate::volume::source;
+
+/// All Secrets and ConfigMaps that the node reads for a pod.
+pub(crate) fn keys(pod: &Pod) -> BTreeSet<Key> {
+    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    let mut maps: Vec<String> =
+        source::written(pod).iter().flat_map(|one| one.names(Kind::ConfigMap)).collect();
+    for container in containers(pod) {
+        maps.extend(
+            container.env_from.into_iter().flatten().filter_map(|from| Some(from.config_map_ref?.name)),
+        );
+        maps.extend(
+            container
+                .env
+                .into_iter()
+                .flatten()
+                .filter_map(|one| Some(one.value_from?.config_map_key_ref?.name)),
+        );
+    }
+    let maps = maps.iter().filter(|name| !name.is_empty()).map(|name| Key::config_map(namespace, name));
+    secret_names(pod).iter().map(|name| Key::secret(namespace, name)).chain(maps).collect()
+}
+
+/// The names of the pod's pull Secrets, in order.
+pub(crate) fn pull_secrets(pod: &Pod) -> Vec<&str> {
+    let references = pod.spec.iter().flat_map(|spec| spec.image_pull_secrets.iter().flatten());
+    references.map(|reference| reference.name.as_str()).filter(|name| !name.is_empty()).collect()
+}
+
 /// The names of all Secrets in the pod's namespace that the node must have for it.
 ///
 /// The complete list of Kubernetes 1.36, in its order: pull secrets, the three kinds of

@@ -9,10 +9,9 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::files::Files;
+use crate::files::{Files, replace_json};
 
 const FILE: &str = "secrets.json";
-const NEXT: &str = "secrets.json.next";
 
 /// The volumes of one pod.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -34,14 +33,7 @@ impl Checkpoint {
 
     /// Replaces it in one step.
     pub(super) fn write(&self, files: &dyn Files, directory: &Path) -> io::Result<()> {
-        let next = directory.join(NEXT);
-        match files.remove_file(&next) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        let text = serde_json::to_vec(self).map_err(io::Error::other)?;
-        files.write_new(&next, &text, 0o600)?;
-        files.rename(&next, &directory.join(FILE))
+        replace_json(files, &directory.join(FILE), self)
     }
 }
 
@@ -61,7 +53,7 @@ mod tests {
             let secrets = BTreeMap::from([("db".to_owned(), version.to_owned())]);
             checkpoint.volumes.insert("v".to_owned(), secrets);
             // What a crash between the two steps leaves is no obstacle.
-            std::fs::write(path.join(NEXT), "{").expect("written");
+            std::fs::write(path.join("secrets.json.next"), "{").expect("written");
             checkpoint.write(&RealFiles, path).expect("written");
             assert_eq!(Checkpoint::read(&RealFiles, path).as_ref(), Some(&checkpoint));
         }

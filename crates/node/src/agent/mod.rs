@@ -1,41 +1,48 @@
 //! The node: watches its pods and keeps for each what it was promised.
 //!
-//! One loop, three sources: pods, Secrets that changed, and the clock for retries and
-//! heartbeats. A change of a Secret reaches its files by the watch event; a periodic pass over every pod
-//! makes up for events that were lost and for files that somebody changed (field case N1).
+//! One task per pod, so that a slow request or image pull delays no other pod. A change of a Secret reaches
+//! its files by the watch event; a periodic pass repairs lost events and modified files.
 
 mod checkpoint;
-mod materialised;
+mod gauges;
+pub(crate) mod handle;
+pub(crate) mod materialised;
 mod patience;
 mod pod;
 mod registration;
 mod state;
 mod status;
 mod tokens;
-mod uses;
+pub(crate) mod uses;
 mod volumes;
+mod worker;
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_runtime::events::{self, Recorder};
 use coffer_runtime::metrics::Registry;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
 use kube::runtime::watcher::{self, watcher};
-use tokio::sync::oneshot;
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use crate::files::Files;
+use crate::manager::table::Key;
 use crate::manager::{self, ObjectManager};
 use crate::metrics::Metrics;
+use crate::settings::Settings;
 use crate::volume::mounter::Mounter;
 use crate::volume::tmpfs::{self, Place};
-use state::PodState;
+use handle::PodHandle;
 
 /// How often the node says that it is alive, as the kubelet.
 const HEARTBEAT: Duration = Duration::from_secs(10);
@@ -92,31 +99,71 @@ pub enum NodeError {
     WatchEnded,
 }
 
-/// Runs the node until `stop`.
-pub async fn run(mut config: NodeConfig, stop: CancellationToken) -> Result<(), NodeError> {
-    let place = tmpfs::choose(&*config.mounter, &config.root, &config.memory_candidates, &config.instance)?;
+/// Runs a node without a container runtime until `stop`.
+pub async fn run(config: NodeConfig, stop: CancellationToken) -> Result<(), NodeError> {
+    run_with(config, Settings::default(), stop).await
+}
+
+/// Runs the node until `stop`. Containers and their volumes outlive it.
+pub fn run_with(
+    config: NodeConfig,
+    settings: Settings,
+    stop: CancellationToken,
+) -> futures::future::BoxFuture<'static, Result<(), NodeError>> {
+    serve(config, settings, stop.child_token()).boxed()
+}
+
+async fn serve(mut config: NodeConfig, settings: Settings, stop: CancellationToken) -> Result<(), NodeError> {
+    let _stop_on_drop = stop.clone().drop_guard();
+    let place = match settings.runtime {
+        // Each pod gets its own tmpfs.
+        Some(_) => Place::Mounted(config.root.clone()),
+        None => tmpfs::choose(&*config.mounter, &config.root, &config.memory_candidates, &config.instance)?,
+    };
     let started = config.started.take();
-    let (manager, mut changed) = ObjectManager::new(config.client.clone(), config.clock.clone());
+    let strategy = settings.file.config_map_and_secret_change_detection_strategy;
+    let (manager, changed) =
+        ObjectManager::with_strategy(config.client.clone(), config.clock.clone(), strategy);
     let metrics = Metrics::new(&config.metrics);
-    let agent = Agent { manager, place, metrics, config, pods: HashMap::new() };
+    let api = coffer_runtime::api::Api::new(config.client.clone());
+    let (events, writer) = events::channel(registration::MANAGER, api, config.clock.clone());
+    tokio::spawn(writer.run(stop.clone()));
+    let (pods, workers) = Default::default();
+    let agent = Arc::new(Agent { manager, place, metrics, config, settings, events, pods, workers, stop });
     tokio::select! {
-        () = stop.cancelled() => return Ok(()),
+        () = agent.stop.cancelled() => return Ok(()),
         registered = agent.register() => registered?,
     }
     if let Some(started) = started {
         // Nobody listens any more: nobody wants to know.
         let _ = started.send(agent.place.clone());
     }
-    agent.run(&mut changed, stop).await
+    let background =
+        async { tokio::join!(agent.heartbeats(), agent.count(), crate::containers::serve(&agent)) };
+    let ended = tokio::select! {
+        () = agent.stop.cancelled() => Ok(()),
+        () = agent.dispatch(changed) => Err(NodeError::WatchEnded),
+        _ = background => Err(NodeError::WatchEnded),
+    };
+    agent.stop.cancel();
+    agent.workers.close();
+    agent.workers.wait().await;
+    agent.manager.close();
+    ended
 }
 
-struct Agent {
-    config: NodeConfig,
-    place: Place,
-    manager: ObjectManager,
-    metrics: Metrics,
+/// The state that all tasks of a node share.
+pub(crate) struct Agent {
+    pub(crate) config: NodeConfig,
+    pub(crate) settings: Settings,
+    pub(crate) manager: ObjectManager,
     /// By UID.
-    pods: HashMap<String, PodState>,
+    pub(crate) pods: Mutex<HashMap<String, Arc<PodHandle>>>,
+    pub(crate) stop: CancellationToken,
+    place: Place,
+    metrics: Metrics,
+    events: Recorder,
+    workers: TaskTracker,
 }
 
 impl Agent {
@@ -125,11 +172,13 @@ impl Agent {
     async fn register(&self) -> Result<(), NodeError> {
         let Self { config, .. } = self;
         loop {
-            let Err(failed) = registration::register(config).await else { return Ok(()) };
+            let Err(failed) = registration::register(self).await else { return Ok(()) };
             if self.directories_of_pods().is_empty() {
                 // Nothing was written yet; a mount would only be in the way.
                 let NodeConfig { mounter, clock, root, memory_candidates, instance, .. } = config;
-                let _ = tmpfs::clear(&**mounter, &**clock, root, memory_candidates, instance).await;
+                if self.settings.runtime.is_none() {
+                    let _ = tmpfs::clear(&**mounter, &**clock, root, memory_candidates, instance).await;
+                }
                 return Err(failed);
             }
             if matches!(&failed, NodeError::Register { error, .. } if is_refusal(error)) {
@@ -143,136 +192,77 @@ impl Agent {
         }
     }
 
-    async fn run(
-        mut self,
-        changed: &mut tokio::sync::mpsc::UnboundedReceiver<crate::manager::table::Key>,
-        stop: CancellationToken,
-    ) -> Result<(), NodeError> {
+    async fn heartbeats(&self) {
+        loop {
+            self.config.clock.sleep(HEARTBEAT).await;
+            registration::heartbeat(&self.config).await;
+            registration::still_ready(self).await;
+        }
+    }
+
+    /// Passes changes of pods and of their objects to the pods' tasks.
+    async fn dispatch(self: &Arc<Self>, mut changed: mpsc::UnboundedReceiver<Key>) {
         let api: Api<Pod> = Api::all(self.config.client.clone());
         let only_mine = watcher::Config::default().fields(&registration::mine(&self.config));
-        let mut pods =
-            std::pin::pin!(kube::runtime::WatchStreamExt::default_backoff(watcher(api, only_mine)));
+        let mut pods = kube::runtime::WatchStreamExt::default_backoff(watcher(api, only_mine)).boxed();
         let mut seen: BTreeMap<String, Pod> = BTreeMap::new();
-        let mut tick = self.config.clock.sleep(HEARTBEAT);
-        let ended = loop {
-            let now = self.config.clock.monotonic();
-            let due = self.pods.values().flat_map(|state| [state.retry_at, state.pass_at]).flatten().min();
-            let look_again = due.map(|due| self.config.clock.sleep(due.saturating_sub(now)));
-            let look_again = async {
-                match look_again {
-                    Some(sleep) => sleep.await,
-                    None => std::future::pending().await,
-                }
-            };
+        loop {
             tokio::select! {
-                () = stop.cancelled() => break Ok(()),
                 Some(key) = changed.recv() => {
-                    for uid in self.manager.pods_of(&key) {
-                        self.sync(&uid).await;
+                    for handle in self.manager.pods_of(&key).iter().filter_map(|uid| self.handle(uid)) {
+                        handle.deliver.notify_one();
                     }
                 }
                 event = pods.next() => match event {
-                    None => break Err(NodeError::WatchEnded),
+                    None => return,
                     Some(Ok(watcher::Event::Init)) => seen.clear(),
                     Some(Ok(watcher::Event::InitApply(pod))) => {
                         seen.insert(uid(&pod), pod);
                     }
-                    Some(Ok(watcher::Event::InitDone)) => self.all_pods(std::mem::take(&mut seen)).await,
-                    Some(Ok(watcher::Event::Apply(pod))) => self.observe(pod).await,
-                    Some(Ok(watcher::Event::Delete(pod))) => self.forget(&uid(&pod)).await,
+                    Some(Ok(watcher::Event::InitDone)) => self.all_pods(std::mem::take(&mut seen)),
+                    Some(Ok(watcher::Event::Apply(pod))) => self.observe(pod, false),
+                    Some(Ok(watcher::Event::Delete(pod))) => self.observe(pod, true),
                     Some(Err(error)) => {
                         let failure = manager::failure_text(&error);
                         tracing::warn!(node = self.config.node_name, failure, "the pod watch failed");
                     }
                 },
-                () = &mut tick => {
-                    tick = self.config.clock.sleep(HEARTBEAT);
-                    registration::heartbeat(&self.config).await;
-                    registration::still_ready(&self.config).await;
-                }
-                () = look_again => {
-                    self.retry_due().await;
-                    self.pass_due().await;
-                }
             }
-        };
-        self.manager.close();
-        ended
+        }
+    }
+
+    pub(crate) fn handle(&self, uid: &str) -> Option<Arc<PodHandle>> {
+        self.pods.lock().get(uid).cloned()
     }
 
     /// The complete set of pods: only now may volumes of unknown pods be removed (field case N25).
-    async fn all_pods(&mut self, pods: BTreeMap<String, Pod>) {
-        let gone: Vec<String> = self.pods.keys().filter(|uid| !pods.contains_key(*uid)).cloned().collect();
-        for uid in gone {
-            self.forget(&uid).await;
+    fn all_pods(self: &Arc<Self>, pods: BTreeMap<String, Pod>) {
+        let mut known = self.directories_of_pods();
+        known.extend(self.pods.lock().keys().cloned());
+        for uid in known.into_iter().filter(|uid| !pods.contains_key(uid)) {
+            let mut gone = self.handle(&uid).map(|handle| Pod::clone(&handle.pod())).unwrap_or_default();
+            gone.metadata.uid = Some(uid);
+            self.observe(gone, true);
         }
-        for name in self.directories_of_pods() {
-            if !pods.contains_key(&name) {
-                self.remove_volumes(&name).await;
-            }
-        }
-        for (_, pod) in pods {
-            self.observe(pod).await;
+        for pod in pods.into_values() {
+            self.observe(pod, false);
         }
     }
 
-    async fn observe(&mut self, pod: Pod) {
+    fn observe(self: &Arc<Self>, mut pod: Pod, removed: bool) {
         let uid = uid(&pod);
-        if pod.metadata.deletion_timestamp.is_some() {
-            self.terminate(&uid, &pod).await;
+        // It names a directory.
+        if uid.is_empty() || !coffer_types::names::is_path_segment(&uid).is_empty() {
             return;
         }
-        let same_spec = match self.pods.get_mut(&uid) {
-            Some(state) => {
-                // The server has marked it while this node was not heard: it is to be told anew.
-                let lost = status::is_unknown(&pod);
-                if lost {
-                    state.forget_report();
-                }
-                let same = state.pod.as_ref().is_some_and(|known| known.spec == pod.spec);
-                state.pod = Some(pod);
-                same && !lost
-            }
-            None => {
-                let mut state = PodState::of(pod);
-                state.pass_at = Some(self.next_pass());
-                self.load_checkpoint(&uid, &mut state);
-                self.pods.insert(uid.clone(), state);
-                self.warn_about(&uid).await;
-                false
-            }
-        };
-        // Our own status writes come back as events: they must not start another round.
-        if !same_spec {
-            self.sync(&uid).await;
+        pod.metadata.managed_fields = None;
+        if let Some(handle) = self.handle(&uid) {
+            return handle.update(pod, removed);
         }
-    }
-
-    async fn retry_due(&mut self) {
-        for uid in self.due(|state| state.retry_at) {
-            self.sync(&uid).await;
-        }
-    }
-
-    /// Goes over the pods whose time has come: their files are compared with what they should hold, and the
-    /// server is asked for the versions of what they refer to.
-    async fn pass_due(&mut self) {
-        for uid in self.due(|state| state.pass_at) {
-            let next = self.next_pass();
-            let Some(state) = self.pods.get_mut(&uid) else { continue };
-            state.pass_at = Some(next);
-            // What waits for a first answer is looked after by its own rule.
-            if !state.waits() {
-                self.manager.check(&uid);
-                self.sync(&uid).await;
-            }
-        }
-    }
-
-    fn due(&self, at: impl Fn(&PodState) -> Option<Duration>) -> Vec<String> {
-        let now = self.config.clock.monotonic();
-        let due = self.pods.iter().filter(|(_, state)| at(state).is_some_and(|at| at <= now));
-        due.map(|(uid, _)| uid.clone()).collect()
+        let handle = Arc::new(PodHandle::new(uid.clone(), &pod));
+        handle.update(pod, removed);
+        self.pods.lock().insert(uid, handle.clone());
+        self.workers.spawn(self.clone().work(handle));
     }
 
     /// When a pod is gone over next: pods that came together are spread.
@@ -280,7 +270,8 @@ impl Agent {
         let mut part = [0_u8; 1];
         // Without randomness all are gone over at the earliest time.
         let _ = self.config.random.fill(&mut part);
-        self.config.clock.monotonic() + PASS + PASS * u32::from(part[0]) / (2 * u32::from(u8::MAX))
+        let period = self.settings.file.sync_frequency.unwrap_or(PASS);
+        self.config.clock.monotonic() + period + period * u32::from(part[0]) / (2 * u32::from(u8::MAX))
     }
 }
 

@@ -1,200 +1,198 @@
-//! One pod: its volumes, its environment, and their end.
+//! One round for one pod: read its objects, write its volumes, and report what it holds.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_types::SecretBytes;
-use k8s_openapi::api::core::v1::{Container, Pod};
-use kube::Api;
-use kube::api::{DeleteParams, Preconditions};
+use k8s_openapi::api::core::v1::Pod;
+use tokio_util::sync::CancellationToken;
 
+use super::handle::PodHandle;
+use super::materialised::Materialised;
 use super::patience::{self, Stage};
 use super::state::PodState;
-use super::uses::sub_path_uses;
-use super::volumes::volumes;
+use super::uses::{self, FixedUses};
 use super::{Agent, RETRY, status};
-use crate::env::{self, Sources};
-use crate::files::wipe_and_remove;
-use crate::manager::table::Key;
-use crate::manager::{GetError, ObjectManager};
-use crate::pod_warnings::pod_warnings;
-use crate::references::{containers, secret_names};
-use crate::report::Report;
-use crate::volume::tmpfs::PODS;
+use crate::containers::storage;
+use crate::env::{self, limits};
+use crate::manager::Objects;
+use crate::references::{containers, keys};
+use crate::report::{Consumer, ConsumerState, Report};
+use crate::volume::source;
+
+/// The pause after a new pod's first failure. The node authorizer may just not know the pod yet.
+const FIRST_RETRY: Duration = Duration::from_secs(1);
+
+type Volumes = BTreeMap<String, Materialised>;
 
 impl Agent {
-    /// Brings the pod's volumes and report up to date with what the manager knows.
-    pub(super) async fn sync(&mut self, uid: &str) {
-        let Some(mut state) = self.pods.remove(uid) else { return };
-        if let Some(pod) = state.pod.clone() {
-            self.sync_pod(uid, &pod, &mut state).await;
-        }
-        self.pods.insert(uid.to_owned(), state);
+    /// Reads the pod's Secrets and ConfigMaps. None is older than the pod.
+    pub(crate) async fn objects(&self, handle: &PodHandle) -> Objects {
+        let keys = keys(&handle.pod());
+        let mut unconfirmed = {
+            let mut shared = handle.shared.lock();
+            shared.unconfirmed.extend(self.manager.register_new(&handle.uid, &keys));
+            shared.unconfirmed.clone()
+        };
+        let objects = self.manager.read(&keys, &mut unconfirmed).await;
+        handle.shared.lock().unconfirmed.retain(|key| unconfirmed.contains(key));
+        objects
     }
 
-    async fn sync_pod(&self, uid: &str, pod: &Pod, state: &mut PodState) {
-        let namespace = pod.metadata.namespace.clone().unwrap_or_default();
-        let volumes = volumes(pod);
-        let mut config_maps: BTreeSet<String> =
-            containers(pod).iter().flat_map(environment_config_maps).collect();
-        config_maps.extend(volumes.iter().flat_map(|(_, source)| source.config_maps()));
-        let mut keys: BTreeSet<Key> =
-            secret_names(pod).iter().map(|name| Key::secret(&namespace, name)).collect();
-        keys.extend(config_maps.iter().map(|name| Key::config_map(&namespace, name)));
-        self.manager.register(uid, keys.clone());
+    pub(super) async fn sync(&self, handle: &PodHandle, state: &mut PodState, ended: &CancellationToken) {
+        let (uid, pod) = (handle.uid.as_str(), handle.pod());
+        let Some(objects) = ended.run_until_cancelled(self.objects(handle)).await else { return };
         let now = self.config.clock.monotonic();
-        state.retry_at = None;
-        let stage = self.wait(&keys, now, state);
-        if stage == Some(Stage::Quiet) {
+        let retry = now + if state.reported.is_none() { FIRST_RETRY } else { RETRY };
+        state.retry_at = objects.retry.then_some(retry);
+        let stage = wait(&objects, now, state);
+        if stage == Stage::Quiet {
             return;
         }
+        if self.settings.runtime.is_some()
+            && let Err(error) = storage::prepare(self, uid, &pod)
+        {
+            self.warn(&pod, "FailedMount", format!("cannot set up the pod's directories: {error}"));
+            return state.try_again(now + RETRY);
+        }
         self.remove_retired(state).await;
-        let mut report = Report::default();
-        let mut failures = Vec::new();
-        let mut made = BTreeMap::new();
-        let mut failed = false;
-        for (volume, source) in volumes {
-            let stage = stage.unwrap_or(Stage::Slow);
-            let done = self.sync_volume(uid, pod, &volume, &source, stage, state).await;
-            failed |= done.failure.is_some() && !done.waits;
-            failures.extend(done.failure.clone());
-            if done.mounted_whole {
-                report.consumers.extend(done.consumers.iter().cloned());
+        let mut volumes = Volumes::new();
+        for source in source::written(&pod) {
+            let done = self.sync_volume(uid, &pod, &source, &objects, stage, state).await;
+            // What waits for an object is moved by its watch; the timer is for what no watch tells.
+            if done.failure.is_some() && !done.waits {
+                state.try_again(retry);
             }
-            made.insert(volume, done);
+            volumes.insert(source.name, done);
         }
         self.save_checkpoint(uid, state);
-        report.consumers.extend(sub_path_uses(pod, &made, &mut state.fixed));
-        let mut waiting = BTreeMap::new();
-        for container in containers(pod) {
-            let sources = PodSources { manager: &self.manager, namespace: &namespace };
-            let resolved = env::resolve(pod, &container, &sources);
-            if let Err(error) = &resolved {
-                waiting.insert(container.name.clone(), error.to_string());
-            }
-            let uses = self.environment_uses(&namespace, &container, resolved.ok(), &mut state.fixed);
-            report.consumers.extend(uses);
-        }
-        report.consumers.extend(self.pull_credentials(pod, &namespace));
-        report.consumers.sort_by(|a, b| a.order().cmp(&b.order()));
-        // What waits for an object is moved by its watch; the timer is for what no watch tells.
-        if failed {
-            state.try_again(now + RETRY);
-        }
         if let Some(due) = state.retired.iter().map(|retired| retired.due).min() {
             state.try_again(due);
         }
-        let condition = status::condition(pod, &report, &failures, &waiting, &self.place);
-        if state.reported.as_ref() != Some(&(report.clone(), condition.clone())) {
-            if status::write(&self.config, pod, &report, &condition, &waiting).await {
-                state.reported = Some((report, condition));
-            } else {
-                state.try_again(now + RETRY);
+        let patch = self.publish(handle, &objects, volumes, state);
+        if state.reported.as_ref() != Some(&patch) {
+            match ended.run_until_cancelled(self.write_status(&pod, patch.clone())).await {
+                Some(Err(error)) => {
+                    tracing::warn!(pod = pod.metadata.name, error, "the status of a pod was not written");
+                    state.try_again(now + RETRY);
+                    // The write may have succeeded after all.
+                    state.reported = Some(serde_json::Value::Null);
+                }
+                _ => state.reported = Some(patch),
             }
         }
     }
 
-    /// How far the wait for first answers has come; `None` when nothing is waited for.
-    fn wait(&self, keys: &BTreeSet<Key>, now: Duration, state: &mut PodState) -> Option<Stage> {
-        if !keys.iter().any(|key| matches!(self.manager.get(key), Err(GetError::NotSynced(_)))) {
-            state.waiting_since = None;
-            return None;
-        }
-        let since = *state.waiting_since.get_or_insert(now);
-        let (stage, pause) = patience::stage(now.saturating_sub(since));
-        // Each first answer starts another round by itself.
-        state.try_again(now + pause);
-        Some(stage)
-    }
-
-    pub(super) async fn warn_about(&self, uid: &str) {
-        let Some(pod) = self.pods.get(uid).and_then(|state| state.pod.as_ref()) else { return };
-        for warning in pod_warnings(pod) {
-            self.metrics.pod_warnings.increment(&[warning.reason]);
-            status::event(&self.config, pod, warning.reason, warning.message).await;
-        }
-    }
-
-    /// The pod is to end: its volumes go first, whatever became of its Secrets (field case N13).
-    pub(super) async fn terminate(&mut self, uid: &str, pod: &Pod) {
-        self.forget(uid).await;
-        let api: Api<Pod> = Api::namespaced(
-            self.config.client.clone(),
-            pod.metadata.namespace.as_deref().unwrap_or_default(),
-        );
-        let parameters = DeleteParams {
-            grace_period_seconds: Some(0),
-            preconditions: Some(Preconditions { uid: Some(uid.to_owned()), resource_version: None }),
-            ..DeleteParams::default()
+    /// Passes the round's result to the supervisor and the gauges. Returns the patch of the pod's status.
+    fn publish(
+        &self,
+        handle: &PodHandle,
+        objects: &Objects,
+        volumes: Volumes,
+        state: &mut PodState,
+    ) -> serde_json::Value {
+        let pod = handle.pod();
+        let mut waiting = BTreeMap::new();
+        let mut consumers = match self.settings.runtime {
+            Some(_) => held_by_containers(handle, objects, &volumes),
+            None => {
+                held_without_runtime(&pod, objects, &volumes, &mut handle.shared.lock().fixed, &mut waiting)
+            }
         };
-        match api.delete(pod.metadata.name.as_deref().unwrap_or_default(), &parameters).await {
+        consumers
+            .extend(volumes.values().filter(|one| one.mounted_whole).flat_map(|one| one.consumers.clone()));
+        consumers.extend(uses::pull_credentials(&pod, objects));
+        consumers.sort_by(|a, b| a.order().cmp(&b.order()));
+        let missing =
+            consumers.iter().filter(|one| one.state == ConsumerState::Missing).map(|one| &one.message);
+        let problems = missing.chain(volumes.values().flat_map(|one| &one.failure)).chain(waiting.values());
+        let problems = problems.filter(|message| !message.is_empty()).cloned().collect();
+        let mut shared = handle.shared.lock();
+        let status = match self.settings.runtime {
+            Some(_) => {
+                status::with_runtime(shared.status.clone(), problems, &self.pod_directory(&handle.uid))
+            }
+            None => status::without_runtime(&pod, problems, &waiting, &self.place),
+        };
+        if std::mem::take(&mut shared.overwritten) {
+            state.reported = None;
+        }
+        shared.stale = consumers.iter().filter(|one| one.state == ConsumerState::Stale).cloned().collect();
+        shared.tokens = state
+            .tokens
+            .values()
+            .map(|one| one.issued)
+            .min()
+            .zip(state.tokens.values().map(|one| one.expires).min());
+        if self.settings.runtime.is_some() {
+            shared.volumes = Some(Arc::new(volumes));
+            handle.supervise.notify_one();
+        }
+        status::patch(&handle.uid, &Report { consumers }, status)
+    }
+}
+
+/// How far the wait for first responses has come.
+fn wait(objects: &Objects, now: Duration, state: &mut PodState) -> Stage {
+    if !objects.waits() {
+        state.waiting_since = None;
+        return Stage::Slow;
+    }
+    let since = *state.waiting_since.get_or_insert(now);
+    let (stage, pause) = patience::stage(now.saturating_sub(since));
+    // Each first response starts another round by itself.
+    state.try_again(now + pause);
+    stage
+}
+
+/// The environments and subPath mounts of the containers that run or wait to run.
+fn held_by_containers(handle: &PodHandle, objects: &Objects, volumes: &Volumes) -> Vec<Consumer> {
+    let mut consumers = Vec::new();
+    for container in containers(&handle.pod()) {
+        let state = &handle.container_status(&container.name)["state"];
+        for used in uses::of_environment(&container, objects)
+            .into_iter()
+            .chain(uses::of_sub_paths(&container, volumes))
+        {
+            if state["running"].is_object() {
+                consumers.push(handle.shared.lock().fixed.compare(used));
+            } else if state["terminated"].is_null() {
+                consumers.push(FixedUses::default().compare(used));
+            }
+        }
+    }
+    consumers
+}
+
+/// What containers would hold had they started as soon as possible; `waiting` gets the reasons why they cannot.
+fn held_without_runtime(
+    pod: &Pod,
+    objects: &Objects,
+    volumes: &Volumes,
+    fixed: &mut FixedUses,
+    waiting: &mut BTreeMap<String, String>,
+) -> Vec<Consumer> {
+    let mut consumers = Vec::new();
+    for container in containers(pod) {
+        let resolved = env::resolve(pod, &container, objects).map_err(|error| error.0).and_then(|resolved| {
+            limits::check(resolved.variables(), &[], limits::DEFAULT_ARG_MAX).map(|()| resolved)
+        });
+        let mut starts = false;
+        for used in uses::of_environment(&container, objects) {
+            starts |= resolved.is_ok() && fixed.give_once(&used);
+            consumers.push(fixed.compare(used));
+        }
+        for used in uses::of_sub_paths(&container, volumes) {
+            fixed.give_once(&used);
+            consumers.push(fixed.compare(used));
+        }
+        match resolved.as_ref().map(env::Environment::odd_names) {
+            Ok(names) if starts && !names.is_empty() => {
+                tracing::debug!(container = container.name, ?names, "variables that no shell can use");
+            }
             Ok(_) => {}
-            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => {}
-            Err(_) => tracing::warn!(pod_uid = uid, "the end of a pod was not reported"),
+            Err(error) => drop(waiting.insert(container.name, error.clone())),
         }
     }
-
-    pub(super) async fn forget(&mut self, uid: &str) {
-        self.pods.remove(uid);
-        self.remove_volumes(uid).await;
-        self.manager.unregister(uid);
-    }
-
-    pub(super) async fn remove_volumes(&self, uid: &str) {
-        let directory = self.pod_directory(uid);
-        let removed = tokio::task::spawn_blocking(move || wipe_and_remove(&directory)).await;
-        if !matches!(removed, Ok(Ok(()))) {
-            tracing::warn!(pod_uid = uid, "the volumes of a pod were not removed");
-        }
-    }
-
-    pub(super) fn directories_of_pods(&self) -> Vec<String> {
-        let pods = self.place.directory().join(PODS);
-        self.config
-            .files
-            .list(&pods)
-            .map(|names| names.into_iter().filter(|(_, is_dir)| *is_dir).map(|(name, _)| name).collect())
-            .unwrap_or_default()
-    }
-
-    pub(super) fn pod_directory(&self, uid: &str) -> PathBuf {
-        self.place.directory().join(PODS).join(uid)
-    }
-}
-
-struct PodSources<'a> {
-    manager: &'a ObjectManager,
-    namespace: &'a str,
-}
-
-impl Sources for PodSources<'_> {
-    fn secret(&self, name: &str) -> Result<Option<BTreeMap<String, SecretBytes>>, String> {
-        self.data(&Key::secret(self.namespace, name))
-    }
-
-    fn config_map(&self, name: &str) -> Result<Option<BTreeMap<String, SecretBytes>>, String> {
-        self.data(&Key::config_map(self.namespace, name))
-    }
-}
-
-impl PodSources<'_> {
-    fn data(&self, key: &Key) -> Result<Option<BTreeMap<String, SecretBytes>>, String> {
-        match self.manager.get(key) {
-            Ok(object) => Ok(Some(object.data.clone())),
-            Err(GetError::NotFound(..)) => Ok(None),
-            Err(error) => Err(error.to_string()),
-        }
-    }
-}
-
-fn environment_config_maps(container: &Container) -> BTreeSet<String> {
-    let from = container.env_from.iter().flatten().filter_map(|source| source.config_map_ref.as_ref());
-    let keys = container
-        .env
-        .iter()
-        .flatten()
-        .filter_map(|variable| variable.value_from.as_ref()?.config_map_key_ref.as_ref());
-    let names = from.map(|reference| &reference.name).chain(keys.map(|reference| &reference.name));
-    names.filter(|name| !name.is_empty()).cloned().collect()
+    consumers
 }

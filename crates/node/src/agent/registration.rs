@@ -6,10 +6,11 @@ use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kube::api::{ListParams, Patch, PatchParams, PostParams};
-use kube::{Api, Error};
+use kube::{Api, Error, ResourceExt};
 use serde_json::json;
 
-use super::{NodeConfig, NodeError};
+use super::{Agent, NodeConfig, NodeError};
+use crate::machine;
 
 const LEASE_NAMESPACE: &str = "kube-node-lease";
 const LEASE_SECONDS: i32 = 40;
@@ -17,13 +18,15 @@ const LEASE_SECONDS: i32 = 40;
 pub(super) const MANAGER: &str = "coffer-node";
 
 /// Creates the Node unless it is there, and says that it is ready.
-pub(super) async fn register(config: &NodeConfig) -> Result<(), NodeError> {
+pub(super) async fn register(agent: &Agent) -> Result<(), NodeError> {
+    let config = &agent.config;
     let refused =
         |error: Error| NodeError::Register { node: config.node_name.clone(), error: Box::new(error) };
     let nodes: Api<Node> = Api::all(config.client.clone());
     let labels = BTreeMap::from([
         ("kubernetes.io/hostname".to_owned(), config.node_name.clone()),
         ("kubernetes.io/os".to_owned(), "linux".to_owned()),
+        ("kubernetes.io/arch".to_owned(), machine::architecture().to_owned()),
     ]);
     let node = Node {
         metadata: ObjectMeta {
@@ -41,7 +44,7 @@ pub(super) async fn register(config: &NodeConfig) -> Result<(), NodeError> {
         Err(Error::Api(status)) if status.code == 409 => {}
         Err(error) => return Err(refused(error)),
     }
-    ready(config, &nodes).await.map_err(refused)?;
+    report(agent, &nodes, status(agent).await).await.map_err(refused)?;
     heartbeat(config).await;
     // A node without this right would wait for pods for ever.
     let pods: Api<Pod> = Api::all(config.client.clone());
@@ -54,42 +57,53 @@ pub(super) fn mine(config: &NodeConfig) -> String {
     format!("spec.nodeName={}", config.node_name)
 }
 
-async fn ready(config: &NodeConfig, nodes: &Api<Node>) -> Result<(), Error> {
-    let now = coffer_types::time::rfc3339(config.clock.now());
-    let status = json!({"status": {"conditions": [{
-        "type": "Ready",
-        "status": "True",
-        "reason": "SecretsOnly",
-        "message": "materialises Secrets; runs no containers",
-        "lastHeartbeatTime": now,
-        "lastTransitionTime": now,
-    }]}});
-    let parameters = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
-    nodes.patch_status(&config.node_name, &parameters, &Patch::Strategic(status)).await.map(drop)
-}
-
-/// Says again that the node is ready when the server has it otherwise: it was not heard for a while, or
-/// somebody removed it. A failure is only logged: the next chance comes soon.
-pub(super) async fn still_ready(config: &NodeConfig) {
-    let nodes: Api<Node> = Api::all(config.client.clone());
-    let ready = |node: &Node| {
-        let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());
-        conditions.into_iter().flatten().any(|held| held.type_ == "Ready" && held.status == "True")
-    };
-    let said = match nodes.get_opt(&config.node_name).await {
-        Ok(Some(node)) if ready(&node) => return,
-        Ok(Some(_)) => ready_again(config, &nodes).await,
-        Ok(None) => register(config).await.map_err(drop),
-        Err(_) => Err(()),
-    };
-    if said.is_err() {
-        tracing::warn!(node = config.node_name, "the node could not report readiness");
+/// The Node's status, without times. Its only condition is `Ready`.
+async fn status(agent: &Agent) -> serde_json::Value {
+    match &agent.settings.runtime {
+        Some(runtime) => runtime.node_status(agent).await,
+        None => json!({"conditions": [{
+            "type": "Ready",
+            "status": "True",
+            "reason": "SecretsOnly",
+            "message": "materialises Secrets; runs no containers",
+        }]}),
     }
 }
 
-async fn ready_again(config: &NodeConfig, nodes: &Api<Node>) -> Result<(), ()> {
-    tracing::info!(node = config.node_name, "the server had lost sight of this node");
-    ready(config, nodes).await.map_err(drop)
+async fn report(agent: &Agent, nodes: &Api<Node>, mut status: serde_json::Value) -> Result<(), Error> {
+    for field in ["lastHeartbeatTime", "lastTransitionTime"] {
+        status["conditions"][0][field] = json!(coffer_types::time::rfc3339(agent.config.clock.now()));
+    }
+    let parameters = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
+    let patch = Patch::Strategic(json!({"status": status}));
+    let node = nodes.patch_status(&agent.config.node_name, &parameters, &patch).await?;
+    agent.manager.set_ttl(node.annotations());
+    Ok(())
+}
+
+/// Corrects the Node if it is absent or its `Ready` condition is wrong. A failure is only logged.
+pub(super) async fn still_ready(agent: &Agent) {
+    let config = &agent.config;
+    let nodes: Api<Node> = Api::all(config.client.clone());
+    let status = status(agent).await;
+    let correct = match nodes.get_opt(&config.node_name).await {
+        Ok(Some(node)) => {
+            agent.manager.set_ttl(node.annotations());
+            let conditions = node.status.and_then(|status| status.conditions).unwrap_or_default();
+            let wanted = &status["conditions"][0];
+            let same = conditions.iter().any(|held| {
+                held.type_ == "Ready"
+                    && wanted["status"] == held.status
+                    && wanted["message"].as_str() == held.message.as_deref()
+            });
+            same || report(agent, &nodes, status).await.is_ok()
+        }
+        Ok(None) => register(agent).await.is_ok(),
+        Err(_) => false,
+    };
+    if !correct {
+        tracing::warn!(node = config.node_name, "the node could not report readiness");
+    }
 }
 
 /// Renews the node's lease. A failure is only logged: the next one comes soon.

@@ -1,142 +1,123 @@
 //! What the node writes about a pod: its condition, its report, events.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
+use coffer_runtime::api::ApiError;
+use coffer_runtime::events::{Reference, Severity};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Patch, PatchParams};
-use kube::runtime::events::{Event, EventType, Recorder, Reporter};
-use kube::{Api, Resource};
-use serde_json::json;
+use kube::{Api, ResourceExt};
+use serde_json::{Value as Json, json};
 
-use super::NodeConfig;
+use super::Agent;
+use super::handle::find;
 use super::registration::MANAGER;
-use crate::report::{ANNOTATION, CONDITION, ConsumerState, Report};
+use crate::report::{ANNOTATION, CONDITION, Report};
+use crate::volume::source::Source;
 use crate::volume::tmpfs::Place;
 
-/// The condition of type [`CONDITION`], without its times.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct PodCondition {
-    status: &'static str,
-    reason: &'static str,
-    message: String,
+/// The condition of type [`CONDITION`], without its time.
+fn condition(problems: BTreeSet<String>, reason: &str, message: String) -> Json {
+    let (status, reason) = if problems.is_empty() { ("True", reason) } else { ("False", "SecretsMissing") };
+    let message = problems.into_iter().chain([message]).collect::<Vec<_>>().join("; ");
+    json!({"type": CONDITION, "status": status, "reason": reason, "message": message})
 }
 
-/// What the condition says: where the volumes are, what is missing, and that nothing runs.
-pub(super) fn condition(
+/// Adds the node's condition to the status of the containers.
+pub(super) fn with_runtime(status: Option<Json>, problems: BTreeSet<String>, directory: &Path) -> Json {
+    let mut status = status.unwrap_or_else(|| json!({"conditions": []}));
+    if let Some(conditions) = status["conditions"].as_array_mut() {
+        let place = Place::Mounted(directory.to_owned()).describe();
+        conditions.push(condition(problems, "Delivered", format!("secret volumes are {place}")));
+    }
+    status
+}
+
+/// The status of a pod whose containers nothing runs.
+pub(super) fn without_runtime(
     pod: &Pod,
-    report: &Report,
-    failures: &[String],
+    problems: BTreeSet<String>,
     waiting: &BTreeMap<String, String>,
     place: &Place,
-) -> PodCondition {
-    let behind: Vec<String> = report
-        .consumers
-        .iter()
-        .filter(|consumer| consumer.state == ConsumerState::Missing && !consumer.message.is_empty())
-        .map(|consumer| consumer.message.clone())
-        .chain(failures.iter().cloned())
-        .chain(waiting.values().cloned())
-        .collect();
-    let others: Vec<&str> = pod
-        .spec
-        .iter()
-        .flat_map(|spec| spec.volumes.iter().flatten())
-        .filter(|volume| volume.secret.is_none() && volume.projected.is_none())
-        .map(|volume| volume.name.as_str())
-        .collect();
+) -> Json {
+    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    let others: Vec<&str> =
+        volumes.filter(|volume| Source::of(volume).is_none()).map(|volume| volume.name.as_str()).collect();
     let mut message = format!("this node runs no containers; secret volumes are {}", place.describe());
     if !others.is_empty() {
         message.push_str(&format!("; not materialised: {}", others.join(", ")));
     }
-    let mut behind = behind;
-    behind.sort();
-    behind.dedup();
-    match behind.is_empty() {
-        true => PodCondition { status: "True", reason: "NoContainerRuntime", message },
-        false => PodCondition {
-            status: "False",
-            reason: "SecretsMissing",
-            message: format!("{}; {message}", behind.join("; ")),
-        },
-    }
-}
-
-/// Whether the server has marked what the node said of a pod as out of date.
-pub(super) fn is_unknown(pod: &Pod) -> bool {
-    let conditions = pod.status.as_ref().and_then(|status| status.conditions.as_ref());
-    conditions.into_iter().flatten().any(|held| held.type_ == CONDITION && held.status == "Unknown")
-}
-
-/// Writes the pod's status; false when it must be tried again.
-pub(super) async fn write(
-    config: &NodeConfig,
-    pod: &Pod,
-    report: &Report,
-    condition: &PodCondition,
-    waiting: &BTreeMap<String, String>,
-) -> bool {
-    let api: Api<Pod> =
-        Api::namespaced(config.client.clone(), pod.metadata.namespace.as_deref().unwrap_or_default());
-    let name = pod.metadata.name.as_deref().unwrap_or_default();
-    let Ok(text) = serde_json::to_string(report) else { return false };
-    let statuses: Vec<serde_json::Value> = pod
-        .spec
-        .iter()
-        .flat_map(|spec| &spec.containers)
-        .map(|container| {
-            let (reason, message) = match waiting.get(&container.name) {
-                Some(message) => ("CreateContainerConfigError", message.as_str()),
-                None => ("NoContainerRuntime", "this node materialises Secrets and runs no containers"),
-            };
-            json!({
-                "name": container.name,
-                "image": container.image.clone().unwrap_or_default(),
-                "imageID": "",
-                "ready": false,
-                "restartCount": 0,
-                "state": {"waiting": {"reason": reason, "message": message}},
-            })
+    let statuses = pod.spec.iter().flat_map(|spec| &spec.containers).map(|container| {
+        let (reason, message) = match waiting.get(&container.name) {
+            Some(message) => ("CreateContainerConfigError", message.as_str()),
+            None => ("NoContainerRuntime", "this node materialises Secrets and runs no containers"),
+        };
+        json!({
+            "name": container.name,
+            "image": container.image.clone().unwrap_or_default(),
+            "imageID": "",
+            "ready": false,
+            "restartCount": 0,
+            "state": {"waiting": {"reason": reason, "message": message}},
         })
-        .collect();
-    let now = coffer_types::time::rfc3339(config.clock.now());
-    let patch = json!({
-        "metadata": {"uid": pod.metadata.uid, "annotations": {ANNOTATION: text}},
-        "status": {
-            "phase": "Pending",
-            "conditions": [{
-                "type": CONDITION,
-                "status": condition.status,
-                "reason": condition.reason,
-                "message": condition.message,
-                "lastTransitionTime": now,
-            }],
-            "containerStatuses": statuses,
-        },
     });
-    let parameters = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
-    match api.patch_status(name, &parameters, &Patch::Strategic(patch)).await {
-        Ok(_) => true,
-        Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => false,
-        Err(error) => {
-            let code = if let kube::Error::Api(status) = &error { status.code } else { 0 };
-            tracing::warn!(pod = name, code, "the status of a pod was not written");
-            false
+    json!({
+        "phase": "Pending",
+        "conditions": [condition(problems, "NoContainerRuntime", message)],
+        "containerStatuses": statuses.collect::<Json>(),
+    })
+}
+
+/// A strategic merge patch that applies only to the pod with this UID.
+pub(super) fn patch(uid: &str, report: &Report, status: Json) -> Json {
+    let report = serde_json::to_string(report).unwrap_or_default();
+    json!({"metadata": {"uid": uid, "annotations": {ANNOTATION: report}}, "status": status})
+}
+
+impl Agent {
+    /// Sends a [`patch`], adding the transition times of its conditions.
+    pub(super) async fn write_status(&self, pod: &Pod, mut patch: Json) -> Result<(), String> {
+        let now = json!(coffer_types::time::rfc3339(self.config.clock.now()));
+        let before = json!(pod.status.as_ref().map(|status| &status.conditions));
+        for condition in patch["status"]["conditions"].as_array_mut().into_iter().flatten() {
+            let old = find(&before, "type", condition["type"].as_str().unwrap_or_default());
+            let time = if old["status"] == condition["status"] { &old["lastTransitionTime"] } else { &now };
+            condition["lastTransitionTime"] = time.clone();
+        }
+        let api: Api<Pod> = Api::namespaced(self.config.client.clone(), &pod.namespace().unwrap_or_default());
+        let parameters = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
+        match api
+            .patch_status(&pod.name_any(), &parameters, &Patch::Strategic(patch))
+            .await
+            .map_err(ApiError::from)
+        {
+            Err(error) if !error.is_not_found() => Err(error.message),
+            _ => Ok(()),
         }
     }
-}
 
-/// Emits a Warning about a pod. A failure is only logged.
-pub(super) async fn event(config: &NodeConfig, pod: &Pod, reason: &str, note: String) {
-    let reporter = Reporter { controller: MANAGER.to_owned(), instance: Some(config.node_name.clone()) };
-    let recorder = Recorder::new(config.client.clone(), reporter);
-    let event = Event {
-        type_: EventType::Warning,
-        reason: reason.to_owned(),
-        note: Some(note),
-        action: "Materialise".to_owned(),
-        secondary: None,
-    };
-    if recorder.publish(&event, &pod.object_ref(&())).await.is_err() {
-        tracing::warn!(reason, "an event was not written");
+    /// Emits a Warning event.
+    pub(crate) fn warn(&self, pod: &Pod, reason: &str, message: String) {
+        self.event(pod, Severity::Warning, reason, message);
+    }
+
+    /// Emits a Normal event.
+    pub(crate) fn note(&self, pod: &Pod, reason: &str, message: String) {
+        self.event(pod, Severity::Normal, reason, message);
+    }
+
+    fn event(&self, pod: &Pod, severity: Severity, reason: &str, message: String) {
+        let Some(name) = pod.metadata.name.clone() else { return };
+        tracing::debug!(pod = name, reason, "{message}");
+        let about = Reference {
+            api_version: "v1".to_owned(),
+            kind: "Pod".to_owned(),
+            namespace: pod.namespace().unwrap_or_default(),
+            name,
+            uid: pod.uid().unwrap_or_default(),
+            resource_version: String::new(),
+        };
+        self.events.record(&about, severity, reason, message);
     }
 }

@@ -23,9 +23,10 @@ const JITTER_SECONDS: u32 = 10;
 pub(super) type Wanted = (String, i64);
 
 /// A token that is in use.
-pub(super) struct HeldToken {
-    text: SecretBytes,
-    expires: Timestamp,
+pub(crate) struct HeldToken {
+    pub(crate) text: SecretBytes,
+    pub(super) issued: Timestamp,
+    pub(super) expires: Timestamp,
     refresh: Timestamp,
 }
 
@@ -51,10 +52,10 @@ fn refresh_time(expires: Timestamp, lifetime_seconds: i64, jitter_seconds: u32) 
 
 impl Agent {
     /// The tokens that a volume asks for, each new only when it has to be; and when to look again.
-    pub(super) async fn tokens<'a>(
+    pub(super) async fn tokens(
         &self,
         pod: &Pod,
-        projections: impl Iterator<Item = &'a ServiceAccountTokenProjection>,
+        projections: Vec<&ServiceAccountTokenProjection>,
         held: &mut BTreeMap<Wanted, HeldToken>,
     ) -> (BTreeMap<Wanted, Result<SecretBytes, String>>, Option<Timestamp>) {
         let mut tokens = BTreeMap::new();
@@ -92,7 +93,11 @@ impl Agent {
         (tokens, look_again)
     }
 
-    async fn request_token(&self, pod: &Pod, (audience, seconds): &Wanted) -> Result<HeldToken, String> {
+    pub(crate) async fn request_token(
+        &self,
+        pod: &Pod,
+        (audience, seconds): &Wanted,
+    ) -> Result<HeldToken, String> {
         let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
         let account = pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref());
         let account = account.filter(|name| !name.is_empty()).unwrap_or("default");
@@ -111,7 +116,10 @@ impl Agent {
             }),
             ..TokenRequest::default()
         };
-        let answer = api.create_token_request(account, &PostParams::default(), &request).await;
+        let parameters = PostParams::default();
+        let answer =
+            self.stop.run_until_cancelled(api.create_token_request(account, &parameters, &request)).await;
+        let answer = answer.ok_or("the node is stopping")?;
         let answer = answer.map_err(|error| match error {
             kube::Error::Api(status) => status.message.clone(),
             // Other texts may quote the answer.
@@ -124,6 +132,7 @@ impl Agent {
         self.config.random.fill(&mut jitter).map_err(|error| error.to_string())?;
         Ok(HeldToken {
             text: SecretBytes::from(token),
+            issued: self.config.clock.now(),
             expires,
             refresh: refresh_time(expires, lifetime, u32::from_le_bytes(jitter) % JITTER_SECONDS),
         })

@@ -1,261 +1,215 @@
 //! The uses of Secrets that do not follow changes by themselves: environments and subPath mounts,
 //! which are fixed when a container starts, and pull credentials, which are read at each pull.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::path::{Component, Path, PathBuf};
 
-use coffer_types::SecretBytes;
 use k8s_openapi::api::core::v1::{Container, Pod, VolumeMount};
+use kube::ResourceExt;
+use serde::{Deserialize, Serialize};
 
-use super::Agent;
 use super::materialised::Materialised;
-use crate::env::Environment;
-use crate::manager::table::Key;
-use crate::references::containers;
+use crate::digest;
+use crate::manager::Objects;
+use crate::manager::table::Kind;
+use crate::references::pull_secrets;
 use crate::report::{ANNOTATION, Consumer, ConsumerKind, ConsumerState, Report};
 use crate::volume::payload::Payload;
 
-/// An environment that was given to a container.
-pub(super) struct FixedEnvironment {
-    /// Its values, unless the node was restarted since.
-    environment: Option<Environment>,
-    /// The resourceVersion of each Secret at that time.
-    resource_versions: BTreeMap<String, String>,
+/// What a container would get from one Secret if it started now.
+pub(crate) struct Use {
+    /// With the Secret's newest version.
+    consumer: Consumer,
+    /// The digest of the values that it uses, or why it would not start.
+    digest: Result<String, String>,
 }
 
-/// What a container was given by one subPath mount.
-pub(super) struct FixedSubPath {
-    /// The files, unless the node was restarted since.
-    content: Option<SubPathContent>,
-    /// The resourceVersion of each Secret at that time.
-    resource_versions: BTreeMap<String, String>,
+/// What a container got from one Secret.
+#[derive(Serialize, Deserialize)]
+struct Held {
+    version: String,
+    /// Unknown after a restart of the node that cleared the tmpfs.
+    digest: Option<String>,
 }
 
-/// Which mount: container, volume, subPath.
-pub(super) type SubPathKey = (String, String, String);
-type SubPathContent = BTreeMap<String, SecretBytes>;
-
-/// Everything that containers of a pod were given once and for all.
-#[derive(Default)]
-pub(super) struct FixedUses {
-    /// By container.
-    environments: BTreeMap<String, FixedEnvironment>,
-    sub_paths: BTreeMap<SubPathKey, FixedSubPath>,
-}
+/// Everything that the containers of a pod got when they started. It is stored only on the pod's tmpfs.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct FixedUses(BTreeMap<String, Held>);
 
 impl FixedUses {
-    /// What an earlier life of this node reported: the containers keep what they were given then.
+    /// The file's name in the pod's directory.
+    pub(crate) const FILE: &str = "uses.json";
+
+    /// The versions in the pod's last report.
     pub(super) fn of(pod: &Pod) -> Self {
-        let annotations = pod.metadata.annotations.as_ref();
         let report: Option<Report> =
-            annotations.and_then(|annotations| serde_json::from_str(annotations.get(ANNOTATION)?).ok());
-        let mut fixed = Self::default();
-        for consumer in report.into_iter().flat_map(|report| report.consumers) {
-            if consumer.resource_version.is_empty() {
-                continue;
-            }
-            let versions = match consumer.kind {
-                ConsumerKind::Environment => {
-                    let new = || FixedEnvironment { environment: None, resource_versions: BTreeMap::new() };
-                    &mut fixed.environments.entry(consumer.place).or_insert_with(new).resource_versions
-                }
-                ConsumerKind::SubPath => {
-                    let new = || FixedSubPath { content: None, resource_versions: BTreeMap::new() };
-                    let key = (consumer.place, consumer.volume, consumer.sub_path);
-                    &mut fixed.sub_paths.entry(key).or_insert_with(new).resource_versions
-                }
-                ConsumerKind::Volume | ConsumerKind::PullCredential => continue,
-            };
-            versions.insert(consumer.secret, consumer.resource_version);
+            pod.annotations().get(ANNOTATION).and_then(|text| serde_json::from_str(text).ok());
+        let consumers = report.unwrap_or_default().consumers.into_iter();
+        let held = consumers.filter(|one| !one.kind.follows_changes() && one.state != ConsumerState::Missing);
+        Self(held.map(|one| (identity(&one), Held { version: one.resource_version, digest: None })).collect())
+    }
+
+    /// Records that a container starts with this use.
+    pub(crate) fn give(&mut self, Use { consumer, digest }: &Use) {
+        let held = Held { version: consumer.resource_version.clone(), digest: digest.clone().ok() };
+        self.0.insert(identity(consumer), held);
+    }
+
+    /// Without a runtime, the first complete value counts as the container's. Returns whether this is it.
+    pub(super) fn give_once(&mut self, used: &Use) -> bool {
+        let first = used.digest.is_ok() && !self.0.contains_key(&identity(&used.consumer));
+        if first {
+            self.give(used);
         }
-        fixed
+        first
+    }
+
+    /// Compares what the container holds with what it would get now.
+    pub(super) fn compare(&mut self, Use { mut consumer, digest }: Use) -> Consumer {
+        let newest = std::mem::take(&mut consumer.resource_version);
+        consumer.message = digest.clone().err().unwrap_or_default();
+        let Some(held) = self.0.get_mut(&identity(&consumer)) else { return consumer };
+        consumer.state = ConsumerState::Stale;
+        if let Ok(digest) = digest
+            && held.digest.as_ref().map_or(held.version == newest, |held| *held == digest)
+        {
+            *held = Held { version: newest, digest: Some(digest) };
+            consumer.state = ConsumerState::Current;
+        }
+        Consumer { resource_version: held.version.clone(), ..consumer }
     }
 }
 
-impl Agent {
-    /// The uses of Secrets by a container's environment, which is fixed when it is first complete.
-    pub(super) fn environment_uses(
-        &self,
-        namespace: &str,
-        container: &Container,
-        resolved: Option<Environment>,
-        fixed: &mut FixedUses,
-    ) -> Vec<Consumer> {
-        let names = environment_secrets(container);
-        if names.is_empty() {
-            return Vec::new();
-        }
-        let mut now = BTreeMap::new();
-        let mut messages = BTreeMap::new();
-        for name in &names {
-            match self.manager.get(&Key::secret(namespace, name)) {
-                Ok(secret) => {
-                    now.insert(name.clone(), secret.resource_version.clone());
-                }
-                Err(error) => {
-                    messages.insert(name.clone(), error.to_string());
-                }
-            }
-        }
-        let environments = &mut fixed.environments;
-        if let Some(environment) = &resolved {
-            let odd = environment.odd_names();
-            if !odd.is_empty() && !environments.contains_key(&container.name) {
-                tracing::debug!(container = container.name, names = ?odd, "variables that no shell can use");
-            }
-            let fixed = environments.entry(container.name.clone()).or_insert_with(|| FixedEnvironment {
-                environment: Some(environment.clone()),
-                resource_versions: now.clone(),
-            });
-            if fixed.environment.as_ref() == Some(environment) {
-                // Only metadata or other keys changed: the container holds the newest content.
-                fixed.resource_versions.clone_from(&now);
-            }
-        }
-        let held = environments.get(&container.name).map(|fixed| &fixed.resource_versions);
-        names
-            .into_iter()
-            .map(|name| {
-                let held = held.and_then(|held| held.get(&name)).cloned();
-                Consumer {
-                    kind: ConsumerKind::Environment,
-                    place: container.name.clone(),
-                    volume: String::new(),
-                    sub_path: String::new(),
-                    path: String::new(),
-                    state: fixed_state(held.as_ref(), now.get(&name)),
-                    resource_version: held.unwrap_or_default(),
-                    message: messages.remove(&name).unwrap_or_default(),
-                    secret: name,
-                }
-            })
-            .collect()
-    }
-
-    /// Pull credentials are read at each pull: what the manager has is what will be used.
-    pub(super) fn pull_credentials(&self, pod: &Pod, namespace: &str) -> Vec<Consumer> {
-        let references = pod.spec.iter().flat_map(|spec| spec.image_pull_secrets.iter().flatten());
-        references
-            .filter(|reference| !reference.name.is_empty())
-            .map(|reference| {
-                let found = self.manager.get(&Key::secret(namespace, &reference.name));
-                Consumer {
-                    secret: reference.name.clone(),
-                    kind: ConsumerKind::PullCredential,
-                    place: String::new(),
-                    volume: String::new(),
-                    sub_path: String::new(),
-                    path: String::new(),
-                    state: if found.is_ok() { ConsumerState::Current } else { ConsumerState::Missing },
-                    message: found.as_ref().err().map(ToString::to_string).unwrap_or_default(),
-                    resource_version: found.map(|secret| secret.resource_version.clone()).unwrap_or_default(),
-                }
-            })
-            .collect()
-    }
+fn identity(consumer: &Consumer) -> String {
+    let (secret, container, volume, sub_path) = consumer.order();
+    format!("{secret}/{container}/{volume}/{sub_path}")
 }
 
-/// The subPath mounts of the pod's containers: each is fixed when its files are first there, and stale
-/// as soon as the volume has other ones (field case N3).
+/// A consumer that holds nothing yet.
+fn consumer(kind: ConsumerKind, secret: &str, place: &str, resource_version: String) -> Consumer {
+    let (secret, place, state) = (secret.to_owned(), place.to_owned(), ConsumerState::Missing);
+    let (volume, sub_path, path, message) = Default::default();
+    Consumer { secret, kind, place, volume, sub_path, path, resource_version, state, message }
+}
+
+/// One use for each Secret in a container's environment.
+pub(crate) fn of_environment(container: &Container, objects: &Objects) -> Vec<Use> {
+    // For each reference, its key (`None` for all) and whether it is required.
+    let mut references: BTreeMap<&String, Vec<(Option<&String>, bool)>> = BTreeMap::new();
+    for whole in container.env_from.iter().flatten().filter_map(|source| source.secret_ref.as_ref()) {
+        references.entry(&whole.name).or_default().push((None, whole.optional != Some(true)));
+    }
+    for one in
+        container.env.iter().flatten().filter_map(|one| one.value_from.as_ref()?.secret_key_ref.as_ref())
+    {
+        references.entry(&one.name).or_default().push((Some(&one.key), one.optional != Some(true)));
+    }
+    let uses = references.into_iter().filter(|(name, _)| !name.is_empty()).map(|(name, keys)| Use {
+        consumer: consumer(ConsumerKind::Environment, name, &container.name, objects.version(name)),
+        digest: digest_of_keys(objects, name, &keys),
+    });
+    uses.collect()
+}
+
+fn digest_of_keys(objects: &Objects, name: &str, keys: &[(Option<&String>, bool)]) -> Result<String, String> {
+    for (key, _) in keys.iter().filter(|(_, required)| *required) {
+        let secret = objects.required(Kind::Secret, name)?;
+        if let Some(key) = key.filter(|key| !secret.data.contains_key(*key)) {
+            return Err(format!("couldn't find key {key} in Secret {}/{name}", secret.namespace));
+        }
+    }
+    let secret = objects.get(Kind::Secret, name)?;
+    let data = secret.iter().flat_map(|secret| &secret.data).map(|(key, value)| (key, value.expose()));
+    Ok(digest::of_entries(
+        data.filter(|(name, _)| keys.iter().any(|(key, _)| key.is_none_or(|key| key == *name))),
+    ))
+}
+
+/// One use for each Secret in each volume that a container mounts by subPath.
 ///
-/// Nothing is looked up below the volume's directory, and nothing is made in it: a subPath selects
-/// files of the payload by name only (field cases N3, S15).
-pub(super) fn sub_path_uses(
-    pod: &Pod,
-    made: &BTreeMap<String, Materialised>,
-    fixed_uses: &mut FixedUses,
-) -> Vec<Consumer> {
+/// A subPath selects files of the payload by name; nothing is looked up in the volume's directory.
+pub(crate) fn of_sub_paths(container: &Container, made: &BTreeMap<String, Materialised>) -> Vec<Use> {
     let mut uses = Vec::new();
-    for container in containers(pod) {
-        for mount in container.volume_mounts.iter().flatten() {
-            let (Some(made), Some(sub_path)) = (made.get(&mount.name), sub_path(mount)) else { continue };
-            let key = (container.name.clone(), mount.name.clone(), sub_path.clone());
-            // What an expression expands to may come from a Secret: the report never holds it.
-            let literal = mount.sub_path.as_deref().is_some_and(|text| !text.is_empty());
-            let content = match (&made.payload, literal) {
-                (Some(payload), true) => Some(below(payload, &sub_path)),
-                (Some(payload), false) => Some(below(payload, "")),
-                (None, _) => None,
+    for mount in container.volume_mounts.iter().flatten() {
+        let (Some(made), Some(sub_path)) = (made.get(&mount.name), sub_path(mount)) else { continue };
+        // An expression may expand to a Secret's value, so it is reported as written and stands for all files.
+        let selected = select(made, mount, mount.sub_path.as_deref().unwrap_or_default());
+        for volume in &made.consumers {
+            let origin = made.origins.get(&volume.secret);
+            let digest = selected.as_ref().map_err(String::clone).map(|files| {
+                let own = files.iter().filter(|(path, _)| origin.is_none_or(|paths| paths.contains(*path)));
+                digest::of_entries(own.map(|(path, file)| (path, file.content.expose())))
+            });
+            let consumer = Consumer {
+                volume: mount.name.clone(),
+                sub_path: sub_path.clone(),
+                path: volume.path.clone(),
+                ..consumer(
+                    ConsumerKind::SubPath,
+                    &volume.secret,
+                    &container.name,
+                    volume.resource_version.clone(),
+                )
             };
-            if let Some(content) = content.filter(|content| !content.is_empty()) {
-                let fixed = fixed_uses.sub_paths.entry(key.clone()).or_insert_with(|| FixedSubPath {
-                    content: Some(content.clone()),
-                    resource_versions: made.versions.clone(),
-                });
-                if fixed.resource_versions == made.versions && fixed.content.is_none() {
-                    // The node was restarted: the same version has the same content.
-                    fixed.content = Some(content);
-                } else if fixed.content.as_ref() == Some(&content) {
-                    fixed.resource_versions.clone_from(&made.versions);
-                }
-            }
-            let held = fixed_uses.sub_paths.get(&key).map(|fixed| &fixed.resource_versions);
-            for volume in &made.consumers {
-                let held = held.and_then(|held| held.get(&volume.secret)).cloned();
-                let newest = made.payload.is_some().then(|| made.versions.get(&volume.secret)).flatten();
-                let message = match (&held, volume.message.is_empty()) {
-                    (None, true) => format!("subPath {sub_path:?} is not in the volume"),
-                    _ => volume.message.clone(),
-                };
-                uses.push(Consumer {
-                    secret: volume.secret.clone(),
-                    kind: ConsumerKind::SubPath,
-                    place: container.name.clone(),
-                    volume: mount.name.clone(),
-                    sub_path: sub_path.clone(),
-                    path: volume.path.clone(),
-                    state: fixed_state(held.as_ref(), newest),
-                    resource_version: held.unwrap_or_default(),
-                    message,
-                });
-            }
+            uses.push(Use { consumer, digest });
         }
     }
     uses
 }
 
+/// Pull credentials are read at each pull: what the manager has is what will be used.
+pub(super) fn pull_credentials(pod: &Pod, objects: &Objects) -> Vec<Consumer> {
+    let one = |name: &str| {
+        let consumer = consumer(ConsumerKind::PullCredential, name, "", objects.version(name));
+        match objects.required(Kind::Secret, name) {
+            Ok(_) => Consumer { state: ConsumerState::Current, ..consumer },
+            Err(message) => Consumer { message, ..consumer },
+        }
+    };
+    pull_secrets(pod).into_iter().map(one).collect()
+}
+
 /// The `subPath` or `subPathExpr` of a mount, unless it mounts the whole volume.
-pub(super) fn sub_path(mount: &VolumeMount) -> Option<String> {
+pub(crate) fn sub_path(mount: &VolumeMount) -> Option<String> {
     let text = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
     text(&mount.sub_path).or_else(|| text(&mount.sub_path_expr))
 }
 
-/// The files that a subPath names: one, or all of a directory.
-fn below(payload: &Payload, sub_path: &str) -> SubPathContent {
-    let wanted = sub_path.trim_end_matches('/');
-    let inside = |path: &str| {
-        wanted.is_empty()
-            || path == wanted
-            || path.strip_prefix(wanted).is_some_and(|rest| rest.starts_with('/'))
-    };
-    let files = payload.iter().filter(|(path, _)| inside(path));
-    files.map(|(path, file)| (path.clone(), file.content.clone())).collect()
-}
-
-fn fixed_state(held: Option<&String>, newest: Option<&String>) -> ConsumerState {
-    match held {
-        None => ConsumerState::Missing,
-        Some(held) if Some(held) == newest => ConsumerState::Current,
-        Some(_) => ConsumerState::Stale,
+/// The file at `path`, or all files below it.
+pub(crate) fn select(made: &Materialised, mount: &VolumeMount, path: &str) -> Result<Payload, String> {
+    let payload = made.payload.as_ref().ok_or_else(|| made.failure.clone().unwrap_or_default())?;
+    let files = payload.iter().filter(|(name, _)| clean(name).starts_with(clean(path)));
+    let files: Payload = files.map(|(name, file)| (name.clone(), file.clone())).collect();
+    if files.is_empty() {
+        return Err(format!("subPath {:?} is not in the volume", sub_path(mount).unwrap_or_default()));
     }
+    Ok(files)
 }
 
-fn environment_secrets(container: &Container) -> BTreeSet<String> {
-    let from = container.env_from.iter().flatten().filter_map(|source| source.secret_ref.as_ref());
-    let keys = container
-        .env
-        .iter()
-        .flatten()
-        .filter_map(|variable| variable.value_from.as_ref()?.secret_key_ref.as_ref());
-    let names = from.map(|reference| &reference.name).chain(keys.map(|reference| &reference.name));
-    names.filter(|name| !name.is_empty()).cloned().collect()
+/// A path without `.` and empty elements.
+pub(crate) fn clean(path: &str) -> PathBuf {
+    Path::new(path).components().filter(|part| *part != Component::CurDir).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use coffer_types::SecretBytes;
     use serde_json::json;
 
     use super::*;
     use crate::volume::payload::FileProjection;
+
+    fn sub_path_uses(
+        pod: &Pod,
+        made: &BTreeMap<String, Materialised>,
+        fixed: &mut FixedUses,
+    ) -> Vec<Consumer> {
+        let compare = |used| {
+            fixed.give_once(&used);
+            fixed.compare(used)
+        };
+        of_sub_paths(&crate::references::containers(pod)[0], made).into_iter().map(compare).collect()
+    }
 
     fn pod(mounts: serde_json::Value) -> Pod {
         serde_json::from_value(json!({
@@ -283,14 +237,12 @@ mod tests {
             message: if files.is_some() { String::new() } else { "secret \"db\" not found".to_owned() },
         };
         let made = Materialised {
+            failure: files.is_none().then(|| consumer.message.clone()),
             consumers: vec![consumer],
             payload: files.map(|files| {
                 files.iter().map(|(path, content)| ((*path).to_owned(), file(content))).collect()
             }),
-            versions: BTreeMap::from([("db".to_owned(), version.to_owned())]),
-            mounted_whole: false,
-            failure: None,
-            waits: false,
+            ..Materialised::default()
         };
         BTreeMap::from([("v".to_owned(), made)])
     }
@@ -323,7 +275,7 @@ mod tests {
                     ("3", Some(&[("k", "one"), ("other", "x")]), "c v k \"3\" Current"),
                     ("4", Some(&[("k", "two")]), "c v k \"3\" Stale"),
                     ("5", Some(&[("k", "three")]), "c v k \"3\" Stale"),
-                    ("6", Some(&[("other", "x")]), "c v k \"3\" Stale"),
+                    ("6", Some(&[("other", "x")]), "c v k \"3\" Stale subPath \"k\" is not in the volume"),
                     ("7", None, "c v k \"3\" Stale secret \"db\" not found"),
                     // It holds what the Secret holds again.
                     ("8", Some(&[("k", "one")]), "c v k \"8\" Current"),

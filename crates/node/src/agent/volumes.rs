@@ -6,109 +6,59 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_types::SecretBytes;
-use k8s_openapi::api::core::v1::{
-    Pod, ProjectedVolumeSource, SecretVolumeSource, ServiceAccountTokenProjection, Volume,
-};
+use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection};
 
 use super::checkpoint::Checkpoint;
 use super::materialised::Materialised;
 use super::patience::Stage;
 use super::state::{PodState, Retired};
 use super::tokens::{self, Wanted};
-use super::{Agent, status, uses};
+use super::{Agent, uses};
 use crate::data_object::DataObject;
-use crate::manager::table::Key;
-use crate::manager::{GetError, ObjectManager};
+use crate::manager::Objects;
+use crate::manager::table::Kind;
 use crate::references::containers;
 use crate::report::{Consumer, ConsumerKind, ConsumerState};
 use crate::volume::atomic_writer::{AtomicWriter, Written};
-use crate::volume::payload::{Payload, secret_payload};
+use crate::volume::payload::Payload;
 use crate::volume::projected::{ProjectedSources, projected_payload};
+use crate::volume::source::{Source, fs_group};
+use crate::volume::tmpfs::{POD_FILES_LIMIT, RETIRED_VERSIONS};
 
+/// A file on a tmpfs occupies whole pages.
+const PAGE: u64 = 4096;
 /// How long the directory of an old version stays for readers that are on their way to it (field case N17).
 const READERS_GRACE: Duration = Duration::from_secs(2);
-
-/// A volume that this node makes.
-pub(super) enum Source {
-    Secret(SecretVolumeSource),
-    Projected(ProjectedVolumeSource),
-}
-
-impl Source {
-    fn of(volume: &Volume) -> Option<Self> {
-        let secret = volume.secret.clone().map(Self::Secret);
-        secret.or_else(|| volume.projected.clone().map(Self::Projected))
-    }
-
-    /// Directory of such volumes below a pod's, as the kubelet names it.
-    fn plugin(&self) -> &'static str {
-        match self {
-            Self::Secret(_) => "kubernetes.io~secret",
-            Self::Projected(_) => "kubernetes.io~projected",
-        }
-    }
-
-    /// The Secrets that it is made of.
-    fn secrets(&self) -> BTreeSet<String> {
-        let named: Vec<Option<&String>> = match self {
-            Self::Secret(source) => vec![source.secret_name.as_ref()],
-            Self::Projected(source) => {
-                let sources = source.sources.iter().flatten();
-                sources.map(|source| source.secret.as_ref().map(|secret| &secret.name)).collect()
-            }
-        };
-        named.into_iter().flatten().filter(|name| !name.is_empty()).cloned().collect()
-    }
-
-    /// The ConfigMaps that it is made of.
-    pub(super) fn config_maps(&self) -> BTreeSet<String> {
-        let Self::Projected(source) = self else { return BTreeSet::new() };
-        let maps = source.sources.iter().flatten().filter_map(|source| source.config_map.as_ref());
-        maps.map(|map| map.name.clone()).filter(|name| !name.is_empty()).collect()
-    }
-
-    fn token_projections(&self) -> impl Iterator<Item = &ServiceAccountTokenProjection> {
-        let sources = match self {
-            Self::Secret(_) => None,
-            Self::Projected(source) => source.sources.as_ref(),
-        };
-        sources.into_iter().flatten().filter_map(|source| source.service_account_token.as_ref())
-    }
-}
 
 impl Agent {
     pub(super) async fn sync_volume(
         &self,
         uid: &str,
         pod: &Pod,
-        volume: &str,
         source: &Source,
+        objects: &Objects,
         stage: Stage,
         state: &mut PodState,
     ) -> Materialised {
-        let namespace = pod.metadata.namespace.clone().unwrap_or_default();
-        let directory = self.pod_directory(uid).join("volumes").join(source.plugin()).join(volume);
-        let secrets = source.secrets();
-        let maps = source.config_maps();
-        let keys = secrets.iter().map(|name| Key::secret(&namespace, name));
-        let mut keys = keys.chain(maps.iter().map(|name| Key::config_map(&namespace, name)));
-        let waits = keys.any(|key| matches!(self.manager.get(&key), Err(GetError::NotSynced(_))));
-        let (tokens, refresh) = self.tokens(pod, source.token_projections(), &mut state.tokens).await;
+        let volume = source.name.as_str();
+        let directory = self.pod_directory(uid).join("volumes").join(source.plugin).join(volume);
+        let secrets = source.names(Kind::Secret);
+        let waits = [Kind::Secret, Kind::ConfigMap]
+            .into_iter()
+            .any(|kind| source.names(kind).iter().any(|name| objects.get(kind, name).is_err()));
+        let wanted =
+            source.projections().iter().filter_map(|one| one.service_account_token.as_ref()).collect();
+        let (tokens, refresh) = self.tokens(pod, wanted, &mut state.tokens).await;
         if let Some(refresh) = refresh {
             let left =
                 Duration::try_from(refresh.duration_since(self.config.clock.now())).unwrap_or_default();
             // The rule says later than, not at.
             state.try_again(self.config.clock.monotonic() + left + Duration::from_secs(1));
         }
-        let seen = Seen { manager: &self.manager, namespace: &namespace, tokens };
-        let payload = payload(source, pod, &seen);
-        let versions: BTreeMap<String, String> = secrets
-            .iter()
-            .map(|name| {
-                let found = self.manager.get(&Key::secret(&namespace, name));
-                (name.clone(), found.map(|secret| secret.resource_version.clone()).unwrap_or_default())
-            })
-            .collect();
+        let payload = projected_payload(&source.projected, pod, &Seen { objects, tokens })
+            .and_then(|payload| reserve(&mut state.sizes, volume, &payload).map(|()| payload));
+        let versions: BTreeMap<String, String> =
+            secrets.iter().map(|name| (name.clone(), objects.version(name))).collect();
         let written = match &payload {
             Ok(payload) => self.write_volume(pod, &directory, payload.clone(), state).await,
             Err(message) => Err(message.clone()),
@@ -118,14 +68,14 @@ impl Agent {
                 let before = state.held.volumes.insert(volume.to_owned(), versions.clone());
                 // A volume that was only mended says nothing about how long news takes.
                 if flipped && before.as_ref() != Some(&versions) {
-                    self.note_delay(&namespace, source);
+                    self.note_delay(objects, source);
                 }
                 None
             }
             Err(message) => {
                 if !waits || stage == Stage::Overdue {
                     let text = format!("MountVolume.SetUp failed for volume {volume:?} : {message}");
-                    status::event(&self.config, pod, "FailedMount", text).await;
+                    self.warn(pod, "FailedMount", text);
                 }
                 Some(message)
             }
@@ -155,7 +105,8 @@ impl Agent {
             .collect();
         Materialised {
             payload: payload.ok().filter(|_| failure.is_none()),
-            versions,
+            origins: origins(source, objects),
+            directory: held.map(|_| directory),
             mounted_whole: mounts_whole(pod, volume),
             failure,
             waits,
@@ -176,15 +127,13 @@ impl Agent {
         let now = self.config.clock.now();
         let mut suffix = [0_u8; 4];
         self.config.random.fill(&mut suffix).map_err(|error| error.to_string())?;
-        let group = pod
-            .spec
-            .as_ref()
-            .and_then(|spec| spec.security_context.as_ref()?.fs_group)
-            .and_then(|group| u32::try_from(group).ok());
-        let of_volume = state.retired.iter().filter(|retired| retired.volume == directory);
-        let retired: BTreeSet<String> = of_volume.map(|retired| retired.name.clone()).collect();
+        let group = fs_group(pod);
+        // The writer removes the versions that are not named here.
+        let of_volume = state.retired.iter().rev().filter(|retired| retired.volume == directory);
+        let retired: BTreeSet<String> =
+            of_volume.take(RETIRED_VERSIONS).map(|retired| retired.name.clone()).collect();
         let write = move || {
-            std::fs::create_dir_all(&volume).map_err(|error| format!("{}: {error}", volume.display()))?;
+            create_volume(&volume).map_err(|error| format!("{}: {error}", volume.display()))?;
             AtomicWriter { files: &*files, directory: &volume, group, retired: &retired }
                 .write(&payload, now, u32::from_le_bytes(suffix))
                 .map_err(|error| error.to_string())
@@ -236,20 +185,18 @@ impl Agent {
     }
 
     /// What an earlier life of this node wrote down.
-    pub(super) fn load_checkpoint(&self, uid: &str, state: &mut PodState) {
+    pub(super) fn load_checkpoint(&self, uid: &str, pod: &Pod, state: &mut PodState) {
         let found = Checkpoint::read(&*self.config.files, &self.pod_directory(uid));
         state.held = found.clone().unwrap_or_default();
-        if let Some(metadata) = state.pod.as_ref().map(|pod| &pod.metadata) {
-            state.held.namespace = metadata.namespace.clone().unwrap_or_default();
-            state.held.pod = metadata.name.clone().unwrap_or_default();
-        }
+        state.held.namespace = pod.metadata.namespace.clone().unwrap_or_default();
+        state.held.pod = pod.metadata.name.clone().unwrap_or_default();
         state.saved = found;
     }
 
     /// From learning of the newest version to its files (field case N1).
-    fn note_delay(&self, namespace: &str, source: &Source) {
-        let secrets = source.secrets();
-        let found = secrets.iter().filter_map(|name| self.manager.get(&Key::secret(namespace, name)).ok());
+    fn note_delay(&self, objects: &Objects, source: &Source) {
+        let secrets = source.names(Kind::Secret);
+        let found = secrets.iter().filter_map(|name| objects.required(Kind::Secret, name).ok());
         if let Some(seen) = found.map(|secret| secret.seen).max() {
             let delay = self.config.clock.monotonic().saturating_sub(seen);
             self.metrics.propagation.observe(&[], delay.as_secs_f64());
@@ -257,64 +204,55 @@ impl Agent {
     }
 }
 
-fn payload(source: &Source, pod: &Pod, seen: &Seen<'_>) -> Result<Payload, String> {
-    match source {
-        Source::Secret(source) => {
-            let name = source.secret_name.clone().unwrap_or_default();
-            let secret = match seen.secret(&name)? {
-                None if source.optional != Some(true) => return Err(format!("secret {name:?} not found")),
-                found => found,
-            };
-            secret_payload(source, secret.as_deref()).map_err(|error| error.to_string())
-        }
-        Source::Projected(source) => projected_payload(source, pod, seen),
+/// Creates a directory that every user of a container can enter, whatever the umask.
+fn create_volume(path: &Path) -> std::io::Result<()> {
+    std::fs::create_dir_all(path)?;
+    std::fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o755))
+}
+
+/// Counts a volume against its pod's limit.
+fn reserve(sizes: &mut BTreeMap<String, u64>, volume: &str, payload: &Payload) -> Result<(), String> {
+    let size: u64 =
+        payload.values().map(|file| (file.content.len() as u64).max(1).next_multiple_of(PAGE)).sum();
+    let others: u64 = sizes.iter().filter(|(name, _)| *name != volume).map(|(_, size)| size).sum();
+    if POD_FILES_LIMIT < size + others {
+        return Err(format!("the pod's volumes exceed their limit of {} MiB", POD_FILES_LIMIT >> 20));
     }
+    sizes.insert(volume.to_owned(), size);
+    Ok(())
+}
+
+fn origins(source: &Source, objects: &Objects) -> BTreeMap<String, BTreeSet<String>> {
+    let mut origins: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for secret in source.projections().iter().filter_map(|projection| projection.secret.as_ref()) {
+        let paths = origins.entry(secret.name.clone()).or_default();
+        match (secret.items.as_deref().unwrap_or_default(), objects.required(Kind::Secret, &secret.name)) {
+            ([], Ok(object)) => paths.extend(object.data.keys().cloned()),
+            (items, _) => paths.extend(items.iter().map(|item| item.path.clone())),
+        }
+    }
+    origins
 }
 
 /// What the node knows now.
 struct Seen<'a> {
-    manager: &'a ObjectManager,
-    namespace: &'a str,
+    objects: &'a Objects,
     tokens: BTreeMap<Wanted, Result<SecretBytes, String>>,
-}
-
-impl Seen<'_> {
-    fn get(&self, key: &Key) -> Result<Option<Arc<DataObject>>, String> {
-        match self.manager.get(key) {
-            Ok(object) => Ok(Some(object)),
-            Err(GetError::NotFound(..)) => Ok(None),
-            Err(error) => Err(error.to_string()),
-        }
-    }
 }
 
 impl ProjectedSources for Seen<'_> {
     fn secret(&self, name: &str) -> Result<Option<Arc<DataObject>>, String> {
-        self.get(&Key::secret(self.namespace, name))
+        self.objects.get(Kind::Secret, name)
     }
 
     fn config_map(&self, name: &str) -> Result<Option<Arc<DataObject>>, String> {
-        self.get(&Key::config_map(self.namespace, name))
+        self.objects.get(Kind::ConfigMap, name)
     }
 
     fn token(&self, projection: &ServiceAccountTokenProjection) -> Result<SecretBytes, String> {
         let token = self.tokens.get(&tokens::wanted(projection));
         token.cloned().unwrap_or_else(|| Err("failed to fetch token: not requested".to_owned()))
     }
-}
-
-/// The volumes that this node makes and some container mounts; the others are neither made nor waited for,
-/// as in the kubelet.
-pub(super) fn volumes(pod: &Pod) -> Vec<(String, Source)> {
-    let mounted: BTreeSet<String> = containers(pod)
-        .iter()
-        .flat_map(|container| container.volume_mounts.iter().flatten().map(|mount| mount.name.clone()))
-        .collect();
-    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    volumes
-        .filter(|volume| mounted.contains(&volume.name))
-        .filter_map(|volume| Some((volume.name.clone(), Source::of(volume)?)))
-        .collect()
 }
 
 fn mounts_whole(pod: &Pod, volume: &str) -> bool {

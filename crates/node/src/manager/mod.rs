@@ -1,8 +1,9 @@
-//! The watch-based Secret manager: one watch per Secret that some pod refers to.
+//! The Secret manager. By default it has one watch per Secret that some pod refers to; see [`Strategy`].
 //!
 //! What happens when is decided by [`table`]; this file performs it over the API.
 //! A value is served for as long as a pod refers to it, also while the watch is broken.
 
+mod fetch;
 pub mod table;
 
 use std::collections::{BTreeSet, HashMap};
@@ -22,6 +23,8 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::data_object::DataObject;
+pub(crate) use fetch::Objects;
+pub use fetch::Strategy;
 use table::{Action, Event, Key, Kind, Object};
 
 /// How long the answer to a question for a version is waited for.
@@ -78,6 +81,7 @@ impl fmt::Display for Waiting {
 pub struct ObjectManager(Arc<Inner>);
 
 struct Inner {
+    strategy: Strategy,
     client: kube::Client,
     clock: Arc<dyn Clock>,
     /// Who is told that an object changed.
@@ -88,6 +92,8 @@ struct Inner {
 
 #[derive(Default)]
 struct State {
+    /// The node's override of the cache's TTL.
+    ttl: Option<Duration>,
     objects: HashMap<Key, Entry>,
     /// What each pod (by UID) refers to, as it was registered last.
     pods: HashMap<String, BTreeSet<Key>>,
@@ -96,6 +102,8 @@ struct State {
 struct Entry {
     object: Object,
     value: Option<Arc<DataObject>>,
+    /// A Secret's `type`.
+    secret_type: String,
     /// Since when the first answer is waited for.
     asked: Timestamp,
     /// Why the last attempt to get it failed.
@@ -104,13 +112,25 @@ struct Entry {
     stop: Option<CancellationToken>,
     /// Whether the server is being asked for its version.
     checking: bool,
+    /// When it was last read with a GET, in monotonic time.
+    fetched: Option<Duration>,
+    /// Held during a GET, so that responses are applied in order.
+    fetching: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl ObjectManager {
     /// A manager, and the stream of objects that changed.
     pub fn new(client: kube::Client, clock: Arc<dyn Clock>) -> (Self, mpsc::UnboundedReceiver<Key>) {
+        Self::with_strategy(client, clock, Strategy::Watch)
+    }
+
+    pub(crate) fn with_strategy(
+        client: kube::Client,
+        clock: Arc<dyn Clock>,
+        strategy: Strategy,
+    ) -> (Self, mpsc::UnboundedReceiver<Key>) {
         let (changed, receiver) = mpsc::unbounded_channel();
-        (Self(Arc::new(Inner { client, clock, changed, state: Mutex::default() })), receiver)
+        (Self(Arc::new(Inner { strategy, client, clock, changed, state: Mutex::default() })), receiver)
     }
 
     /// Notes what a pod refers to. New references are added before dropped ones are taken away, so that
@@ -161,15 +181,18 @@ impl ObjectManager {
     }
 
     /// Asks the server for the versions of all that a pod refers to; whatever its watch has not told is
-    /// watched anew (field case N1). Only metadata is asked for, nothing is waited for, and what is
-    /// immutable or still waits for its first answer is left alone.
+    /// watched anew (field case N1). Only metadata is asked for, nothing is waited for, and what
+    /// still waits for its first answer is left alone.
     pub fn check(&self, pod_uid: &str) {
+        if self.0.strategy != Strategy::Watch {
+            return;
+        }
         let mut state = self.0.state.lock();
-        let State { objects, pods } = &mut *state;
+        let State { objects, pods, .. } = &mut *state;
         for key in pods.get(pod_uid).into_iter().flatten() {
             let Some(entry) = objects.get_mut(key) else { continue };
-            let Some(stop) = entry.stop.clone() else { continue };
-            if entry.object.synced && !entry.object.frozen && !entry.checking {
+            let stop = entry.stop.clone().unwrap_or_default();
+            if entry.object.synced && !entry.checking {
                 entry.checking = true;
                 tokio::spawn(self.clone().compare(key.clone(), stop));
             }
@@ -224,15 +247,19 @@ impl ObjectManager {
         let entry = state.objects.entry(key.clone()).or_insert_with(|| Entry {
             object: Object::default(),
             value: None,
+            secret_type: String::new(),
             asked: self.0.clock.now(),
             failure: None,
             stop: None,
             checking: false,
+            fetched: None,
+            fetching: Arc::default(),
         });
         let (object, actions) = table::step(entry.object, event);
         entry.object = object;
         for action in actions {
             match action {
+                Action::StartWatch if self.0.strategy != Strategy::Watch => {}
                 Action::StartWatch => {
                     let stop = CancellationToken::new();
                     entry.stop = Some(stop.clone());
@@ -256,13 +283,18 @@ impl ObjectManager {
     }
 
     /// One answer of the watch.
-    fn observe(&self, key: &Key, stop: &CancellationToken, found: Option<DataObject>) {
+    fn observe(&self, key: &Key, stop: &CancellationToken, found: Option<Typed>) {
         let mut state = self.0.state.lock();
-        if stop.is_cancelled() {
-            return;
+        if !stop.is_cancelled() {
+            self.store(&mut state, key, found);
         }
+    }
+
+    fn store(&self, state: &mut State, key: &Key, found: Option<Typed>) {
         let Some(entry) = state.objects.get_mut(key) else { return };
-        let value = found.map(Arc::new);
+        let (value, secret_type) = found.unzip();
+        entry.secret_type = secret_type.unwrap_or_default();
+        let value = value.map(Arc::new);
         let same = match (&entry.value, &value) {
             (Some(old), Some(new)) => old.uid == new.uid && old.resource_version == new.resource_version,
             (None, None) => entry.object.synced,
@@ -271,26 +303,25 @@ impl ObjectManager {
         let immutable = value.as_ref().is_some_and(|value| value.immutable);
         entry.value = value;
         entry.failure = None;
-        self.apply(&mut state, key, Event::Observed { changed: !same, immutable });
+        self.apply(state, key, Event::Observed { changed: !same, immutable });
     }
 
     async fn watch(self, key: Key, stop: CancellationToken) {
         let clock = self.0.clock.clone();
         match key.kind {
             Kind::Secret => {
-                self.follow::<Secret>(key, stop, |secret| DataObject::from_secret(secret, clock.monotonic()))
-                    .await;
+                self.follow::<Secret>(key, stop, |secret| typed(secret, clock.monotonic())).await;
             }
             Kind::ConfigMap => {
                 self.follow::<ConfigMap>(key, stop, |map| {
-                    DataObject::from_config_map(map, clock.monotonic())
+                    (DataObject::from_config_map(map, clock.monotonic()), String::new())
                 })
                 .await;
             }
         }
     }
 
-    async fn follow<K>(&self, key: Key, stop: CancellationToken, data: impl Fn(K) -> DataObject)
+    async fn follow<K>(&self, key: Key, stop: CancellationToken, data: impl Fn(K) -> Typed)
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
             + Clone
@@ -328,13 +359,21 @@ impl ObjectManager {
         let kind = kind.name();
         let mut state = self.0.state.lock();
         let Some(entry) = state.objects.get_mut(key) else { return };
-        if entry.object.synced {
+        if entry.object.synced && entry.failure.as_ref() != Some(&failure) {
             tracing::warn!(kind, namespace, name, failure, "a watch failed");
         } else {
-            tracing::debug!(kind, namespace, name, failure, "waiting for the first response");
+            tracing::debug!(kind, namespace, name, failure, "a watch is not established yet");
         }
         entry.failure = Some(failure);
     }
+}
+
+/// An object and, for a Secret, its `type`.
+type Typed = (DataObject, String);
+
+fn typed(mut secret: Secret, seen: Duration) -> Typed {
+    let secret_type = secret.type_.take().unwrap_or_default();
+    (DataObject::from_secret(secret, seen), secret_type)
 }
 
 /// The server's own words, or the kind of failure only: texts of decoding errors may quote the object.

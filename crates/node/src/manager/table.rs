@@ -12,10 +12,11 @@
 //! | n > 0 | observed, immutable | synced, frozen | stop the watch (and notify when changed) |
 //! | 0 | observed | gone | forget |
 //! | n > 0, synced, not frozen | differs | – | stop the watch, start the watch |
+//! | n > 0, frozen | differs | not frozen | start the watch |
 //! | n > 0, otherwise | differs | – | – |
 //! | 0 | differs | gone | forget |
 //!
-//! A frozen one stays as it is until the last reference goes, as in the kubelet.
+//! A frozen object has no watch, but it can still be deleted and created again.
 
 /// What is watched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -74,7 +75,7 @@ pub struct Object {
     pub references: usize,
     /// Whether the server has answered once.
     pub synced: bool,
-    /// Whether an immutable value was seen: the watch is over for good.
+    /// Whether an immutable value was seen: its watch is stopped.
     pub frozen: bool,
 }
 
@@ -121,9 +122,10 @@ pub fn step(object: Object, event: Event) -> (Object, Vec<Action>) {
         }
         (1, Event::ReferenceDropped) => (Object::default(), vec![Action::StopWatch, Action::Forget]),
         (references, Event::ReferenceDropped) => (Object { references: references - 1, ..object }, vec![]),
-        (_, Event::Differs) if object.synced && !object.frozen => {
-            (object, vec![Action::StopWatch, Action::StartWatch])
+        (_, Event::Differs) if object.frozen => {
+            (Object { frozen: false, ..object }, vec![Action::StartWatch])
         }
+        (_, Event::Differs) if object.synced => (object, vec![Action::StopWatch, Action::StartWatch]),
         (_, Event::Differs) => (object, vec![]),
         (_, Event::Observed { changed, immutable }) => {
             let mut actions = Vec::new();
@@ -188,8 +190,8 @@ mod tests {
                     }
                     if event == Event::Differs && references > 0 {
                         // Values are kept, and the first answer is still waited for by its own watch.
-                        assert_eq!(after, object);
-                        assert_eq!(actions.is_empty(), !object.synced || object.frozen, "{object:?}");
+                        assert_eq!(after, Object { frozen: false, ..object });
+                        assert_eq!(actions.is_empty(), !object.synced, "{object:?}");
                     }
                     assert_eq!(actions.contains(&Action::Forget), references == 0, "{object:?} {event:?}");
                     states.insert(format!("{after:?}{watching}"));

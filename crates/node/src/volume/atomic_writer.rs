@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use coffer_types::time::Timestamp;
 
 use super::payload::Payload;
-use crate::files::Files;
+use crate::files::{Files, tolerate_missing};
 
 /// The link that all readers go through.
 pub const DATA: &str = "..data";
@@ -259,13 +259,6 @@ impl AtomicWriter<'_> {
 fn at(step: &'static str, path: &Path) -> impl FnOnce(io::Error) -> WriteError {
     let path = path.to_owned();
     move |source| WriteError::Io { step, path, source }
-}
-
-fn tolerate_missing(result: io::Result<()>) -> io::Result<()> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
 }
 
 /// Whether a name is one that [`AtomicWriter::write`] gives a directory.

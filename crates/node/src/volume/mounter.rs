@@ -24,6 +24,14 @@ pub trait Mounter: Send + Sync {
     fn in_memory(&self, path: &Path) -> io::Result<bool>;
     /// Whether something is mounted exactly at `path`.
     fn is_mount_point(&self, path: &Path) -> io::Result<bool>;
+    /// Mounts the file or directory `source` at `target`.
+    fn bind(&self, _source: &Path, _target: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+    /// Lets programs on the tmpfs at `path` run.
+    fn allow_execution(&self, _path: &Path) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// The kernel.
@@ -31,6 +39,15 @@ pub trait Mounter: Send + Sync {
 pub struct RealMounter;
 
 impl Mounter for RealMounter {
+    fn bind(&self, source: &Path, target: &Path) -> io::Result<()> {
+        Ok(rustix::mount::mount_bind(source, target)?)
+    }
+
+    fn allow_execution(&self, path: &Path) -> io::Result<()> {
+        use rustix::mount::{MountFlags, mount_remount};
+        Ok(mount_remount(path, MountFlags::BIND | MountFlags::NOSUID | MountFlags::NODEV, "")?)
+    }
+
     fn mount_tmpfs(&self, path: &Path, size: u64) -> io::Result<()> {
         use rustix::mount::{MountFlags, mount};
         let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;

@@ -1,6 +1,6 @@
 //! Projected volumes: one directory made of Secrets, ConfigMaps, fields of the pod and tokens.
 //!
-//! Absent: trust bundles, pod certificates and resource fields. A volume that asks for one fails whole, as
+//! Absent: trust bundles and pod certificates. A volume that asks for one fails whole, as
 //! every source that cannot be had does.
 
 use std::collections::BTreeSet;
@@ -140,10 +140,13 @@ fn downward_payload(
 ) -> Result<Payload, String> {
     let mut payload = Payload::new();
     for item in downward.items.iter().flatten() {
-        let Some(field) = &item.field_ref else {
-            return Err("resourceFieldRef needs a container runtime, which this node lacks".to_owned());
+        let text = match (&item.field_ref, &item.resource_field_ref) {
+            (Some(field), _) => {
+                env::volume_field(pod, &field.field_path).map_err(|error| error.to_string())?
+            }
+            (None, Some(selector)) => env::resources::field(pod, "", selector)?,
+            (None, None) => return Err(format!("item {:?} has no source", item.path)),
         };
-        let text = env::volume_field(pod, &field.field_path).map_err(|error| error.to_string())?;
         payload.insert(item.path.clone(), file(&SecretBytes::from(text), item.mode.unwrap_or(default_mode)));
     }
     Ok(payload)

@@ -54,6 +54,13 @@ pub struct NoMemory {
 /// Size limit of the node's tmpfs in bytes: Secrets are at most 1 MiB each.
 pub const TMPFS_SIZE: u64 = 512 * 1024 * 1024;
 
+/// The limit on the current files of one pod's volumes, in bytes.
+pub(crate) const POD_FILES_LIMIT: u64 = 32 * 1024 * 1024;
+/// How many old versions of a volume stay for slow readers while a new one is written.
+pub(crate) const RETIRED_VERSIONS: usize = 2;
+/// The size of a pod's own tmpfs: the old versions, the current one, the next one, and subPath copies.
+pub(crate) const POD_TMPFS_SIZE: u64 = POD_FILES_LIMIT * (RETIRED_VERSIONS as u64 + 3);
+
 /// Chooses where volumes go: a tmpfs already at or mounted on `root`, else a directory below
 /// the first of `candidates` (the user's runtime directory, /dev/shm) that is on a tmpfs.
 /// It never falls back to a disk.
@@ -119,7 +126,7 @@ fn directory_name(instance: &str) -> String {
 }
 
 /// Makes a directory that only we can enter; one that is there must be ours and closed to others.
-fn private_directory(path: &Path) -> io::Result<()> {
+pub(crate) fn private_directory(path: &Path) -> io::Result<()> {
     use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
     std::fs::DirBuilder::new().recursive(true).mode(0o750).create(path)?;
     let metadata = std::fs::symlink_metadata(path)?;

@@ -214,6 +214,10 @@ impl Api {
                 if !namespace.is_empty() {
                     object["metadata"]["namespace"] = json!(namespace);
                 }
+                if resource == "events" {
+                    // Their names come from the clock, which stands still.
+                    object["metadata"]["name"] = json!(format!("{:08}", state.version));
+                }
                 let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
                 if state.objects.contains_key(&key(resource, &namespace, &name)) {
                     return refusal(409, "already exists");

@@ -114,9 +114,9 @@ fn n1_a_pass_mends_files_and_is_silent_when_nothing_is_wrong() {
     });
 }
 
-/// What cannot change is not asked for, and an answer that never comes holds nothing up.
+/// An immutable Secret is checked too, since it can be created again, and an answer that never comes holds nothing up.
 #[test]
-fn n1_a_pass_asks_for_nothing_immutable_and_waits_for_nobody() {
+fn a_pass_checks_immutable_secrets_and_waits_for_nobody() {
     in_order(async {
         let world = World::new();
         let metadata = json!({"namespace": "ns", "name": "db", "uid": "u"});
@@ -139,7 +139,7 @@ fn n1_a_pass_asks_for_nothing_immutable_and_waits_for_nobody() {
         // It is given up, and asked again by a later pass.
         world.pass(2 * LATEST).await;
         world.until("the next question", || world.api.requests(question).len() >= 2).await;
-        assert_eq!(world.api.requests(QUESTION), Vec::<String>::new());
+        assert!(!world.api.requests(QUESTION).is_empty());
         node.end().await;
     });
 }

@@ -99,15 +99,9 @@ fn n5_n21_surprising_modes_and_writable_mounts_are_told_as_events() {
             ]
         );
         for event in world.api.all("events") {
-            let about = &event["regarding"];
+            let about = &event["involvedObject"];
             assert_eq!(
-                (
-                    &event["type"],
-                    &event["reportingController"],
-                    &about["kind"],
-                    &about["name"],
-                    &about["uid"]
-                ),
+                (&event["type"], &event["reportingComponent"], &about["kind"], &about["name"], &about["uid"]),
                 (&json!("Warning"), &json!("coffer-node"), &json!("Pod"), &json!("web"), &json!("web-uid")),
                 "{event}"
             );

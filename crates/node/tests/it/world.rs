@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use coffer_node::files::RealFiles;
 use coffer_node::report::{ANNOTATION, CONDITION, Consumer, Report};
+use coffer_node::settings::{KubeletConfiguration, Settings};
 use coffer_node::volume::holders::Holder;
 use coffer_node::volume::mounter::Mounter;
 use coffer_node::volume::tmpfs::Place;
-use coffer_node::{NodeConfig, NodeError, run};
+use coffer_node::{NodeConfig, NodeError, run_with};
 use coffer_runtime::metrics::Registry;
 use coffer_sim::clock::SimClock;
 use coffer_sim::random::SeededRandom;
@@ -104,6 +105,14 @@ impl World {
     }
 
     pub(crate) fn start(&self) -> Node {
+        self.start_with("")
+    }
+
+    /// With these lines of KubeletConfiguration.
+    pub(crate) fn start_with(&self, lines: &str) -> Node {
+        let file = format!("apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n{lines}");
+        let mut settings = Settings::default();
+        settings.file = KubeletConfiguration::parse(file.as_bytes(), &self.root()).expect("valid");
         let stop = CancellationToken::new();
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let config = NodeConfig {
@@ -119,7 +128,7 @@ impl World {
             metrics: self.metrics.clone(),
             started: Some(sender),
         };
-        let task = tokio::spawn(run(config, stop.clone()));
+        let task = tokio::spawn(run_with(config, settings, stop.clone()));
         Node { stop, task, started: Some(receiver) }
     }
 
@@ -173,11 +182,11 @@ impl World {
         self.condition(pod)["message"].as_str().unwrap_or_default().to_owned()
     }
 
-    /// `reason: note` of every event.
+    /// `reason: message` of every event.
     pub(crate) fn events(&self) -> Vec<String> {
         let text = |event: &Value, field: &str| event[field].as_str().unwrap_or_default().to_owned();
         let events = self.api.all("events");
-        events.iter().map(|event| format!("{}: {}", text(event, "reason"), text(event, "note"))).collect()
+        events.iter().map(|event| format!("{}: {}", text(event, "reason"), text(event, "message"))).collect()
     }
 
     /// Waits until something is so; the clock stands still.

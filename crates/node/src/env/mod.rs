@@ -3,11 +3,16 @@
 //! Order and texts are the kubelet's. Values that come from Secrets stay [`SecretBytes`]
 //! to the end and are in no error.
 
+pub(crate) mod file;
+pub(crate) mod limits;
+pub(crate) mod resources;
+pub(crate) mod services;
+
 use std::collections::BTreeMap;
 
 use coffer_types::SecretBytes;
 use coffer_types::go::quote::go_quote;
-use k8s_openapi::api::core::v1::{Container, EnvVarSource, Pod};
+use k8s_openapi::api::core::v1::{Container, EnvVarSource, FileKeySelector, Pod};
 
 /// Variables in a stable order: as declared, a later one of the same name in the earlier one's place.
 #[derive(Default, Clone, PartialEq, Eq)]
@@ -48,6 +53,14 @@ pub trait Sources {
     fn secret(&self, name: &str) -> Result<Option<BTreeMap<String, SecretBytes>>, String>;
     /// The `data` of a ConfigMap in the pod's namespace.
     fn config_map(&self, name: &str) -> Result<Option<BTreeMap<String, SecretBytes>>, String>;
+    /// The variables that describe Services. Declared variables take precedence.
+    fn services(&self) -> BTreeMap<String, SecretBytes> {
+        BTreeMap::new()
+    }
+    /// The value of a key in an env file; `None` if it is absent or empty.
+    fn file_key(&self, _selector: &FileKeySelector) -> Result<Option<SecretBytes>, String> {
+        Err("fileKeyRef needs a container runtime, which this node lacks".to_owned())
+    }
 }
 
 /// Why a container cannot start; the text becomes its waiting message.
@@ -57,7 +70,7 @@ pub struct EnvError(pub String);
 
 /// Resolves the environment of `container`.
 pub fn resolve(pod: &Pod, container: &Container, sources: &dyn Sources) -> Result<Environment, EnvError> {
-    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    let services = sources.services();
     let mut environment = Environment::default();
     for source in container.env_from.iter().flatten() {
         let prefix = source.prefix.as_deref().unwrap_or_default();
@@ -88,14 +101,19 @@ pub fn resolve(pod: &Pod, container: &Container, sources: &dyn Sources) -> Resul
     for variable in container.env.iter().flatten() {
         let literal = variable.value.as_deref().unwrap_or_default();
         if !literal.is_empty() {
-            let value = expand(literal, |name| environment.get(name));
+            let value = expand(literal, |name| environment.get(name).or_else(|| services.get(name)));
             environment.set(&variable.name, value);
         } else if let Some(from) = &variable.value_from {
-            if let Some(value) = from_source(pod, namespace, from, sources)? {
+            if let Some(value) = from_source(pod, container, from, sources)? {
                 environment.set(&variable.name, value);
             }
         } else {
             environment.set(&variable.name, SecretBytes::default());
+        }
+    }
+    for (name, value) in services {
+        if environment.get(&name).is_none() {
+            environment.0.push((name, value));
         }
     }
     Ok(environment)
@@ -104,10 +122,11 @@ pub fn resolve(pod: &Pod, container: &Container, sources: &dyn Sources) -> Resul
 /// `None` means that the variable is left out: what it refers to is optional and absent.
 fn from_source(
     pod: &Pod,
-    namespace: &str,
+    container: &Container,
     from: &EnvVarSource,
     sources: &dyn Sources,
 ) -> Result<Option<SecretBytes>, EnvError> {
+    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     if let Some(field) = &from.field_ref {
         return Ok(Some(SecretBytes::from(pod_field(pod, &field.field_path)?)));
     }
@@ -137,9 +156,20 @@ fn from_source(
             None => Err(EnvError(format!("secret {:?} not found", reference.name))),
         };
     }
-    Err(EnvError(
-        "resourceFieldRef and fileKeyRef need a container runtime, which this node lacks".to_owned(),
-    ))
+    if let Some(selector) = &from.resource_field_ref {
+        return resources::field(pod, &container.name, selector)
+            .map(|value| Some(value.into()))
+            .map_err(EnvError);
+    }
+    let selector =
+        from.file_key_ref.as_ref().ok_or_else(|| EnvError("valueFrom has no known source".to_owned()))?;
+    match sources.file_key(selector).map_err(EnvError)? {
+        None if selector.optional != Some(true) => Err(EnvError(format!(
+            "environment variable key {:?} not found in file {:?}",
+            selector.key, selector.path
+        ))),
+        value => Ok(value),
+    }
 }
 
 /// The downward API's fields.

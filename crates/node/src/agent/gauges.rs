@@ -1,0 +1,47 @@
+//! The gauges of stale consumers and token ages.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coffer_runtime::metrics::Counted;
+use kube::ResourceExt;
+use serde_json::json;
+
+use super::Agent;
+
+const PERIOD: Duration = Duration::from_secs(1);
+
+impl Agent {
+    /// Keeps the gauges current until the future is dropped.
+    pub(super) async fn count(&self) {
+        loop {
+            self.config.clock.sleep(PERIOD).await;
+            self.count_once();
+        }
+    }
+
+    fn count_once(&self) {
+        let now = self.config.clock.now().as_second();
+        let [mut stale, mut ages, mut remaining]: [Counted; 3] = Default::default();
+        let mut counts: BTreeMap<[String; 3], f64> = BTreeMap::new();
+        // A pod that is gone from the API can share its name with a new one.
+        for handle in self.pods.lock().values().filter(|handle| !handle.removed.is_cancelled()) {
+            let shared = handle.shared.lock();
+            let (namespace, name) = (shared.pod.namespace().unwrap_or_default(), shared.pod.name_any());
+            for consumer in &shared.stale {
+                let kind = json!(consumer.kind).as_str().unwrap_or_default().to_owned();
+                *counts.entry([namespace.clone(), consumer.secret.clone(), kind]).or_default() += 1.0;
+            }
+            if let Some((issued, expires)) = shared.tokens {
+                ages.number(&[&namespace, &name], (now - issued.as_second()) as f64);
+                remaining.number(&[&namespace, &name], (expires.as_second() - now) as f64);
+            }
+        }
+        for (labels, count) in &counts {
+            stale.number(&labels.each_ref().map(String::as_str), *count);
+        }
+        self.metrics.stale_consumers.replace(stale);
+        self.metrics.token_age.replace(ages);
+        self.metrics.token_remaining.replace(remaining);
+    }
+}

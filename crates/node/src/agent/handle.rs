@@ -1,0 +1,106 @@
+//! The state of one pod that its delivery loop, its supervisor and the node's server share.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use coffer_types::time::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
+use parking_lot::Mutex;
+use serde_json::{Value as Json, json};
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use super::materialised::Materialised;
+use super::uses::FixedUses;
+use crate::manager::table::Key;
+use crate::report::{ANNOTATION, CONDITION, Consumer};
+
+#[derive(Default)]
+pub(crate) struct PodHandle {
+    pub(crate) uid: String,
+    pub(crate) shared: Mutex<Shared>,
+    /// Wakes the loop that writes volumes and the status.
+    pub(crate) deliver: Notify,
+    /// Wakes the loop that runs containers.
+    pub(crate) supervise: Notify,
+    /// The pod's deletion was requested.
+    pub(crate) deleted: CancellationToken,
+    /// The pod is gone from the API.
+    pub(crate) removed: CancellationToken,
+}
+
+#[derive(Default)]
+pub(crate) struct Shared {
+    pub(crate) pod: Arc<Pod>,
+    /// The result of the last attempt to write the volumes.
+    pub(crate) volumes: Option<Arc<BTreeMap<String, Materialised>>>,
+    pub(crate) fixed: FixedUses,
+    /// Objects whose cached values may be older than the pod.
+    pub(crate) unconfirmed: BTreeSet<Key>,
+    /// The status according to the runtime, once it is known.
+    pub(crate) status: Option<Json>,
+    /// Whether a controller has overwritten the node's conditions.
+    pub(super) overwritten: bool,
+    pub(super) stale: Vec<Consumer>,
+    /// The earliest issue time and the earliest expiry of its tokens.
+    pub(super) tokens: Option<(Timestamp, Timestamp)>,
+}
+
+impl PodHandle {
+    pub(super) fn new(uid: String, pod: &Pod) -> Self {
+        let shared = Shared { fixed: FixedUses::of(pod), pod: Arc::new(pod.clone()), ..Shared::default() };
+        Self { uid, shared: Mutex::new(shared), ..Self::default() }
+    }
+
+    pub(crate) fn pod(&self) -> Arc<Pod> {
+        self.shared.lock().pod.clone()
+    }
+
+    /// Takes a new version of the pod. The echo of the node's own status write starts no new round.
+    pub(super) fn update(&self, pod: Pod, removed: bool) {
+        let inputs = |pod: &Pod| {
+            let mut annotations = pod.annotations().clone();
+            annotations.remove(ANNOTATION);
+            (pod.spec.clone(), pod.labels().clone(), annotations)
+        };
+        let mut shared = self.shared.lock();
+        let ready = shared
+            .status
+            .as_ref()
+            .is_some_and(|status| find(&status["conditions"], "type", "Ready")["status"] == "True");
+        shared.overwritten |=
+            condition(&pod, CONDITION) == "Unknown" || (ready && condition(&pod, "Ready") != "True");
+        if shared.overwritten || inputs(&shared.pod) != inputs(&pod) {
+            self.deliver.notify_one();
+        }
+        if removed {
+            self.removed.cancel();
+        }
+        if removed || pod.metadata.deletion_timestamp.is_some() {
+            self.deleted.cancel();
+        }
+        shared.pod = Arc::new(pod);
+        self.supervise.notify_one();
+    }
+
+    /// The newest known status of a container; `null` if it has none.
+    pub(crate) fn container_status(&self, name: &str) -> Json {
+        let shared = self.shared.lock();
+        let status = shared.status.clone().unwrap_or_else(|| json!(shared.pod.status));
+        let found =
+            ["containerStatuses", "initContainerStatuses"].map(|list| find(&status[list], "name", name));
+        found.into_iter().find(|found| !found.is_null()).cloned().unwrap_or_default()
+    }
+}
+
+/// The status of one of the pod's conditions, or "".
+pub(crate) fn condition<'a>(pod: &'a Pod, kind: &str) -> &'a str {
+    let mut all = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    all.find(|held| held.type_ == kind).map_or("", |held| &held.status)
+}
+
+/// The item of a list whose `field` is `value`, or `null`.
+pub(super) fn find<'a>(list: &'a Json, field: &str, value: &str) -> &'a Json {
+    list.as_array().and_then(|items| items.iter().find(|item| item[field] == value)).unwrap_or(&Json::Null)
+}

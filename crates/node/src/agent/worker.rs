@@ -1,0 +1,162 @@
+//! The life of one pod: run, release the Secrets, report the result, and complete the deletion.
+//!
+//! Every step can be repeated, because the node may be killed between any two.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{DeleteParams, Preconditions};
+use kube::{Api, ResourceExt};
+use tokio_util::sync::CancellationToken;
+
+use super::handle::{PodHandle, Shared};
+use super::state::PodState;
+use super::uses::FixedUses;
+use super::{Agent, RETRY, status};
+use crate::containers::{self, storage};
+use crate::files::{blocking, wipe_and_remove};
+use crate::pod_warnings::pod_warnings;
+use crate::report::Report;
+use crate::volume::tmpfs::PODS;
+
+impl Agent {
+    pub(super) async fn work(self: Arc<Self>, handle: Arc<PodHandle>) {
+        let ended = self.stop.child_token();
+        let run = async {
+            match &self.settings.runtime {
+                Some(runtime) => containers::supervise(&self, runtime, &handle).boxed().await,
+                None => handle.deleted.cancelled().await,
+            }
+            ended.cancel();
+        };
+        // Delivery is not dropped halfway, so no file is written after the directory is removed.
+        tokio::join!(self.stop.run_until_cancelled(run), self.deliver(&handle, &ended));
+        self.manager.unregister(&handle.uid);
+        self.stop.run_until_cancelled(self.finish(&handle).boxed()).await;
+        self.pods.lock().remove(&handle.uid);
+    }
+
+    /// Keeps the pod's volumes and status current until `ended`.
+    async fn deliver(&self, handle: &PodHandle, ended: &CancellationToken) {
+        if handle.deleted.is_cancelled()
+            || (self.settings.runtime.is_some() && containers::has_ended(&handle.pod()))
+        {
+            return;
+        }
+        let mut state = self.load(handle);
+        let clock = &self.config.clock;
+        let mut pass_at = self.next_pass();
+        while !ended.is_cancelled() {
+            if pass_at <= clock.monotonic() {
+                pass_at = self.next_pass();
+                if !state.waits() {
+                    self.manager.check(&handle.uid);
+                }
+            }
+            self.sync(handle, &mut state, ended).boxed().await;
+            // A pod that waits for a first response has its own schedule.
+            let due = state.retry_at.map_or(pass_at, |at| if state.waits() { at } else { at.min(pass_at) });
+            tokio::select! {
+                () = ended.cancelled() => {}
+                () = handle.deliver.notified() => {}
+                () = clock.sleep(due.saturating_sub(clock.monotonic())) => {}
+            }
+        }
+    }
+
+    /// Reads what an earlier run left on the tmpfs, and emits the warnings about the pod's spec.
+    fn load(&self, handle: &PodHandle) -> PodState {
+        let (mut state, pod) = (PodState::default(), handle.pod());
+        self.load_checkpoint(&handle.uid, &pod, &mut state);
+        let saved = self.config.files.read(&self.pod_directory(&handle.uid).join(FixedUses::FILE));
+        if let Ok(fixed) = serde_json::from_slice(&saved.unwrap_or_default()) {
+            handle.shared.lock().fixed = fixed;
+        }
+        for warning in pod_warnings(&pod) {
+            self.metrics.pod_warnings.increment(&[warning.reason]);
+            self.warn(&pod, warning.reason, warning.message);
+        }
+        state
+    }
+
+    /// Cleans up after the containers have stopped. No step needs a Secret.
+    async fn finish(&self, handle: &PodHandle) {
+        let status = {
+            let mut shared = handle.shared.lock();
+            let (pod, status) = (shared.pod.clone(), shared.status.clone());
+            *shared = Shared { pod, status: status.clone(), ..Shared::default() };
+            status
+        };
+        let uid = handle.uid.as_str();
+        if let Some(runtime) = &self.settings.runtime {
+            self.persist(uid, "remove the volumes", &|| storage::release(self, uid).boxed()).await;
+            // The status comes first: without it, a restarted node would run the removed containers again.
+            if let Some(status) = status {
+                let (pod, patch) = (handle.pod(), status::patch(uid, &Report::default(), status));
+                let write = || self.write_status(&pod, patch.clone()).boxed();
+                handle.removed.run_until_cancelled(self.persist(uid, "report the result", &write)).await;
+            }
+            self.persist(uid, "remove the containers", &|| runtime.remove(self, uid).boxed()).await;
+        }
+        handle.deleted.cancelled().await;
+        self.persist(uid, "remove the directories", &|| self.remove_directories(uid).boxed()).await;
+        handle
+            .removed
+            .run_until_cancelled(self.persist(uid, "delete the pod", &|| self.delete(handle).boxed()))
+            .await;
+        handle.removed.cancelled().await;
+    }
+
+    /// Repeats a step until it succeeds.
+    async fn persist<'a>(
+        &self,
+        uid: &str,
+        step: &str,
+        attempt: &(dyn Fn() -> BoxFuture<'a, Result<(), String>> + Sync + 'a),
+    ) {
+        let mut pause = Duration::from_secs(1);
+        while let Err(error) = attempt().await {
+            tracing::warn!(pod_uid = uid, error, "cannot {step}");
+            self.config.clock.sleep(pause).await;
+            pause = RETRY.min(2 * pause);
+        }
+    }
+
+    async fn delete(&self, handle: &PodHandle) -> Result<(), String> {
+        let pod = handle.pod();
+        let api: Api<Pod> = Api::namespaced(self.config.client.clone(), &pod.namespace().unwrap_or_default());
+        let parameters = DeleteParams {
+            grace_period_seconds: Some(0),
+            preconditions: Some(Preconditions { uid: Some(handle.uid.clone()), resource_version: None }),
+            ..DeleteParams::default()
+        };
+        match api.delete(&pod.name_any(), &parameters).await.map_err(coffer_runtime::api::ApiError::from) {
+            Err(error) if !matches!(error.code, 404 | 409) => Err(error.message),
+            _ => Ok(()),
+        }
+    }
+
+    async fn remove_directories(&self, uid: &str) -> Result<(), String> {
+        let (directory, uid) = (self.pod_directory(uid), uid.to_owned());
+        let logs = self.settings.runtime.as_ref().map(|_| storage::logs_root(self));
+        let remove = move || {
+            logs.map_or(Ok(()), |logs| storage::remove_logs(&logs, &uid))?;
+            // Last: after a restart, this directory is how the node finds a pod that the API no longer has.
+            wipe_and_remove(&directory)
+        };
+        blocking(remove).await.map_err(|error| error.to_string())
+    }
+
+    pub(super) fn directories_of_pods(&self) -> Vec<String> {
+        let names = self.config.files.list(&self.place.directory().join(PODS)).unwrap_or_default();
+        names.into_iter().filter(|(_, is_dir)| *is_dir).map(|(name, _)| name).collect()
+    }
+
+    pub(crate) fn pod_directory(&self, uid: &str) -> PathBuf {
+        self.place.directory().join(PODS).join(uid)
+    }
+}

@@ -1,0 +1,253 @@
+//! Probes, lifecycle hooks and graceful stop. Their output is discarded, since it may contain Secrets.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use coffer_http::tls::{Trust, client_config};
+use coffer_types::SecretBytes;
+use k8s_openapi::api::core::v1::{Container, HTTPGetAction, LifecycleHandler, Probe};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+use crate::agent::Agent;
+use crate::agent::handle::PodHandle;
+use crate::cri::messages::{Empty, Enumerated, ExecSyncRequest, ExecSyncResponse, Id, StopContainerRequest};
+use crate::cri::{self, Client};
+use crate::env::expand;
+
+pub(super) const POST_START_LIMIT: Duration = Duration::from_secs(3600);
+/// The least time between SIGTERM and SIGKILL, as in the kubelet.
+const SHORTEST_GRACE: Duration = Duration::from_secs(2);
+/// `SERVING` in gRPC's health protocol.
+const SERVING: i32 = 1;
+
+/// The results of a running container's probes.
+pub(super) struct Health {
+    pub(super) started: AtomicBool,
+    pub(super) ready: AtomicBool,
+}
+
+/// A running container.
+pub(super) struct Target {
+    pub(super) agent: Arc<Agent>,
+    pub(super) handle: Arc<PodHandle>,
+    pub(super) cri: Client,
+    pub(super) container: Container,
+    pub(super) id: String,
+    pub(super) ip: String,
+}
+
+enum Outcome {
+    Passed,
+    Failed(String),
+    /// The runtime could not run the check, which says nothing about the container.
+    Unknown(String),
+}
+
+pub(super) fn seconds(count: impl Into<i64>) -> Duration {
+    Duration::from_secs(count.into().clamp(0, i32::MAX.into()).unsigned_abs())
+}
+
+impl Target {
+    /// Runs the container's probes, and stops it when its startup or liveness probe fails.
+    pub(super) async fn watch(self, health: Arc<Health>, grace: Duration) {
+        let set = |flag: &AtomicBool, value| {
+            if flag.swap(value, Relaxed) != value {
+                self.handle.supervise.notify_one();
+            }
+        };
+        if let Some(probe) = &self.container.startup_probe
+            && !health.started.load(Relaxed)
+        {
+            self.delay(probe.initial_delay_seconds).await;
+            while !self.verdict("Startup", probe).await {
+                self.kill(probe, grace).await;
+            }
+            set(&health.started, true);
+        }
+        let readiness = async {
+            let Some(probe) = &self.container.readiness_probe else { return };
+            self.delay(probe.initial_delay_seconds).await;
+            loop {
+                set(&health.ready, self.verdict("Readiness", probe).await);
+                self.pause(probe).await;
+            }
+        };
+        let liveness = async {
+            let Some(probe) = &self.container.liveness_probe else { return };
+            self.delay(probe.initial_delay_seconds).await;
+            loop {
+                if self.verdict("Liveness", probe).await {
+                    self.pause(probe).await
+                } else {
+                    self.kill(probe, grace).await
+                }
+            }
+        };
+        tokio::join!(readiness, liveness);
+    }
+
+    async fn delay(&self, count: Option<i32>) {
+        self.agent.config.clock.sleep(seconds(count.unwrap_or(0))).await;
+    }
+
+    async fn pause(&self, probe: &Probe) {
+        self.delay(Some(probe.period_seconds.unwrap_or(10).max(1))).await;
+    }
+
+    async fn kill(&self, probe: &Probe, grace: Duration) {
+        if let Err(error) = self.stop(probe.termination_grace_period_seconds.map_or(grace, seconds)).await {
+            tracing::warn!(container = self.container.name, error, "cannot stop an unhealthy container");
+        }
+        self.pause(probe).await;
+    }
+
+    /// Probes until one of the thresholds is reached.
+    async fn verdict(&self, kind: &str, probe: &Probe) -> bool {
+        let (mut passed, mut failed) = (0, 0);
+        loop {
+            match self.check(probe, seconds(probe.timeout_seconds.unwrap_or(1))).await {
+                Outcome::Passed => (passed, failed) = (passed + 1, 0),
+                Outcome::Failed(error) => {
+                    (passed, failed) = (0, failed + 1);
+                    self.agent.warn(&self.handle.pod(), "Unhealthy", format!("{kind} probe failed: {error}"));
+                }
+                Outcome::Unknown(error) => {
+                    self.agent.warn(&self.handle.pod(), "Unhealthy", format!("{kind} probe errored: {error}"))
+                }
+            }
+            if probe.success_threshold.unwrap_or(1) <= passed
+                || probe.failure_threshold.unwrap_or(3) <= failed
+            {
+                return 0 < passed;
+            }
+            self.pause(probe).await;
+        }
+    }
+
+    async fn check(&self, probe: &Probe, limit: Duration) -> Outcome {
+        let check = async {
+            let Some(exec) = &probe.exec else {
+                return self.connect(probe, limit).await.map_or_else(Outcome::Failed, |()| Outcome::Passed);
+            };
+            let cmd = self.expanded(exec.command.as_deref().unwrap_or_default());
+            let request = ExecSyncRequest { id: self.id.clone(), cmd, timeout: limit.as_secs() as i64 + 1 };
+            match self.cri.call("/runtime.v1.RuntimeService/ExecSync", request, limit + cri::TIMEOUT).await {
+                Ok(ExecSyncResponse { exit_code: 0 }) => Outcome::Passed,
+                Ok(ExecSyncResponse { exit_code }) => Outcome::Failed(format!("exit code {exit_code}")),
+                Err(error) => Outcome::Unknown(error),
+            }
+        };
+        tokio::select! {
+            outcome = check => outcome,
+            () = self.agent.config.clock.sleep(limit) => Outcome::Failed(format!("timed out after {}s", limit.as_secs())),
+        }
+    }
+
+    /// Expands the variables that have literal values.
+    fn expanded(&self, words: &[String]) -> Vec<String> {
+        let literal = self
+            .container
+            .env
+            .iter()
+            .flatten()
+            .filter_map(|one| Some((one.name.as_str(), one.value.clone()?.into())));
+        let literal: std::collections::BTreeMap<&str, SecretBytes> = literal.collect();
+        words
+            .iter()
+            .map(|word| String::from_utf8_lossy(expand(word, |name| literal.get(name)).expose()).into())
+            .collect()
+    }
+
+    async fn connect(&self, probe: &Probe, limit: Duration) -> Result<(), String> {
+        if let Some(get) = &probe.http_get {
+            return self.get(get).await;
+        }
+        if let Some(socket) = &probe.tcp_socket {
+            let address = self.address(socket.host.as_deref(), &socket.port)?;
+            return tokio::net::TcpStream::connect(&address)
+                .await
+                .map(drop)
+                .map_err(|error| format!("{address}: {error}"));
+        }
+        let grpc = probe.grpc.as_ref().ok_or("no supported handler")?;
+        let url = format!("http://{}", self.address(None, &IntOrString::Int(grpc.port))?);
+        let service = Id { id: grpc.service.clone().unwrap_or_default() };
+        match Client::new(url, self.agent.config.clock.clone())?
+            .call("/grpc.health.v1.Health/Check", service, limit)
+            .await
+        {
+            Ok(Enumerated { value: SERVING }) => Ok(()),
+            _ => Err("the gRPC service is not serving".to_owned()),
+        }
+    }
+
+    async fn get(&self, get: &HTTPGetAction) -> Result<(), String> {
+        let address = self.address(get.host.as_deref(), &get.port)?;
+        let path = get.path.as_deref().unwrap_or_default().trim_start_matches('/');
+        // As in the kubelet, a probe does not verify the container's certificate.
+        let tls = client_config(Trust::insecure(), None).map_err(|error| error.to_string())?;
+        let client =
+            coffer_http::client_builder(tls, Arc::default()).build().map_err(|error| error.to_string())?;
+        let mut request =
+            client.get(format!("{}://{address}/{path}", get.scheme.as_deref().unwrap_or("HTTP")));
+        for header in get.http_headers.iter().flatten() {
+            request = request.header(&header.name, &header.value);
+        }
+        match request.send().await.map_err(|_| format!("no HTTP response from {address}"))?.status().as_u16()
+        {
+            200..400 => Ok(()),
+            code => Err(format!("HTTP probe failed with statuscode: {code}")),
+        }
+    }
+
+    fn address(&self, host: Option<&str>, port: &IntOrString) -> Result<String, String> {
+        let port = match port {
+            IntOrString::Int(number) => *number,
+            IntOrString::String(name) => {
+                let found =
+                    self.container.ports.iter().flatten().find(|port| port.name.as_ref() == Some(name));
+                found.ok_or_else(|| format!("port {name} not found"))?.container_port
+            }
+        };
+        let host = host.filter(|host| !host.is_empty()).unwrap_or(&self.ip);
+        Ok(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
+    }
+
+    pub(super) async fn hook(&self, hook: &LifecycleHandler, limit: Duration) -> Result<(), String> {
+        if let Some(sleep) = &hook.sleep {
+            self.agent.config.clock.sleep(limit.min(seconds(sleep.seconds))).await;
+            return Ok(());
+        }
+        let mut action =
+            Probe { exec: hook.exec.clone(), http_get: hook.http_get.clone(), ..Probe::default() };
+        // Unlike a probe's command, a hook's is not expanded.
+        for word in action.exec.iter_mut().flat_map(|exec| exec.command.iter_mut().flatten()) {
+            *word = word.replace('$', "$$");
+        }
+        match self.check(&action, limit).await {
+            Outcome::Passed => Ok(()),
+            Outcome::Failed(error) | Outcome::Unknown(error) => Err(error),
+        }
+    }
+
+    /// Runs the preStop hook, sends the stop signal, and kills the container when `grace` is over.
+    pub(super) async fn stop(&self, grace: Duration) -> Result<(), String> {
+        let (clock, pod) = (&self.agent.config.clock, self.handle.pod());
+        let deadline = clock.monotonic() + grace;
+        self.agent.note(&pod, "Killing", format!("Stopping container {}", self.container.name));
+        if let Some(hook) =
+            self.container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.pre_stop.as_ref())
+            && !grace.is_zero()
+            && let Err(error) = self.hook(hook, grace).await
+        {
+            self.agent.warn(&pod, "FailedPreStopHook", format!("PreStopHook failed: {error}"));
+        }
+        let left = deadline.saturating_sub(clock.monotonic()).max(SHORTEST_GRACE);
+        let request = StopContainerRequest { id: self.id.clone(), timeout: left.as_secs_f64().ceil() as i64 };
+        self.cri
+            .call::<Empty>("/runtime.v1.RuntimeService/StopContainer", request, left + cri::TIMEOUT)
+            .await
+            .map(drop)
+    }
+}

@@ -1,0 +1,114 @@
+//! A running pod's directories.
+//!
+//! | path below the root | medium | content |
+//! |---|---|---|
+//! | `pods/UID` | one tmpfs per pod | written volumes, subPath copies, mount points |
+//! | `pods/UID/memory/VOLUME` | one tmpfs each | emptyDirs with `medium: Memory` |
+//! | `scratch/UID/VOLUME` | disk | other emptyDirs |
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
+
+use crate::agent::{Agent, NodeConfig};
+use crate::env::resources;
+use crate::files::{blocking, tolerate_missing, wipe};
+use crate::machine;
+use crate::volume::source::{fs_group, mounted};
+use crate::volume::tmpfs::POD_TMPFS_SIZE;
+
+/// The directory of the files that containers mount by subPath.
+pub(super) const COPIES: &str = "subpath-copies";
+
+pub(super) fn check_mounting(config: &NodeConfig) -> io::Result<()> {
+    let path = config.root.join("mount-check");
+    mount_once(config, &path, POD_TMPFS_SIZE)?;
+    config.mounter.detach(&path)?;
+    fs::remove_dir(path)
+}
+
+fn mount_once(config: &NodeConfig, path: &Path, size: u64) -> io::Result<()> {
+    fs::create_dir_all(path)?;
+    if config.mounter.is_mount_point(path)? && config.mounter.in_memory(path)? {
+        return Ok(());
+    }
+    config.mounter.mount_tmpfs(path, size)
+}
+
+/// Mounts the pod's tmpfs and creates its emptyDirs, unless they exist.
+pub(crate) fn prepare(agent: &Agent, uid: &str, pod: &Pod) -> io::Result<()> {
+    let (config, directory) = (&agent.config, agent.pod_directory(uid));
+    mount_once(config, &directory, POD_TMPFS_SIZE)?;
+    let marker = directory.join("ready");
+    if marker.exists() {
+        return Ok(());
+    }
+    // ConfigMaps often hold scripts.
+    config.mounter.allow_execution(&directory)?;
+    for volume in mounted(pod) {
+        let Some((source, path)) = volume.empty_dir.as_ref().zip(empty_dir(agent, pod, &volume.name)) else {
+            continue;
+        };
+        fs::create_dir_all(&path)?;
+        if path.starts_with(&directory) {
+            let size = source.size_limit.as_ref().and_then(|size| resources::number("memory", size));
+            mount_once(config, &path, size.unwrap_or_else(machine::memory).unsigned_abs())?;
+            config.mounter.allow_execution(&path)?;
+        }
+        std::os::unix::fs::chown(&path, None, fs_group(pod))?;
+        let mode = source.mode.map_or(0o777, i32::unsigned_abs) | fs_group(pod).map_or(0, |_| 0o2770);
+        fs::set_permissions(&path, fs::Permissions::from_mode(mode))?;
+    }
+    fs::write(marker, "")
+}
+
+/// The directory of the pod's volume `name`, if that is an emptyDir.
+pub(super) fn empty_dir(agent: &Agent, pod: &Pod, name: &str) -> Option<PathBuf> {
+    let source = mounted(pod).into_iter().find(|volume| volume.name == name)?.empty_dir.as_ref()?;
+    Some(match source.medium.as_deref() {
+        Some("Memory") => agent.pod_directory(&pod.uid()?).join("memory").join(name),
+        _ => scratch(agent, &pod.uid()?).join(name),
+    })
+}
+
+fn scratch(agent: &Agent, uid: &str) -> PathBuf {
+    agent.config.root.join("scratch").join(uid)
+}
+
+/// Wipes the Secret files of a pod whose containers have stopped, and removes its volumes.
+pub(crate) async fn release(agent: &Agent, uid: &str) -> Result<(), String> {
+    let (directory, scratch, mounter) =
+        (agent.pod_directory(uid), scratch(agent, uid), agent.config.mounter.clone());
+    let release = move || {
+        if directory.exists() && mounter.is_mount_point(&directory)? {
+            ["volumes", COPIES].iter().try_for_each(|name| tolerate_missing(wipe(&directory.join(name))))?;
+            // This also detaches every mount below it.
+            mounter.detach(&directory)?;
+        }
+        tolerate_missing(fs::remove_dir_all(scratch))
+    };
+    blocking(release).await.map_err(|error| error.to_string())
+}
+
+pub(crate) fn logs_root(agent: &Agent) -> PathBuf {
+    agent.settings.file.pod_logs_dir.clone().unwrap_or_else(|| agent.config.root.join("logs"))
+}
+
+pub(super) fn log_directory(agent: &Agent, pod: &Pod) -> PathBuf {
+    let parts = [pod.namespace(), pod.metadata.name.clone(), pod.uid()];
+    logs_root(agent).join(parts.map(Option::unwrap_or_default).join("_"))
+}
+
+pub(crate) fn log_file(agent: &Agent, pod: &Pod, container: &str, attempt: u64) -> PathBuf {
+    log_directory(agent, pod).join(container).join(format!("{attempt}.log"))
+}
+
+pub(crate) fn remove_logs(root: &Path, uid: &str) -> io::Result<()> {
+    let entries = fs::read_dir(root).into_iter().flatten().flatten();
+    let mut own = entries.filter(|entry| entry.file_name().to_string_lossy().ends_with(&format!("_{uid}")));
+    own.try_for_each(|entry| fs::remove_dir_all(entry.path()))
+}

@@ -1,0 +1,13 @@
+//! SHA-256 in hex.
+
+use sha2::{Digest, Sha256};
+
+pub(crate) fn sha256(bytes: &[u8]) -> String {
+    data_encoding::HEXLOWER.encode(&Sha256::digest(bytes))
+}
+
+/// The digest of named values.
+pub(crate) fn of_entries<'a>(entries: impl Iterator<Item = (&'a String, &'a [u8])>) -> String {
+    let lines: Vec<String> = entries.map(|(name, value)| format!("{name:?} {}", sha256(value))).collect();
+    sha256(lines.join("\n").as_bytes())
+}

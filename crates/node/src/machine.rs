@@ -1,0 +1,54 @@
+//! The machine's capacity, address and security modules.
+
+use std::net::{IpAddr, UdpSocket};
+
+pub(crate) fn cpus() -> i64 {
+    std::thread::available_parallelism().map_or(1, |count| count.get() as i64)
+}
+
+/// In bytes.
+pub(crate) fn memory() -> i64 {
+    let system = rustix::system::sysinfo();
+    system.totalram as i64 * i64::from(system.mem_unit)
+}
+
+/// The size of the root file system, in bytes.
+pub(crate) fn storage() -> i64 {
+    rustix::fs::statvfs("/").map_or(0, |system| (system.f_blocks * system.f_frsize) as i64)
+}
+
+/// As Go names it.
+pub(crate) fn architecture() -> &'static str {
+    match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    }
+}
+
+/// The source address of the default route. No packet is sent.
+pub fn default_address() -> Option<IpAddr> {
+    [("0.0.0.0:0", "192.0.2.1:9"), ("[::]:0", "[2001:db8::1]:9")].into_iter().find_map(|(local, remote)| {
+        let socket = UdpSocket::bind(local).ok()?;
+        socket.connect(remote).ok()?;
+        Some(socket.local_addr().ok()?.ip())
+    })
+}
+
+/// The kernel's active security modules.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Modules {
+    pub(crate) apparmor: bool,
+    pub(crate) selinux: bool,
+}
+
+impl Modules {
+    pub(crate) fn detect() -> Self {
+        let says =
+            |path: &str, value: &str| std::fs::read_to_string(path).is_ok_and(|text| text.trim() == value);
+        Self {
+            apparmor: says("/sys/module/apparmor/parameters/enabled", "Y"),
+            selinux: says("/sys/fs/selinux/enforce", "1"),
+        }
+    }
+}

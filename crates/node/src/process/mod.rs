@@ -1,0 +1,122 @@
+//! Delivery to a plain process: the library behind `coffer run`.
+
+mod directory;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_runtime::api::ApiError;
+use coffer_types::SecretBytes;
+use coffer_types::time::{Clock, Sleep};
+use tokio::sync::mpsc::UnboundedReceiver;
+
+use crate::env::limits;
+use crate::manager::table::Key;
+use crate::manager::{ObjectManager, Strategy};
+use crate::volume::payload::{FileProjection, Payload};
+pub use directory::Directory;
+
+/// How often the objects are read again, which repairs lost events and serves a user who may not watch.
+const POLL: Duration = Duration::from_secs(30);
+
+/// The objects that a process gets.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct Request {
+    /// Their keys become variables. A later object overrides an earlier one.
+    pub env_from: Vec<Key>,
+    /// Their keys become files.
+    pub mounts: Vec<Key>,
+    /// Whether to watch for changes.
+    pub watch: bool,
+}
+
+/// One version of everything that a process gets.
+#[derive(PartialEq)]
+pub struct Values {
+    variables: BTreeMap<String, SecretBytes>,
+    /// By object name.
+    volumes: BTreeMap<String, Payload>,
+}
+
+impl Values {
+    /// The variables, if a process can start with them.
+    pub fn variables(&self) -> Result<Vec<(String, SecretBytes)>, String> {
+        // The kernel's rule: a quarter of the stack limit, at most 6 MiB.
+        let stack = rustix::process::getrlimit(rustix::process::Resource::Stack).current.unwrap_or(u64::MAX);
+        let variables = Vec::from_iter(self.variables.clone());
+        limits::check(&variables, &[], (stack / 4).clamp(128 << 10, 6 << 20) as usize).map(|()| variables)
+    }
+}
+
+/// The current values of a [`Request`].
+pub struct Subscription {
+    request: Request,
+    keys: BTreeSet<Key>,
+    manager: ObjectManager,
+    changed: UnboundedReceiver<Key>,
+    clock: Arc<dyn Clock>,
+    poll: Sleep,
+}
+
+impl Subscription {
+    /// Reads every object once, which needs only the permission `get`.
+    pub async fn start(
+        client: kube::Client,
+        clock: Arc<dyn Clock>,
+        request: Request,
+    ) -> Result<Self, ApiError> {
+        let strategy = if request.watch { Strategy::Watch } else { Strategy::Get };
+        let (manager, changed) = ObjectManager::with_strategy(client, clock.clone(), strategy);
+        let keys: BTreeSet<Key> = request.env_from.iter().chain(&request.mounts).cloned().collect();
+        manager.register("", keys.clone());
+        let subscription = Self { request, keys, manager, changed, poll: clock.sleep(POLL), clock };
+        for key in &subscription.keys {
+            subscription.manager.fetch(key).await?;
+        }
+        Ok(subscription)
+    }
+
+    /// The newest values, or which object is missing.
+    pub fn values(&self) -> Result<Values, String> {
+        let objects = self.manager.cached(&self.keys);
+        let get = |key: &Key| {
+            objects
+                .required(key.kind, &key.name)
+                .map_err(|error| format!("{error} in namespace {}", key.namespace))
+        };
+        let mut values = Values { variables: BTreeMap::new(), volumes: BTreeMap::new() };
+        for key in &self.request.env_from {
+            values.variables.extend(get(key)?.data.clone());
+        }
+        for key in &self.request.mounts {
+            let object = get(key)?;
+            let files = object.data.clone().into_iter().chain(object.binary_data.clone());
+            let files =
+                files.map(|(name, content)| (name, FileProjection { content, mode: 0o400, owner: None }));
+            values.volumes.insert(key.name.clone(), files.collect());
+        }
+        Ok(values)
+    }
+
+    /// Completes when the values may have changed. It is safe to cancel.
+    pub async fn changed(&mut self) {
+        tokio::select! {
+            Some(_) = self.changed.recv() => {}
+            () = &mut self.poll, if self.request.watch => {
+                self.poll = self.clock.sleep(POLL);
+                for key in self.keys.clone() {
+                    let manager = self.manager.clone();
+                    tokio::spawn(async move { manager.fetch(&key).await });
+                }
+            }
+        }
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        self.manager.close();
+    }
+}

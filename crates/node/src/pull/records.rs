@@ -1,0 +1,211 @@
+//! Which credentials have pulled which image, in the kubelet's file format.
+//!
+//! An intent is written before each pull and removed after its record, so an image that was pulled just before
+//! a crash is not mistaken for a preloaded one. An unreadable record grants nothing.
+
+use std::io::{self, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use coffer_types::time::{Timestamp, rfc3339};
+use serde_json::{Value as Json, json};
+
+use crate::data_object::DataObject;
+use crate::digest::sha256;
+
+const API_VERSION: &str = "kubelet.config.k8s.io/v1beta1";
+/// The limit on the Secrets or service accounts of one repository; the oldest must authenticate again.
+const MAX_GRANTS: usize = 100;
+
+/// `imagePullCredentialsVerificationPolicy`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Deserialize)]
+pub(crate) enum Verification {
+    NeverVerify,
+    #[default]
+    #[serde(alias = "")]
+    NeverVerifyPreloadedImages,
+    NeverVerifyAllowlistedImages,
+    AlwaysVerify,
+}
+
+impl Verification {
+    pub(crate) fn check(self, allowlist: &[String]) -> Result<(), String> {
+        const FIELD: &str = "preloadedImagesVerificationAllowlist";
+        if !allowlist.is_empty() && self != Self::NeverVerifyAllowlistedImages {
+            return Err(format!("{FIELD} needs the policy NeverVerifyAllowlistedImages"));
+        }
+        for pattern in allowlist {
+            let example = pattern.strip_suffix("/*").map_or(pattern.clone(), |prefix| format!("{prefix}/a"));
+            if super::reference::repository(&example).is_none() || untagged(&example) != example {
+                return Err(format!(
+                    "{FIELD}: {pattern:?} is neither an image without a tag nor a prefix ending in /*"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether every pod may use a cached image. `pulled` says that this node pulled it.
+    pub(super) fn exempts(self, allowlist: &[String], image: &str, pulled: bool) -> bool {
+        let listed = |pattern: &String| {
+            pattern.strip_suffix('*').map_or(pattern == untagged(image), |prefix| image.starts_with(prefix))
+        };
+        match self {
+            Self::NeverVerify => true,
+            Self::NeverVerifyPreloadedImages => !pulled,
+            Self::NeverVerifyAllowlistedImages => !pulled && allowlist.iter().any(listed),
+            Self::AlwaysVerify => false,
+        }
+    }
+}
+
+fn untagged(image: &str) -> &str {
+    let name = image.split('@').next().unwrap_or(image);
+    name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name)
+}
+
+/// Who may use an image.
+#[derive(Clone, Default)]
+pub(super) enum Grant {
+    #[default]
+    AllPods,
+    /// The name of a list in the record, and the entry.
+    Listed(&'static str, Json),
+}
+
+impl Grant {
+    pub(super) fn secret(secret: &DataObject, hash: String) -> Self {
+        Self::Listed(
+            "kubernetesSecrets",
+            json!({"uid": secret.uid, "namespace": secret.namespace, "name": secret.name, "credentialHash": hash}),
+        )
+    }
+
+    pub(super) fn account(metadata: &Json) -> Self {
+        Self::Listed(
+            "kubernetesServiceAccounts",
+            json!({"uid": metadata["uid"], "namespace": metadata["namespace"], "name": metadata["name"]}),
+        )
+    }
+
+    /// Whether a record lists the same object, which may have been rotated, or the same credential.
+    pub(super) fn is_in(&self, record: &Json, repository: &str) -> bool {
+        let mapping = &record["credentialMapping"][repository];
+        let Self::Listed(list, entry) = self else { return mapping["nodePodsAccessible"] == true };
+        let same = |other: &Json| {
+            ["uid", "credentialHash"]
+                .iter()
+                .any(|field| entry[field].is_string() && entry[field] == other[field])
+        };
+        mapping[list].as_array().is_some_and(|entries| entries.iter().any(same))
+    }
+}
+
+/// The directory `image_manager`.
+pub(super) struct Records(pub(super) PathBuf);
+
+impl Records {
+    fn path(&self, kind: &str, name: &str) -> PathBuf {
+        self.0.join(kind).join(format!("sha256-{}", sha256(name.as_bytes())))
+    }
+
+    /// The record of an image ID; `None` only if there certainly is none.
+    pub(super) fn read(&self, id: &str) -> Option<Json> {
+        match std::fs::read(self.path("pulled", id)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            content => Some(serde_json::from_slice(&content.unwrap_or_default()).unwrap_or_default()),
+        }
+    }
+
+    pub(super) fn add(&self, id: &str, repository: &str, grant: &Grant, now: Timestamp) -> io::Result<()> {
+        let old = self.read(id).unwrap_or_default();
+        let mut mappings = old["credentialMapping"].as_object().cloned().unwrap_or_default();
+        let mut mapping = mappings.remove(repository).filter(Json::is_object).unwrap_or_default();
+        match grant {
+            Grant::AllPods => mapping = json!({"nodePodsAccessible": true}),
+            Grant::Listed(list, entry) => {
+                let others = mapping[list]
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .filter(|other| other["uid"] != entry["uid"]);
+                mapping[list] = [entry].into_iter().chain(others).take(MAX_GRANTS).cloned().collect();
+            }
+        }
+        mappings.insert(repository.to_owned(), mapping);
+        let record = json!({
+            "kind": "ImagePulledRecord", "apiVersion": API_VERSION,
+            "lastUpdatedTime": rfc3339(now), "imageRef": id, "credentialMapping": mappings,
+        });
+        write(&self.path("pulled", id), &record)
+    }
+
+    /// The images whose pulls have begun and have no known result.
+    pub(super) fn intents(&self) -> Vec<String> {
+        let files = std::fs::read_dir(self.0.join("pulling")).into_iter().flatten().flatten();
+        let intents =
+            files.filter_map(|file| serde_json::from_slice::<Json>(&std::fs::read(file.path()).ok()?).ok());
+        intents.filter_map(|intent| intent["image"].as_str().map(str::to_owned)).collect()
+    }
+
+    pub(super) fn begin(&self, image: &str) -> io::Result<()> {
+        write(
+            &self.path("pulling", image),
+            &json!({"kind": "ImagePullIntent", "apiVersion": API_VERSION, "image": image}),
+        )
+    }
+
+    pub(super) fn end(&self, image: &str) -> io::Result<()> {
+        std::fs::remove_file(self.path("pulling", image))
+    }
+}
+
+/// Replaces a file durably.
+fn write(path: &Path, content: &Json) -> io::Result<()> {
+    let (directory, next) = (path.parent().unwrap_or(path), path.with_extension("tmp"));
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    let mut file = std::fs::File::create(&next)?;
+    file.write_all(content.to_string().as_bytes())?;
+    file.sync_all()?;
+    std::fs::rename(next, path)?;
+    std::fs::File::open(directory)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cached_image_is_granted_to_the_same_secret_or_credential() {
+        let directory = tempfile::tempdir().unwrap();
+        let records = Records(directory.path().into());
+        let grant =
+            |uid, hash| Grant::Listed("kubernetesSecrets", json!({"uid": uid, "credentialHash": hash}));
+        records.add("testimageref", "r/a", &grant("u", "h"), Timestamp::default()).unwrap();
+        let granted = |repository| {
+            let record = records.read("testimageref").unwrap();
+            [grant("u", "rotated"), grant("copy", "h"), grant("x", "y"), Grant::AllPods]
+                .map(|one| one.is_in(&record, repository))
+        };
+        assert_eq!((granted("r/a"), granted("r/b")), ([true, true, false, false], [false; 4]));
+        let file = "pulled/sha256-b3c0cc4278800b03a308ceb2611161430df571ca733122f0a40ac8b9792a9064";
+        std::fs::write(directory.path().join(file), "{").unwrap();
+        assert_eq!(granted("r/a"), [false; 4]);
+    }
+
+    #[test]
+    fn each_policy_exempts_its_images() {
+        for (policy, expected) in [
+            (Verification::NeverVerify, [true, true, true]),
+            (Verification::NeverVerifyPreloadedImages, [true, true, false]),
+            (Verification::NeverVerifyAllowlistedImages, [true, false, false]),
+            (Verification::AlwaysVerify, [false, false, false]),
+        ] {
+            let cases = [("r.example/a:1", false), ("other.example/a", false), ("r.example/a:1", true)];
+            assert_eq!(
+                cases.map(|(image, pulled)| policy.exempts(&["r.example/*".into()], image, pulled)),
+                expected
+            );
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! The node's HTTPS server, which the API server calls for `kubectl logs`, `exec`, `attach` and `port-forward`.
+
+mod access;
+mod logs;
+mod streams;
+mod tls;
+
+use std::convert::Infallible;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use coffer_http::tls::key_pair;
+use coffer_runtime::serve::Certificate;
+use futures::FutureExt;
+use http::{Request, Response, StatusCode};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use serde_json::Value as Json;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio_rustls::TlsAcceptor;
+
+use crate::agent::Agent;
+use crate::agent::handle::PodHandle;
+use crate::settings::KubeletConfiguration;
+pub use tls::KeyPair;
+
+/// Connections at once; more wait.
+const CONNECTIONS: usize = 1024;
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longer than API servers keep an idle connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+
+type Reply = Response<UnsyncBoxBody<Bytes, std::io::Error>>;
+/// A status and a message.
+type Rejection = (StatusCode, String);
+
+/// A bound socket with its TLS settings.
+pub struct Server {
+    listener: TcpListener,
+    tls: TlsAcceptor,
+}
+
+impl Server {
+    /// Listens with the certificates in `file`. Without a serving certificate, it signs one for `node_ip`.
+    pub async fn bind(
+        address: SocketAddr,
+        node_ip: IpAddr,
+        file: &KubeletConfiguration,
+    ) -> Result<Self, String> {
+        let certificate = match file.tls_cert_file.clone().zip(file.tls_private_key_file.clone()) {
+            Some((chain, key)) => Certificate::from_files(chain, key),
+            None => serving(&KeyPair::generate("system:nodes", node_ip)?)?,
+        };
+        certificate.reload()?;
+        let read = |path| std::fs::read(path).map_err(|error| format!("clientCAFile: {error}"));
+        let clients = file.client_ca_file.as_ref().map(read).transpose()?;
+        if clients.is_none() {
+            tracing::warn!("kubectl logs and exec need authentication.x509.clientCAFile in --config");
+        }
+        Self::listen(address, certificate, clients.as_deref()).await
+    }
+
+    /// Listens on a free port for an API server in this process. Returns the server with its certificate, and the
+    /// only client certificate that it accepts.
+    pub async fn private(node_ip: IpAddr) -> Result<(Self, String, KeyPair), String> {
+        let (own, client) =
+            (KeyPair::generate("system:nodes", node_ip)?, KeyPair::generate("system:masters", node_ip)?);
+        let server =
+            Self::listen((node_ip, 0).into(), serving(&own)?, Some(client.certificate.as_bytes())).await?;
+        Ok((server, own.certificate, client))
+    }
+
+    async fn listen(
+        address: SocketAddr,
+        certificate: Certificate,
+        clients: Option<&[u8]>,
+    ) -> Result<Self, String> {
+        let listener = TcpListener::bind(address)
+            .await
+            .map_err(|error| format!("cannot listen on {address}: {error}"))?;
+        Ok(Self { listener, tls: tls::acceptor(certificate, clients)? })
+    }
+
+    pub(crate) fn port(&self) -> u16 {
+        self.listener.local_addr().map_or(0, |address| address.port())
+    }
+
+    /// Serves until the future is dropped.
+    pub(crate) async fn serve(&self, agent: &Arc<Agent>) {
+        let mut connections = JoinSet::new();
+        loop {
+            tokio::select! {
+                Some(_) = connections.join_next() => {}
+                accepted = self.listener.accept(), if connections.len() < CONNECTIONS => match accepted {
+                    Ok((stream, _)) => drop(connections.spawn(connection(agent.clone(), self.tls.clone(), stream))),
+                    Err(_) => agent.config.clock.sleep(Duration::from_millis(100)).await,
+                },
+            }
+        }
+    }
+}
+
+fn serving(pair: &KeyPair) -> Result<Certificate, String> {
+    key_pair(pair.certificate.as_bytes(), pair.key.expose())
+        .map(Certificate::fixed)
+        .map_err(|error| error.to_string())
+}
+
+async fn connection(agent: Arc<Agent>, tls: TlsAcceptor, stream: TcpStream) {
+    let _ = stream.set_nodelay(true);
+    let stream = tokio::select! {
+        accepted = tls.accept(stream) => match accepted {
+            Ok(stream) => stream,
+            Err(error) => return tracing::info!(%error, "TLS handshake failed"),
+        },
+        () = agent.config.clock.sleep(HANDSHAKE_TIMEOUT) => return,
+    };
+    let user = stream.get_ref().1.peer_certificates().and_then(|chain| access::user_of(chain.first()?));
+    let service = hyper::service::service_fn(move |request| {
+        route(agent.clone(), user.clone(), request)
+            .map(|reply| Ok::<_, Infallible>(reply.unwrap_or_else(text)))
+            .boxed()
+    });
+    let mut http = hyper::server::conn::http1::Builder::new();
+    http.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
+    let _ = http.serve_connection(TokioIo::new(stream), service).with_upgrades().await;
+}
+
+async fn route(
+    agent: Arc<Agent>,
+    user: Option<Json>,
+    request: Request<Incoming>,
+) -> Result<Reply, Rejection> {
+    let uri = request.uri().clone();
+    let path: Vec<&str> = uri.path().split('/').skip(1).collect();
+    let (verb, subresource) = match path[..] {
+        ["metrics"] => ("get", "metrics"),
+        ["healthz" | "containerLogs", ..] => ("get", "proxy"),
+        // A WebSocket starts with a GET, which must not be enough for a shell.
+        _ => ("create", "proxy"),
+    };
+    access::check(&agent, user, request.headers(), verb, subresource).await?;
+    let query =
+        Query(form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).into_owned().collect());
+    match path[..] {
+        ["healthz"] => Ok(text((StatusCode::OK, "ok".to_owned()))),
+        ["metrics"] => Ok(text((StatusCode::OK, agent.config.metrics.render()))),
+        ["containerLogs", namespace, pod, container] => {
+            logs::serve(&agent, find(&agent, namespace, pod)?, container, &query).await
+        }
+        [kind @ ("exec" | "attach"), namespace, pod, _] | [kind @ "portForward", namespace, pod] => {
+            let (handle, container) =
+                (find(&agent, namespace, pod)?, path.get(3).copied().unwrap_or_default());
+            let stream = async {
+                streams::proxy(
+                    &agent,
+                    &streams::url(&agent, &handle, kind, container, &query).await?,
+                    request,
+                )
+                .await
+            };
+            stream.await.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error))
+        }
+        _ => Err((StatusCode::NOT_FOUND, "404 page not found".to_owned())),
+    }
+}
+
+fn find(agent: &Agent, namespace: &str, name: &str) -> Result<Arc<PodHandle>, Rejection> {
+    let named = |handle: &&Arc<PodHandle>| {
+        let metadata = &handle.pod().metadata;
+        metadata.namespace.as_deref() == Some(namespace) && metadata.name.as_deref() == Some(name)
+    };
+    let found =
+        agent.pods.lock().values().filter(|handle| !handle.removed.is_cancelled()).find(named).cloned();
+    found.ok_or_else(|| (StatusCode::NOT_FOUND, format!("pod {name:?} does not exist")))
+}
+
+fn text((status, message): (StatusCode, String)) -> Reply {
+    coffer_runtime::serve::reply(status, "text/plain", message)
+        .map(|body: Full<Bytes>| body.map_err(|never| match never {}).boxed_unsync())
+}
+
+struct Query(Vec<(String, String)>);
+
+impl Query {
+    fn all(&self, name: &str) -> Vec<String> {
+        self.0.iter().filter(|(key, _)| key == name).map(|(_, value)| value.clone()).collect()
+    }
+
+    fn flag(&self, name: &str) -> bool {
+        self.all(name).iter().any(|value| value == "1" || value == "true")
+    }
+
+    fn parse<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, Rejection> {
+        let parsed = self.all(name).first().map(|value| value.parse()).transpose();
+        parsed.map_err(|_| (StatusCode::BAD_REQUEST, format!("invalid value of {name}")))
+    }
+}

@@ -1,0 +1,93 @@
+//! The server's certificate and the verification of its clients'.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use coffer_http::tls::{self, Bundle, Usage};
+use coffer_runtime::serve::Certificate;
+use coffer_types::SecretBytes;
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme};
+use tokio_rustls::TlsAcceptor;
+
+/// A self-signed certificate that exists only in memory.
+pub struct KeyPair {
+    /// The certificate, in PEM.
+    pub certificate: String,
+    /// Its key, in PEM.
+    pub key: SecretBytes,
+}
+
+impl KeyPair {
+    pub(super) fn generate(group: &str, address: IpAddr) -> Result<Self, String> {
+        let generate = || {
+            let (key, mut parameters) =
+                (rcgen::KeyPair::generate()?, rcgen::CertificateParams::new([address.to_string()])?);
+            parameters.distinguished_name.push(rcgen::DnType::CommonName, "coffer");
+            parameters.distinguished_name.push(rcgen::DnType::OrganizationName, group);
+            Ok(Self { certificate: parameters.self_signed(&key)?.pem(), key: key.serialize_pem().into() })
+        };
+        generate().map_err(|error: rcgen::Error| format!("cannot generate a certificate: {error}"))
+    }
+}
+
+/// A client may omit its certificate, but one that it presents must chain to the PEM bundle `clients`.
+pub(super) fn acceptor(certificate: Certificate, clients: Option<&[u8]>) -> Result<TlsAcceptor, String> {
+    let builder =
+        ServerConfig::builder_with_provider(default_provider().into()).with_safe_default_protocol_versions();
+    let builder = builder.map_err(|error| error.to_string())?;
+    let builder =
+        match clients.map(Bundle::from_pem).transpose().map_err(|error| format!("clientCAFile: {error}"))? {
+            Some(bundle) => builder.with_client_cert_verifier(Arc::new(Clients(bundle))),
+            None => builder.with_no_client_auth(),
+        };
+    Ok(Arc::new(builder.with_cert_resolver(Arc::new(certificate))).into())
+}
+
+#[derive(Debug)]
+struct Clients(Bundle);
+
+impl ClientCertVerifier for Clients {
+    fn verify_client_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let verified = self.0.verify(leaf, intermediates, Usage::Client, now);
+        verified.map(|()| ClientCertVerified::assertion()).map_err(|error| Error::General(error.to_string()))
+    }
+
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        tls::verify_tls12_signature(message, leaf, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        tls::verify_tls13_signature(message, leaf, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        default_provider().signature_verification_algorithms.supported_schemes()
+    }
+}

@@ -4,23 +4,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use coffer_http::HttpsError;
-use coffer_http::tls::{Trust, client_config};
 use http::Uri;
 use http::uri::PathAndQuery;
-use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioIo;
 use prost::Message;
-use rustls::ClientConfig;
-use tokio_rustls::TlsConnector;
 use tonic::client::Grpc;
 use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 use tonic_prost::ProstCodec;
-use tower::ServiceExt as _;
 
+use super::dial::Dialer;
 use super::line::{CONNECTION_WINDOW, Line, STREAM_WINDOW};
-use super::{ConnectError, EtcdConfig};
+use super::{ConnectError, EtcdConfig, ReloadCertificates};
 
 /// A server's address and the connections to it, which are made when they are needed and again when they
 /// broke: one for calls with one answer, one for streams.
@@ -33,46 +28,35 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    pub(super) fn new(url: &str, config: &EtcdConfig) -> Result<Self, ConnectError> {
+    pub(super) fn new(
+        url: &str,
+        config: &EtcdConfig,
+        reload: Option<ReloadCertificates>,
+    ) -> Result<Self, ConnectError> {
         let secured = config.ca.is_some() || config.identity.is_some();
-        let url = match (url.contains("://"), secured) {
+        let has_scheme = url.contains("://") || url.starts_with("unix:") || url.starts_with("unixs:");
+        let url = match (has_scheme, secured) {
             (true, _) => url.to_owned(),
             (false, false) => format!("http://{url}"),
             (false, true) => format!("https://{url}"),
         };
         let invalid = |reason: String| ConnectError::InvalidEndpoint { endpoint: url.clone(), reason };
-        let scheme = url.split("://").next().unwrap_or_default();
-        if scheme != "http" && scheme != "https" {
-            return Err(invalid("the scheme is neither http nor https".into()));
-        }
-        let uri = url.parse::<Uri>().map_err(|error| invalid(error.to_string()))?;
+        let dialer = Arc::new(Dialer::new(&url, config, reload).map_err(|error| invalid(error.to_string()))?);
+        let line = Line::new(Arc::clone(&dialer), config).map_err(invalid)?;
         // tonic would add its own TLS to an https address, and that rejects certificates which etcd accepts.
-        let endpoint = Channel::from_shared(url.replacen("https://", "http://", 1))
-            .map_err(|error| invalid(error.to_string()))?
-            .origin(uri.clone())
+        let channel = Channel::from_static("http://etcd.invalid")
+            .origin(dialer.uri.clone())
             .connect_timeout(config.dial_timeout)
-            .tcp_nodelay(true)
             .http2_keep_alive_interval(config.keepalive_time)
             .keep_alive_timeout(config.keepalive_timeout)
-            .keep_alive_while_idle(true)
+            // etcd closes a connection that pings without a stream.
+            .keep_alive_while_idle(false)
             .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW);
-        let tls = (scheme == "https")
-            .then(|| tls_config(config))
-            .transpose()
-            .map_err(|error| invalid(error.to_string()))?;
-        let line = Line::new(uri.clone(), tls.clone().map(TlsConnector::from), config).map_err(invalid)?;
-        let channel = match tls {
-            None => endpoint.connect_lazy(),
-            Some(tls) => {
-                let mut tcp = HttpConnector::new();
-                tcp.enforce_http(false);
-                tcp.set_nodelay(true);
-                endpoint.connect_with_connector_lazy(
-                    HttpsConnector::from((tcp, tls)).map_request(move |_: Uri| uri.clone()),
-                )
-            }
-        };
+            .initial_connection_window_size(CONNECTION_WINDOW)
+            .connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
+                let dialer = Arc::clone(&dialer);
+                async move { dialer.dial().await.map(TokioIo::new) }
+            }));
         Ok(Self { line, channel, known: AtomicBool::new(false), url })
     }
 
@@ -110,13 +94,6 @@ impl Endpoint {
         let codec = ProstCodec::<Q, A>::default();
         Ok(client.streaming(requests, PathAndQuery::from_static(path), codec).await?.into_inner())
     }
-}
-
-fn tls_config(config: &EtcdConfig) -> Result<Arc<ClientConfig>, HttpsError> {
-    let identity = config.identity.as_ref().map(|(chain, key)| (&chain[..], key.expose()));
-    let mut tls = client_config(Trust::new(config.ca.as_deref())?, identity)?;
-    tls.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(Arc::new(tls))
 }
 
 /// Defaults as kube-apiserver has them.

@@ -6,6 +6,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
@@ -17,13 +18,10 @@ use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Method, Request, StatusCode, Uri};
 use parking_lot::Mutex;
-use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 use tonic::{Code, ConnectError, Status};
 
 use super::EtcdConfig;
+use super::dial::{BoxError, Dialer};
 
 const TE: HeaderName = HeaderName::from_static("te");
 
@@ -42,7 +40,9 @@ const MAX_RESERVED: usize = 16 * 1024 * 1024;
 pub(super) struct Line {
     scheme: Scheme,
     authority: Authority,
-    tls: Option<(TlsConnector, ServerName<'static>)>,
+    dialer: Arc<Dialer>,
+    /// Whether a request was sent since the last keepalive.
+    used: Arc<AtomicBool>,
     clock: Arc<dyn Clock>,
     dial_timeout: Duration,
     keepalive_time: Duration,
@@ -54,20 +54,16 @@ pub(super) struct Line {
 }
 
 impl Line {
-    /// `uri` has a scheme and an authority.
-    pub(super) fn new(uri: Uri, tls: Option<TlsConnector>, config: &EtcdConfig) -> Result<Self, String> {
-        let parts = uri.into_parts();
+    pub(super) fn new(dialer: Arc<Dialer>, config: &EtcdConfig) -> Result<Self, String> {
+        let parts = dialer.uri.clone().into_parts();
         let (Some(scheme), Some(authority)) = (parts.scheme, parts.authority) else {
             return Err("it names no server".to_owned());
-        };
-        let tls = match tls {
-            Some(connector) => Some((connector, server_name(&authority)?)),
-            None => None,
         };
         Ok(Self {
             scheme,
             authority,
-            tls,
+            dialer,
+            used: Arc::default(),
             clock: config.clock.clone(),
             dial_timeout: config.dial_timeout,
             keepalive_time: config.keepalive_time,
@@ -85,7 +81,8 @@ impl Line {
     ) -> Result<Bytes, Status> {
         let body = framed(request)?;
         let mut sender = self.sender().await?;
-        let (answer, mut stream) = sender.send_request(self.head(path)?, false).map_err(broken)?;
+        let (answer, mut stream) = sender.send_request(self.head(path)?, false).map_err(unsent)?;
+        self.used.store(true, Ordering::Relaxed);
         stream.send_data(body, true).map_err(broken)?;
         let answer = answer.await.map_err(broken)?;
         if answer.status() != StatusCode::OK {
@@ -129,9 +126,9 @@ impl Line {
             Either::Left((dialled, _)) => dialled,
             Either::Right(((), _)) => Err(io::Error::from(io::ErrorKind::TimedOut).into()),
         };
-        let sender = sender.map_err(|error| Status::from_error(Box::new(ConnectError(error))))?;
+        let sender = sender.map_err(unsent)?;
         *self.open.lock() = Some(sender.clone());
-        sender.ready().await.map_err(broken)
+        sender.ready().await.map_err(unsent)
     }
 
     /// The open connection, if it still takes requests.
@@ -141,22 +138,7 @@ impl Line {
     }
 
     async fn dial(&self) -> Result<SendRequest<Bytes>, BoxError> {
-        let default_port = if self.scheme == Scheme::HTTPS { 443 } else { 80 };
-        let port = self.authority.port_u16().unwrap_or(default_port);
-        let socket = TcpStream::connect((bare_host(&self.authority), port)).await?;
-        socket.set_nodelay(true)?;
-        let Some((connector, name)) = &self.tls else { return self.shake_hands(socket).await };
-        let stream = connector.connect(name.clone(), socket).await?;
-        if stream.get_ref().1.alpn_protocol() != Some(b"h2") {
-            return Err("HTTP/2 was not negotiated".into());
-        }
-        self.shake_hands(stream).await
-    }
-
-    async fn shake_hands(
-        &self,
-        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    ) -> Result<SendRequest<Bytes>, BoxError> {
+        let stream = self.dialer.dial().await?;
         let (sender, mut connection) = h2::client::Builder::new()
             .enable_push(false)
             .initial_window_size(STREAM_WINDOW)
@@ -165,10 +147,11 @@ impl Line {
             .await?;
         let pings = connection.ping_pong();
         let (clock, time, timeout) = (self.clock.clone(), self.keepalive_time, self.keepalive_timeout);
+        let used = Arc::clone(&self.used);
         tokio::spawn(async move {
             let silent = async {
                 match pings {
-                    Some(pings) => silence(pings, &*clock, time, timeout).await,
+                    Some(pings) => silence(pings, &used, &*clock, time, timeout).await,
                     None => std::future::pending().await,
                 }
             };
@@ -179,12 +162,20 @@ impl Line {
     }
 }
 
-type BoxError = Box<dyn std::error::Error + Send + Sync>;
-
-/// Ends when the server does not answer a ping in time.
-async fn silence(mut pings: PingPong, clock: &dyn Clock, time: Duration, timeout: Duration) {
+/// Ends when the server does not answer a ping in time. An unused connection sends none: etcd would close it
+/// with `too_many_pings`.
+async fn silence(
+    mut pings: PingPong,
+    used: &AtomicBool,
+    clock: &dyn Clock,
+    time: Duration,
+    timeout: Duration,
+) {
     loop {
         clock.sleep(time).await;
+        if !used.swap(false, Ordering::Relaxed) {
+            continue;
+        }
         match select(std::pin::pin!(pings.ping(Ping::opaque())), clock.sleep(timeout)).await {
             Either::Left((Ok(_), _)) => {}
             Either::Left((Err(_), _)) | Either::Right(_) => return,
@@ -192,14 +183,9 @@ async fn silence(mut pings: PingPong, clock: &dyn Clock, time: Duration, timeout
     }
 }
 
-fn server_name(authority: &Authority) -> Result<ServerName<'static>, String> {
-    ServerName::try_from(bare_host(authority).to_owned()).map_err(|error| error.to_string())
-}
-
-/// Without the brackets of an IPv6 address.
-fn bare_host(authority: &Authority) -> &str {
-    let host = authority.host();
-    host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
+/// An error that occurred before any byte of the request was sent.
+fn unsent(error: impl Into<BoxError>) -> Status {
+    Status::from_error(Box::new(ConnectError(error.into())))
 }
 
 fn broken(error: h2::Error) -> Status {

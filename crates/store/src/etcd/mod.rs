@@ -2,12 +2,13 @@
 //!
 //! * Reads move on to the next endpoint when one does not answer. Writes do so only when the request
 //!   cannot have reached a server; otherwise the caller is told that the outcome is unknown.
-//! * Every call has a deadline on the injected clock. Connections send keepalives while idle, so a
+//! * Every call has a deadline on the injected clock. Connections send keepalives while in use, so a
 //!   watch over a dead connection ends with an error instead of staying silent.
 //! * A watch that breaks ends; whoever watches knows best where to start again.
 //!
 //! Absent on purpose: authentication by name and password, discovery, and retries of writes.
 
+mod dial;
 mod endpoint;
 mod error;
 mod line;
@@ -43,10 +44,13 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a connection may take, so that the next endpoint gets its turn within a request's deadline.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Pause between attempts while no endpoint can be reached.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
 /// Where etcd is and how to reach it.
 #[derive(Clone)]
 pub struct EtcdConfig {
-    /// URLs (`http` or `https`), or `host:port`.
+    /// URLs (`http`, `https`, `unix` or `unixs`), or `host:port`.
     pub endpoints: Vec<String>,
     /// Certificates (PEM) that vouch for the servers; the system's if there are none.
     pub ca: Option<Vec<u8>>,
@@ -80,6 +84,18 @@ impl EtcdConfig {
     }
 }
 
+/// Reads the configuration again. Its certificates are used for the next connection.
+pub type ReloadCertificates = Arc<dyn Fn() -> Result<EtcdConfig, String> + Send + Sync>;
+
+/// How a long-running client survives outages and certificate renewals. By default it does neither.
+#[derive(Clone, Default)]
+pub struct Reconnect {
+    /// How long connecting, and each later call, waits while no endpoint can be reached.
+    pub wait: Duration,
+    /// Called before each TLS handshake.
+    pub reload: Option<ReloadCertificates>,
+}
+
 /// Why there is no connection.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -110,6 +126,7 @@ pub struct EtcdKv {
     supports_progress: AtomicBool,
     clock: Arc<dyn Clock>,
     request_timeout: Duration,
+    wait: Duration,
 }
 
 impl std::fmt::Debug for EtcdKv {
@@ -131,10 +148,15 @@ enum Repeat {
 impl EtcdKv {
     /// Asks every endpoint for its version; at least one must answer.
     pub async fn connect(config: EtcdConfig) -> Result<Self, ConnectError> {
+        Self::connect_with(config, Reconnect::default()).await
+    }
+
+    /// As [`Self::connect`], for a long-running client.
+    pub async fn connect_with(config: EtcdConfig, reconnect: Reconnect) -> Result<Self, ConnectError> {
         let endpoints = config
             .endpoints
             .iter()
-            .map(|url| Endpoint::new(url, &config).map(Arc::new))
+            .map(|url| Endpoint::new(url, &config, reconnect.reload.clone()).map(Arc::new))
             .collect::<Result<Vec<_>, _>>()?;
         if endpoints.is_empty() {
             return Err(ConnectError::NoEndpoint);
@@ -146,17 +168,35 @@ impl EtcdKv {
             supports_progress: AtomicBool::new(true),
             clock: config.clock,
             request_timeout: config.request_timeout,
+            wait: reconnect.wait,
         };
-        let answers = join_all(engine.endpoints.iter().map(|endpoint| engine.status(endpoint))).await;
-        match answers.iter().position(Result::is_ok) {
-            Some(first) => engine.preferred.store(first, Ordering::Relaxed),
-            None => {
-                let texts: Vec<_> =
-                    answers.iter().filter_map(|answer| Some(answer.as_ref().err()?.to_string())).collect();
-                return Err(ConnectError::Unreachable(texts.join("; ")));
+        let mut deadline = None;
+        loop {
+            let responses = join_all(engine.endpoints.iter().map(|endpoint| engine.status(endpoint))).await;
+            if let Some(first) = responses.iter().position(Result::is_ok) {
+                engine.preferred.store(first, Ordering::Relaxed);
+                return Ok(engine);
+            }
+            let errors: Vec<_> =
+                responses.into_iter().filter_map(Result::err).map(|error| error.to_string()).collect();
+            let error = errors.join("; ");
+            if deadline.is_none() && !engine.wait.is_zero() {
+                tracing::warn!(error, seconds = engine.wait.as_secs(), "waiting for etcd");
+            }
+            if !engine.pause(&mut deadline).await {
+                return Err(ConnectError::Unreachable(error));
             }
         }
-        Ok(engine)
+    }
+
+    /// Pauses before another attempt; false when `deadline`, which the first pause sets, has passed.
+    async fn pause(&self, deadline: &mut Option<Duration>) -> bool {
+        let now = self.clock.monotonic();
+        let again = now < *deadline.get_or_insert(now.saturating_add(self.wait));
+        if again {
+            self.clock.sleep(RETRY_INTERVAL).await;
+        }
+        again
     }
 
     /// Waits for an answer until the deadline.
@@ -192,7 +232,15 @@ impl EtcdKv {
     {
         let first = self.preferred.load(Ordering::Relaxed);
         let mut failures = Vec::new();
-        for turn in 0..self.endpoints.len() {
+        let mut deadline = None;
+        for turn in 0.. {
+            if failures.len() == self.endpoints.len() {
+                // A timeout has waited already.
+                if failures.contains(&KvError::Timeout) || !self.pause(&mut deadline).await {
+                    break;
+                }
+                failures.clear();
+            }
             let number = (first + turn) % self.endpoints.len();
             let endpoint = &self.endpoints[number];
             if !endpoint.known.load(Ordering::Relaxed) {

@@ -16,6 +16,7 @@ use crate::kv::helpers::{ends_with, put, put_op, read, show, single, watch};
 /// A proxy whose connections can be silenced without being closed, as a cut cable would.
 struct Proxy {
     port: u16,
+    connections: Arc<AtomicUsize>,
     silent: Arc<AtomicBool>,
     /// Connections that were closed with an answer on the way.
     lost_answers: Arc<AtomicUsize>,
@@ -27,14 +28,17 @@ impl Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let proxy = Self {
             port: listener.local_addr().expect("bound").port(),
+            connections: Arc::default(),
             silent: Arc::default(),
             lost_answers: Arc::default(),
             drop_answers: Arc::default(),
         };
         let (silent, lost, dropping) =
             (proxy.silent.clone(), proxy.lost_answers.clone(), proxy.drop_answers.clone());
+        let connections = proxy.connections.clone();
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
+                connections.fetch_add(1, Ordering::SeqCst);
                 let (silent, lost, dropping) = (silent.clone(), lost.clone(), dropping.clone());
                 tokio::spawn(async move {
                     let server = TcpStream::connect(("127.0.0.1", target)).await.expect("the server");
@@ -87,6 +91,21 @@ async fn k37_a_watch_over_a_dead_connection_ends() {
     // `ends_with` gives up before the default keepalive would end the watch.
     let error = ends_with(&mut watch).await;
     assert!(matches!(&error, KvError::Unavailable(text) if text.contains(&proxy.url())), "{error:?}");
+}
+
+#[tokio::test]
+async fn idle_connections_are_not_closed_for_too_many_pings() {
+    let server = Etcd::start().await;
+    let proxy = Proxy::start(server.port).await;
+    let mut config = config(vec![proxy.url()]);
+    config.keepalive_time = Duration::from_secs(1);
+    let kv = EtcdKv::connect(config).await.expect("connects");
+    drop(watch(&kv, "/", 0).await);
+    // etcd closes a connection at the fourth ping without a stream.
+    tokio::time::sleep(Duration::from_secs(7)).await;
+    put(&kv, "/a", "1").await;
+    drop(watch(&kv, "/", 0).await);
+    assert_eq!(proxy.connections.load(Ordering::SeqCst), 2, "one for calls and one for streams");
 }
 
 #[tokio::test]
@@ -168,7 +187,7 @@ async fn endpoints_that_make_no_sense_are_named() {
         (vec![], "--etcd-servers must be specified"),
         (
             vec!["ftp://one:2379".into()],
-            "invalid etcd endpoint ftp://one:2379: the scheme is neither http nor https",
+            "invalid etcd endpoint ftp://one:2379: the scheme is not http, https, unix or unixs",
         ),
         (vec!["http://".into()], "invalid etcd endpoint http://: "),
         (vec!["http://a b:1".into()], "invalid etcd endpoint http://a b:1: "),

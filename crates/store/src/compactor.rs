@@ -85,8 +85,11 @@ impl Compactor {
             self.round = Round { version: version + 1, revision: response.revision };
             // The first round only finds out where the store is.
             if revision != 0 {
-                self.kv.compact(revision).await?;
-                (self.compacted)(revision);
+                match self.kv.compact(revision).await {
+                    // A defragmentation may have compacted further.
+                    Ok(()) | Err(KvError::Compacted(_)) => (self.compacted)(revision),
+                    Err(error) => return Err(error),
+                }
             }
             return Ok(());
         }

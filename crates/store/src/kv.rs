@@ -280,6 +280,11 @@ pub trait Kv: Send + Sync + 'static {
     async fn alarm(&self) -> Option<String> {
         None
     }
+
+    /// The embedded engine, if this is one. Only it supports snapshots and defragmentation.
+    fn embedded(&self) -> Option<&crate::embedded::Embedded> {
+        None
+    }
 }
 
 /// What a call of an engine comes to, be it that it panics: whoever waits for a task that calls it is

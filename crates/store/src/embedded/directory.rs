@@ -2,10 +2,11 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use super::error::OpenError;
+use crate::kv::Revision;
 
 /// The file that holds everything, in the store's directory.
 pub const DATA_FILE: &str = "store.db";
@@ -15,6 +16,11 @@ const NEW_FILE: &str = "store.db.new";
 
 /// Space that deletions get on a full disk.
 const RESERVE_FILE: &str = "store.reserve";
+
+/// The last acknowledged revision. After a crash, the database cannot tell a damaged last commit from an
+/// unfinished one, and discards both. This file is written after each commit and never synced, so it can lag
+/// behind an intact database but never be ahead of it.
+const REVISION_FILE: &str = "store.revision";
 
 /// The file that is locked, and says by whom.
 const LOCK_FILE: &str = "lock";
@@ -27,6 +33,7 @@ const FILE_MODE: u32 = 0o600;
 #[derive(Debug)]
 pub(crate) struct Directory {
     path: PathBuf,
+    acknowledged: File,
     _lock: Lock,
 }
 
@@ -45,19 +52,48 @@ impl Lock {
     pub fn take(directory: &Path) -> Result<Self, OpenError> {
         let path = directory.join(LOCK_FILE);
         let mut file = private_file(&path, false).map_err(|source| OpenError::io(&path, source))?;
-        match file.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => {
-                let mut text = String::new();
-                let holder = file.read_to_string(&mut text).ok().and_then(|_| text.trim().parse().ok());
-                return Err(OpenError::Locked { path: directory.to_owned(), holder });
-            }
-            Err(TryLockError::Error(source)) => return Err(OpenError::io(&path, source)),
-        }
+        file.try_lock().map_err(|error| not_locked(directory, &file, error))?;
         // Only for the other process's error text, so failing to write it is no error.
         let _ignored = file.set_len(0).and_then(|()| write!(file, "{}", std::process::id()));
         Ok(Self { _file: file })
     }
+
+    /// Keeps servers out without writing anything. `None` for a copy that has no lock file.
+    pub(crate) fn share(directory: &Path) -> Result<Option<Self>, OpenError> {
+        let path = directory.join(LOCK_FILE);
+        let file = match File::open(&path) {
+            Ok(file) => file,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(source) => return Err(OpenError::Io { path, source }),
+        };
+        file.try_lock_shared().map_err(|error| not_locked(directory, &file, error))?;
+        Ok(Some(Self { _file: file }))
+    }
+}
+
+fn not_locked(directory: &Path, mut file: &File, error: TryLockError) -> OpenError {
+    match error {
+        TryLockError::WouldBlock => {
+            let mut text = String::new();
+            let holder = file.read_to_string(&mut text).ok().and_then(|_| text.trim().parse().ok());
+            OpenError::Locked { path: directory.to_owned(), holder }
+        }
+        TryLockError::Error(source) => OpenError::io(directory.join(LOCK_FILE), source),
+    }
+}
+
+/// Fails if a later revision than `found` was acknowledged in `directory`.
+pub(crate) fn check_acknowledged(directory: &Path, found: Revision) -> Result<(), OpenError> {
+    match acknowledged(directory) {
+        Some(acknowledged) if found < acknowledged => {
+            Err(OpenError::LostWrites { marker: directory.join(REVISION_FILE), found, acknowledged })
+        }
+        _ => Ok(()),
+    }
+}
+
+fn acknowledged(directory: &Path) -> Option<Revision> {
+    Some(Revision::from_be_bytes(fs::read(directory.join(REVISION_FILE)).ok()?.try_into().ok()?))
 }
 
 impl Directory {
@@ -71,7 +107,50 @@ impl Directory {
         // It may have been made by somebody with another umask.
         narrow(path, DIRECTORY_MODE)?;
         let lock = Lock::take(path)?;
-        Ok(Self { path: path.to_owned(), _lock: lock })
+        let marker = path.join(REVISION_FILE);
+        let acknowledged = private_file(&marker, false).map_err(|source| OpenError::io(&marker, source))?;
+        let directory = Self { path: path.to_owned(), acknowledged, _lock: lock };
+        directory.discard_new();
+        Ok(directory)
+    }
+
+    /// Records that `revision` is on stable storage.
+    pub(crate) fn note_acknowledged(&self, revision: Revision) {
+        // A failure, as on a full disk, only leaves an older revision there.
+        let _ = self.acknowledged.write_all_at(&revision.to_be_bytes(), 0);
+    }
+
+    /// Forgets the acknowledged revision, before a restore.
+    pub(crate) fn forget_acknowledged(&self) -> io::Result<()> {
+        self.acknowledged.set_len(0)?;
+        self.acknowledged.sync_all()
+    }
+
+    /// Fills a new file and renames it to the data file. On failure the data file is unchanged.
+    /// The new name is durable only after [`Self::sync`].
+    pub(crate) fn replace_data<T>(
+        &self,
+        fill: impl FnOnce(File) -> Result<T, OpenError>,
+    ) -> Result<T, OpenError> {
+        let new = self.path.join(NEW_FILE);
+        let failed = |source| OpenError::io(&new, source);
+        let filled = private_file(&new, true).map_err(failed).and_then(fill).and_then(|filled| {
+            File::open(&new).and_then(|file| file.sync_all()).map_err(failed)?;
+            fs::rename(&new, self.data_path()).map_err(failed)?;
+            Ok(filled)
+        });
+        filled.inspect_err(|_| self.discard_new())
+    }
+
+    /// Removes an unfinished data file, which takes space and may contain old values.
+    fn discard_new(&self) {
+        let _absent = fs::remove_file(self.path.join(NEW_FILE));
+    }
+
+    /// Makes the names in the directory survive a power cut.
+    pub(crate) fn sync(&self) -> Result<(), OpenError> {
+        let synced = File::open(&self.path).and_then(|directory| directory.sync_all());
+        synced.map_err(|source| OpenError::io(&self.path, source))
     }
 
     /// The path of the data file.
@@ -92,16 +171,12 @@ impl Directory {
     ) -> Result<File, OpenError> {
         let path = self.data_path();
         if !path.try_exists().map_err(|source| OpenError::io(&path, source))? {
-            let new = self.path.join(NEW_FILE);
-            initialise(private_file(&new, true).map_err(|source| OpenError::io(&new, source))?)?;
-            File::open(&new)
-                .and_then(|file| file.sync_all())
-                .map_err(|source| OpenError::io(&new, source))?;
-            fs::rename(&new, &path).map_err(|source| OpenError::io(&path, source))?;
-            // The name itself must survive a power cut.
-            File::open(&self.path)
-                .and_then(|directory| directory.sync_all())
-                .map_err(|source| OpenError::io(&self.path, source))?;
+            // Both are written only after the data file.
+            if self.path.join(RESERVE_FILE).exists() || acknowledged(&self.path).is_some() {
+                return Err(OpenError::Missing { path });
+            }
+            self.replace_data(initialise)?;
+            self.sync()?;
         }
         let file = private_file(&path, false).map_err(|source| OpenError::io(&path, source))?;
         narrow(&path, FILE_MODE)?;
@@ -110,7 +185,20 @@ impl Directory {
 }
 
 fn private_file(path: &Path, truncate: bool) -> io::Result<File> {
-    OpenOptions::new().read(true).write(true).create(true).truncate(truncate).mode(FILE_MODE).open(path)
+    let file = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(truncate)
+        .mode(FILE_MODE)
+        .open(path)?;
+    // Maintenance by root must leave files that the server's user can open. Other users may not change owners.
+    if let Ok(data) = fs::symlink_metadata(path.with_file_name(DATA_FILE))
+        && fs::symlink_metadata(path).is_ok_and(|new| new.is_file() && new.len() == 0)
+    {
+        let _not_root = fchown(&file, Some(data.uid()), Some(data.gid()));
+    }
+    Ok(file)
 }
 
 /// Takes away what others may do, and leaves what the owner may do.

@@ -42,13 +42,41 @@ pub enum OpenError {
     },
     /// The file is not a store, or was damaged.
     #[error(
-        "{path} is not a readable store: {reason}; restore it from a backup, or move it away to start empty"
+        "{path} is not a readable store: {reason}; move its directory away, then run: coffer snapshot restore"
     )]
     Corrupt {
         /// The file.
         path: PathBuf,
         /// What is wrong with it.
         reason: String,
+    },
+    /// The directory has been used, but its data file is gone.
+    #[error(
+        "{path} is missing although its directory has been used; run `coffer snapshot restore`, or remove the \
+         directory to start empty"
+    )]
+    Missing {
+        /// The data file.
+        path: PathBuf,
+    },
+    /// The data file lacks writes that were acknowledged.
+    #[error(
+        "the store ends at revision {found}, but revision {acknowledged} was acknowledged: it is damaged or an \
+         older copy; restore a snapshot, or remove {marker} to accept the loss"
+    )]
+    LostWrites {
+        /// The file that records the acknowledged revision.
+        marker: PathBuf,
+        /// The revision of the data file.
+        found: i64,
+        /// The last acknowledged revision.
+        acknowledged: i64,
+    },
+    /// A restore would overwrite a store.
+    #[error("{path} already exists; move it away, or restore into another directory")]
+    Exists {
+        /// The data file.
+        path: PathBuf,
     },
     /// A later version of the program wrote the file.
     #[error("{path} has format {found}, and this version reads up to {known}; use the version that wrote it")]

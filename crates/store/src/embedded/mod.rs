@@ -15,16 +15,19 @@
 //! Absent on purpose: quotas, users, and anything about more than one member.
 
 mod backend;
+mod defrag;
 mod directory;
 mod disk;
 mod error;
 mod index;
 mod lease;
+mod offline;
 mod open;
 mod read;
 mod recovery;
 mod reserve;
 mod rows;
+mod snapshot;
 mod watch;
 mod writer;
 
@@ -33,6 +36,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use bytes::Bytes;
 use coffer_types::time::Clock;
@@ -41,9 +45,12 @@ use prost::Message;
 use redb::Database;
 use tokio::sync::{mpsc, oneshot};
 
+pub use defrag::Defragmented;
 pub use directory::{DATA_FILE, Lock};
 pub use disk::{Disk, FileDisk, MemoryDisk};
 pub use error::OpenError;
+pub use offline::StoreFile;
+pub use snapshot::{SNAPSHOT_MAGIC, SnapshotFile};
 
 use self::backend::Journal;
 use self::index::KeyIndex;
@@ -124,7 +131,8 @@ pub(crate) struct Shared {
     /// Written by the writer thread only, for moments.
     state: RwLock<State>,
     leases: Leases,
-    journal: Arc<Journal>,
+    /// Replaced by a defragmentation.
+    journal: ArcSwap<Journal>,
     cache_bytes: usize,
     clock: Arc<dyn Clock>,
     progress_interval: Duration,
@@ -154,6 +162,8 @@ pub(crate) enum Command {
     Look(Reply<()>),
     /// Reopens the database if it still is the one that a reader could not read.
     Heal(u64, oneshot::Sender<()>),
+    /// Rewrites the file without the compacted rows.
+    Defragment(Reply<Defragmented>),
     /// Ends the writer.
     Close,
 }
@@ -195,6 +205,16 @@ impl Fault {
 }
 
 impl Embedded {
+    /// Finishes queued writes and closes the file, even if the engine is still shared. Later calls fail.
+    pub async fn close(&self) {
+        if let Some(queue) = &self.queue
+            && queue.send(Command::Close).await.is_ok()
+        {
+            queue.closed().await;
+        }
+        drop(self.shared.database.write().take());
+    }
+
     async fn ask<T>(&self, command: impl FnOnce(Reply<T>) -> Command) -> Result<T, KvError> {
         let closed = || KvError::Unavailable("the store was closed".into());
         let (reply, answer) = oneshot::channel();
@@ -307,11 +327,15 @@ impl Kv for Embedded {
     }
 
     async fn size(&self) -> Result<u64, KvError> {
-        self.shared.journal.len().map_err(|error| KvError::Unavailable(error.to_string()))
+        self.shared.journal.load().len().map_err(|error| KvError::Unavailable(error.to_string()))
     }
 
     fn supports_progress(&self) -> bool {
         true
+    }
+
+    fn embedded(&self) -> Option<&Embedded> {
+        Some(self)
     }
 
     async fn alarm(&self) -> Option<String> {

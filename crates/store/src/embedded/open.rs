@@ -1,5 +1,6 @@
 //! Opening: locks, checks the format, and rebuilds what is kept in memory.
 
+use std::fs::File;
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
@@ -12,7 +13,7 @@ use redb::{Builder, Database, DatabaseError, ReadableDatabase, ReadableTable, St
 use tokio::sync::mpsc;
 
 use super::backend::{Journal, Through};
-use super::directory::Directory;
+use super::directory::{Directory, check_acknowledged};
 use super::disk::{Disk, FileDisk, MemoryDisk};
 use super::error::OpenError;
 use super::index::KeyIndex;
@@ -34,11 +35,11 @@ const FIRST_REVISION: Revision = 1;
 const NEVER_COMPACTED: Revision = -1;
 
 /// What the file holds, without the values.
-struct Loaded {
-    index: KeyIndex,
+pub(super) struct Loaded {
+    pub(super) index: KeyIndex,
     compacted: Revision,
     leases: Vec<(LeaseId, Duration)>,
-    start: Start,
+    pub(super) start: Start,
 }
 
 impl Embedded {
@@ -49,14 +50,12 @@ impl Embedded {
         let opened = tokio::task::spawn_blocking(move || {
             let directory = Directory::open(&path)?;
             let data = directory.data_path();
-            let file = directory.data_file(|file| {
-                let journal = Journal::new(Arc::new(FileDisk::new(file)));
-                let journal = Arc::new(journal.map_err(|source| OpenError::io(&data, source))?);
-                open_database(Through(journal), cache_bytes, &data).map(drop)
-            })?;
+            let file = directory.data_file(|file| create(file, cache_bytes, &data).map(drop))?;
+            let journal = journal(file, &data)?;
+            let (database, loaded) = open_verified(Through(Arc::clone(&journal)), cache_bytes, &data)?;
+            check_acknowledged(&path, loaded.start.revision)?;
             let reserve: Arc<dyn Disk> = Arc::new(FileDisk::new(directory.reserve_file()?));
-            let opened = load_disk(Arc::new(FileDisk::new(file)), cache_bytes, &data)?;
-            Ok((opened, reserve, directory))
+            Ok(((journal, database, loaded), reserve, directory))
         });
         let (opened, reserve, directory) = finished(opened.await, directory)?;
         Ok(Self::start(opened, Some(reserve), Some(directory), options))
@@ -110,7 +109,7 @@ impl Embedded {
                 compacted: loaded.compacted,
             }),
             leases,
-            journal,
+            journal: journal.into(),
             cache_bytes: options.cache_bytes,
             clock: options.clock,
             progress_interval: options.progress_interval,
@@ -138,7 +137,7 @@ fn finished<T>(
     result.unwrap_or_else(|_| Err(corrupt(path, "it could not be read through")))
 }
 
-fn corrupt(path: &Path, reason: impl Into<String>) -> OpenError {
+pub(super) fn corrupt(path: &Path, reason: impl Into<String>) -> OpenError {
     OpenError::Corrupt { path: path.to_owned(), reason: reason.into() }
 }
 
@@ -149,6 +148,37 @@ fn load_disk(disk: Arc<dyn Disk>, cache_bytes: usize, path: &Path) -> Result<Ope
     let database = open_database(Through(Arc::clone(&journal)), cache_bytes, path)?;
     let loaded = load(&database, path)?;
     Ok((journal, database, loaded))
+}
+
+pub(super) fn journal(file: File, path: &Path) -> Result<Arc<Journal>, OpenError> {
+    Journal::new(Arc::new(FileDisk::new(file))).map(Arc::new).map_err(|source| OpenError::io(path, source))
+}
+
+/// Creates an empty store in an empty file.
+pub(super) fn create(
+    file: File,
+    cache_bytes: usize,
+    path: &Path,
+) -> Result<(Arc<Journal>, Database), OpenError> {
+    let journal = journal(file, path)?;
+    Ok((Arc::clone(&journal), open_database(Through(journal), cache_bytes, path)?))
+}
+
+/// Opens an existing store and verifies the checksum of every page, which ordinary reads do not.
+pub(super) fn open_verified(
+    backend: impl StorageBackend,
+    cache_bytes: usize,
+    path: &Path,
+) -> Result<(Database, Loaded), OpenError> {
+    if backend.len().map_err(|source| OpenError::io(path, source))? == 0 {
+        return Err(corrupt(path, "it is empty"));
+    }
+    let mut database = build(backend, cache_bytes).map_err(|error| refused(path, error.into()))?;
+    if !database.check_integrity().map_err(|error| refused(path, error.into()))? {
+        tracing::warn!(file = %path.display(), "the store's page accounting was repaired");
+    }
+    let loaded = load(&database, path)?;
+    Ok((database, loaded))
 }
 
 /// Opens the database over any backend, and makes its tables if it is empty.
@@ -163,7 +193,7 @@ fn open_database(
 }
 
 /// What the database's error means for whoever opens it. Only what proves damage is called damage.
-fn refused(path: &Path, error: redb::Error) -> OpenError {
+pub(super) fn refused(path: &Path, error: redb::Error) -> OpenError {
     match error {
         redb::Error::Io(source) if source.kind() == io::ErrorKind::InvalidData => {
             corrupt(path, "it is not a database of this program")

@@ -64,6 +64,7 @@ macro_rules! disk_faults {
 }
 
 disk_faults!(
+    redb::Error,
     redb::StorageError,
     redb::TableError,
     redb::TransactionError,
@@ -159,7 +160,7 @@ pub(crate) fn fill(
 impl Shared {
     /// Reads under the two locks. The snapshot is taken while the index cannot change, so every row
     /// that the index names is in it.
-    fn snapshot<T>(
+    pub(crate) fn snapshot<T>(
         &self,
         look: impl FnOnce(&State, &dyn Fn() -> Result<ReadTransaction, Fault>) -> Result<T, Fault>,
     ) -> Result<T, Fault> {

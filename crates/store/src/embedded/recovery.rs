@@ -48,7 +48,7 @@ impl Writer {
         // redb refuses everything after the first failure, so a new one is needed in any case.
         drop(slot.take());
         self.health.certain = false;
-        let journal = &self.shared.journal;
+        let journal = &self.shared.journal.load_full();
         let reopened = journal.roll_back().map_err(Fault::from).and_then(|()| {
             self.health.certain = true;
             Ok(build(Through(Arc::clone(journal)), self.shared.cache_bytes)?)
@@ -84,7 +84,7 @@ impl Writer {
     }
 
     fn read_only(&self) -> Option<Database> {
-        let overlay = self.shared.journal.overlay().ok()?;
+        let overlay = self.shared.journal.load().overlay().ok()?;
         build(overlay, self.shared.cache_bytes)
             .inspect_err(|error| tracing::error!(%error, "nor can it be read"))
             .ok()

@@ -9,6 +9,7 @@ use redb::{ReadableTable, StorageError, TableDefinition};
 
 use super::index::{Entry, RowKey};
 use crate::kv::{KeyValue, LeaseId, Revision};
+use crate::snapshot::Record;
 
 /// Every change since the last compaction.
 pub(crate) const ROWS: TableDefinition<'_, RowKey, &[u8]> = TableDefinition::new("rows");
@@ -89,6 +90,14 @@ pub(crate) fn decode_entry(row: RowKey, bytes: &[u8]) -> Result<(Bytes, Entry), 
     Ok((Bytes::copy_from_slice(key), entry))
 }
 
+/// Reads a row without copying it.
+pub(crate) fn record(row: RowKey, bytes: &[u8]) -> Result<Record<'_>, StorageError> {
+    let Fixed { deleted, created, version, lease, key_len } = fixed(bytes).ok_or_else(|| damaged(row))?;
+    let (key, value) = bytes[FIXED..].split_at_checked(key_len).ok_or_else(|| damaged(row))?;
+    let (revision, sub) = (row.0, row.1.into());
+    Ok(Record { revision, sub, deleted, key, value, create_revision: created, version, lease, page: 0 })
+}
+
 /// Reads the row of an entry.
 pub(crate) fn load(
     rows: &impl ReadableTable<RowKey, &'static [u8]>,
@@ -122,7 +131,7 @@ fn fixed(bytes: &[u8]) -> Option<Fixed> {
     Some(Fixed { deleted, created, version, lease: number(17)?, key_len: usize::try_from(key_len).ok()? })
 }
 
-fn damaged(row: RowKey) -> StorageError {
+pub(crate) fn damaged(row: RowKey) -> StorageError {
     StorageError::Corrupted(format!("the row of revision {}.{} is damaged or missing", row.0, row.1))
 }
 

@@ -41,7 +41,7 @@ pub(crate) struct Writer {
     /// Which keys each lease ends.
     pub(crate) attached: HashMap<LeaseId, BTreeSet<Bytes>>,
     /// Rows of the forgotten history.
-    dead: VecDeque<RowKey>,
+    pub(crate) dead: VecDeque<RowKey>,
     pub(crate) health: Health,
     pub(crate) reserve: Reserve,
     row: Vec<u8>,
@@ -147,7 +147,7 @@ impl Answer {
                 Some(Self::Done(reply, Err(unknown()), Some(Freeing::Compact(revision))))
             }
             Command::Look(reply) => Some(Self::Done(reply, Err(unknown()), None)),
-            Command::Heal(..) | Command::Close => None,
+            Command::Heal(..) | Command::Defragment(_) | Command::Close => None,
         }
     }
 }
@@ -200,6 +200,9 @@ impl Writer {
                     Command::Heal(opened, reply) => {
                         self.heal(opened);
                         let _gone = reply.send(());
+                    }
+                    Command::Defragment(reply) => {
+                        let _gone = reply.send(self.defragment());
                     }
                     command => {
                         bytes += weight(&command);
@@ -357,7 +360,7 @@ impl Writer {
                 answer!(Done, reply, self.compact(revision, batch), Some(Freeing::Compact(revision)));
             }
             // They have been taken out before.
-            Command::Heal(..) | Command::Look(_) | Command::Close => {}
+            Command::Heal(..) | Command::Defragment(_) | Command::Look(_) | Command::Close => {}
         }
         Ok(())
     }
@@ -588,6 +591,9 @@ impl Writer {
         self.dead.drain(..batch.swept);
         if 0 < batch.swept && self.dead.is_empty() {
             self.reserve.note_freed();
+        }
+        if let Some(directory) = &*self.shared.directory.lock() {
+            directory.note_acknowledged(self.current);
         }
         self.shared.hub.publish(&batch.changes, || self.shared.state.write().visible = self.current);
         if let Some(revision) = batch.compacted {

@@ -76,11 +76,6 @@ async fn what_is_not_a_store_is_refused_and_left_alone() {
         let file = directory.path().join("store.db");
         fs::write(&file, content).expect("written");
         let refused = open(directory.path()).await.map(|_| ());
-        if content.is_empty() {
-            // Nothing is in it that could be lost.
-            refused.expect("an empty file is an empty store");
-            continue;
-        }
         let refused = refused.expect_err("not a store");
         assert!(matches!(&refused, OpenError::Corrupt { path, .. } if *path == file), "{refused:?}");
         assert_eq!(fs::read(&file).expect("still there"), content, "{refused}");

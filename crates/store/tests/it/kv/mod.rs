@@ -3,6 +3,7 @@
 pub(crate) mod helpers;
 pub(crate) mod suite;
 
+mod backup;
 mod crash;
 mod differences;
 mod directory;

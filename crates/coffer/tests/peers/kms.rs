@@ -295,6 +295,27 @@ fn field_case_k43_the_transit_engine_takes_a_new_token_and_names_the_old_ones_ow
     }
 }
 
+#[test]
+fn a_periodic_transit_token_is_renewed_while_the_plugin_is_idle() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let bao = OpenBao::start();
+    bao.call("POST", "/v1/sys/mounts/transit", &json!({"type": "transit"}));
+    bao.call("POST", "/v1/transit/keys/etcd", &json!({}));
+    bao.call("POST", "/v1/auth/token/create", &json!({"id": "periodic", "period": "30s"}));
+    let token = directory.path().join("token");
+    write_private(&token, "periodic");
+    let listen = format!("--listen=unix://{}/kms.sock", directory.path().display());
+    let token = format!("--transit-token-file={}", token.display());
+    let _plugin =
+        plugin(directory.path(), &["--transit-address", bao.url(), "--transit-key=etcd", &token, &listen]);
+    let renewed = || {
+        let found = bao.call("POST", "/v1/auth/token/lookup", &json!({"token": "periodic"}));
+        serde_json::from_str::<serde_json::Value>(&found.body).ok()?["data"]["last_renewal_time"].as_u64()
+    };
+    let first = until("a renewal", renewed);
+    until("another renewal", || renewed().filter(|next| first < *next));
+}
+
 /// A software token, in a directory of its own.
 #[cfg(feature = "pkcs11")]
 struct SoftHsm {

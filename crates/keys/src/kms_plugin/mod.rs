@@ -46,4 +46,7 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Decrypts what any of its keys encrypted.
     async fn decrypt(&self, encrypted: &KmsEncrypted) -> Result<SecretBytes, BackendError>;
+
+    /// Keeps its credentials valid. [`serve`] runs it in the background and drops it at the end.
+    async fn maintain(&self) {}
 }

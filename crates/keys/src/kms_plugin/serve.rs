@@ -19,6 +19,7 @@ use prost::Message;
 use tokio::net::UnixListener;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 use tonic::server::Grpc;
 use tonic::{Code, Request, Response, Status};
@@ -36,6 +37,8 @@ const MOST_CONNECTIONS: usize = 64;
 
 /// Answers on `listener` until `stop`.
 pub async fn serve(listener: UnixListener, backend: Arc<dyn Backend>, stop: CancellationToken) {
+    let maintained = Arc::clone(&backend);
+    let _maintenance = AbortOnDropHandle::new(tokio::spawn(async move { maintained.maintain().await }));
     let plugin = Plugin { backend, known: Arc::default() };
     let mut connections = JoinSet::new();
     loop {

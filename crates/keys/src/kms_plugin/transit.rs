@@ -6,6 +6,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use base64::Engine as _;
@@ -16,10 +17,17 @@ use coffer_types::time::Clock;
 use http::{Method, Request};
 use parking_lot::RwLock;
 use serde_json::{Value, json};
+use tokio::sync::Notify;
 
 use coffer_crypto::kms::{Annotations, KmsEncrypted};
 
 use super::{Backend, BackendError};
+
+/// The shortest and longest pauses between renewals of the token.
+const MIN_RENEWAL: Duration = Duration::from_secs(1);
+const MAX_RENEWAL: Duration = Duration::from_secs(3600);
+/// The longest pause after a failed renewal.
+const RENEWAL_RETRY: Duration = Duration::from_secs(30);
 
 /// What leads to a key.
 pub struct TransitConfig {
@@ -68,6 +76,8 @@ pub struct Transit {
     config: TransitConfig,
     https: Https,
     credential: RwLock<Credential>,
+    /// The token file has another token, whose lifetime may be shorter.
+    replaced: Notify,
 }
 
 #[derive(Clone)]
@@ -97,7 +107,12 @@ impl Transit {
             .client(tls.into())
             .map_err(TransitError::Tls)?;
         let identity = "unknown identity".to_owned();
-        Ok(Self { config, https, credential: RwLock::new(Credential { token, identity }) })
+        Ok(Self {
+            config,
+            https,
+            credential: RwLock::new(Credential { token, identity }),
+            replaced: Notify::new(),
+        })
     }
 
     /// Sends a request. When the token is refused its file is read again, and the request is sent
@@ -150,7 +165,9 @@ impl Transit {
     /// Reads the token again, and finds out whose it is.
     async fn refresh(&self) -> Result<(), BackendError> {
         let token = token(&self.config.token_file).map_err(BackendError::Denied)?;
-        self.credential.write().token = token;
+        if std::mem::replace(&mut self.credential.write().token, token.clone()) != token {
+            self.replaced.notify_one();
+        }
         let looked_up = self.send(Method::GET, "auth/token/lookup-self", None).await?;
         let looked_up: Value = serde_json::from_slice(looked_up.body.expose()).unwrap_or_default();
         let data = &looked_up["data"];
@@ -160,6 +177,18 @@ impl Transit {
         };
         self.credential.write().identity = identity;
         Ok(())
+    }
+
+    /// Renews the token and returns its remaining lifetime; `None` if it is not renewable.
+    async fn renew(&self) -> Result<Option<Duration>, BackendError> {
+        match self.ask(Method::POST, "auth/token/renew-self", Some(&json!({}))).await {
+            Ok(renewed) => Ok(renewed["auth"]["lease_duration"]
+                .as_u64()
+                .filter(|seconds| 0 < *seconds)
+                .map(Duration::from_secs)),
+            Err(BackendError::Invalid(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// The newest version of the key, and the name of any version.
@@ -204,6 +233,26 @@ fn token(file: &Path) -> Result<SecretBytes, String> {
 
 #[async_trait]
 impl Backend for Transit {
+    async fn maintain(&self) {
+        let (mut pause, mut failing) = (RENEWAL_RETRY, false);
+        loop {
+            let renewed = self.renew().await;
+            if let (Err(error), false) = (&renewed, failing) {
+                tracing::warn!(%error, "cannot renew the transit token");
+            }
+            failing = renewed.is_err();
+            pause = match renewed {
+                Ok(Some(lifetime)) => (lifetime / 3).clamp(MIN_RENEWAL, MAX_RENEWAL),
+                Ok(None) => MAX_RENEWAL,
+                Err(_) => pause.min(RENEWAL_RETRY),
+            };
+            tokio::select! {
+                () = self.config.clock.sleep(pause) => {}
+                () = self.replaced.notified() => {}
+            }
+        }
+    }
+
     async fn current_key_id(&self) -> Result<String, BackendError> {
         let (newest, versions) = self.versions().await?;
         Ok(self.key_id(newest, &versions))

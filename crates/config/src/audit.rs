@@ -97,7 +97,9 @@ impl Policy {
     /// Upstream's texts. An unknown field is one too, where upstream only warns: a rule of level `None` whose
     /// one condition is misspelt would switch the log off.
     pub fn parse(text: &[u8]) -> Result<Self, String> {
-        let tree = yaml::decode_untyped(text).map_err(|error| format!("failed decoding: {error}"))?;
+        let text = crate::text::utf8(text).map_err(|error| format!("failed decoding: {error}"))?;
+        let tree =
+            yaml::decode_untyped(text.expose()).map_err(|error| format!("failed decoding: {error}"))?;
         if (tree.object.api_version(), tree.object.kind()) != ("audit.k8s.io/v1", "Policy") {
             return Err("failed decoding: apiVersion must be audit.k8s.io/v1, and kind Policy".to_owned());
         }

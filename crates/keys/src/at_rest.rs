@@ -65,7 +65,7 @@ pub async fn stored_copy(
     let request = RangeRequest { start: key.bytes(), limit: 1, ..RangeRequest::default() };
     let found = kv.range(request).await?;
     let Some(stored) = found.items.first() else { return Ok(None) };
-    let (provider, key_name) = match transformers.describe(&stored.value) {
+    let (provider, key_name) = match crate::inspect::stored_under(&stored.value, Some(transformers)) {
         Some(under) => (under.provider.to_string(), under.key_name),
         None => ("unknown".to_owned(), String::new()),
     };

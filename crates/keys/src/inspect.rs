@@ -1,14 +1,16 @@
 //! One stored value explained: how it is laid out, under which key, and what it holds.
 
+pub mod dump;
+mod key_name;
 mod layout;
 
 use std::borrow::Cow;
 
 use coffer_config::encryption::Transformers;
-use coffer_crypto::{Provider, describe};
+use coffer_crypto::Provider;
 use coffer_store::key::{KeyError, clean_prefix};
 use coffer_store::stored_resource::{StoredResource, stored_resource};
-use coffer_types::codec::identity::identity;
+use coffer_types::codec::identity::{Identity, identity};
 use coffer_types::codec::stored::{self, Encoding};
 use coffer_types::codec::yaml;
 use coffer_types::meta::split_api_version;
@@ -16,8 +18,12 @@ use coffer_types::schema;
 use coffer_types::{SecretBytes, Value};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::key_name::stored_under;
 pub(crate) use self::layout::envelope;
 use crate::place::foreign;
+
+/// [`Explained::provider`] of bytes that are neither encrypted nor an object.
+pub const UNRECOGNISED: &str = "unrecognised";
 
 /// What is known of one stored value. Nothing of its content is in it, only names and lengths.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +52,11 @@ impl Explained {
     /// Whether nothing keeps it from being read, as far as that was tried.
     pub fn readable(&self) -> bool {
         !matches!(self.opened, Some(Opened::Undecryptable { .. }))
+    }
+
+    /// Whether it is a plaintext object or has the prefix of a known provider.
+    pub fn recognised(&self) -> bool {
+        self.provider != UNRECOGNISED && self.provider != "unknown"
     }
 }
 
@@ -131,12 +142,13 @@ pub struct Stored<'a> {
 pub fn explain(stored: &Stored<'_>) -> Result<(Explained, Option<SecretBytes>), KeyError> {
     let root = clean_prefix(stored.prefix)?;
     let resource = stored_resource(&root, stored.etcd_key).map(|(resource, _)| resource);
-    let under = match stored.transformers {
-        Some(transformers) => transformers.describe(stored.value),
-        None => describe(stored.value, &[]),
-    };
+    let mut under = stored_under(stored.value, stored.transformers);
+    let unrecognised = under
+        .take_if(|under| under.provider == Provider::Identity && identify(stored.value).is_none())
+        .is_some();
     let (group, plural) = resource.map_or(("", "secrets"), |resource| (resource.group, resource.resource));
     let plain = match (stored.transformers, &under) {
+        _ if unrecognised => None,
         (Some(transformers), _) => Some(
             transformers
                 .transformer_for(group, plural)
@@ -158,7 +170,10 @@ pub fn explain(stored: &Stored<'_>) -> Result<(Explained, Option<SecretBytes>), 
     let explained = Explained {
         etcd_key: stored.etcd_key.to_owned(),
         resource: resource.map(|resource| resource.to_string()).unwrap_or_default(),
-        provider: under.as_ref().map_or_else(|| "unknown".to_owned(), |under| under.provider.to_string()),
+        provider: under.as_ref().map_or_else(
+            || if unrecognised { UNRECOGNISED } else { "unknown" }.to_owned(),
+            |under| under.provider.to_string(),
+        ),
         key: under.as_ref().map(|under| under.key_name.clone()).unwrap_or_default(),
         bytes: stored.value.len(),
         parts: layout::parts(stored.value, under.as_ref()),
@@ -177,8 +192,13 @@ pub fn reveal(plain: &SecretBytes) -> Option<SecretBytes> {
     Some(SecretBytes::new(text))
 }
 
-fn whole(plain: &[u8]) -> Option<Value> {
-    let found = identity(plain).ok()?;
+/// The identity of a stored object. Almost any text parses as YAML, so an object must also have a kind.
+pub(crate) fn identify(plain: &[u8]) -> Option<Identity> {
+    identity(plain).ok().filter(|found| !found.kind.is_empty())
+}
+
+pub(crate) fn whole(plain: &[u8]) -> Option<Value> {
+    let found = identify(plain)?;
     let (group, version) = split_api_version(&found.api_version);
     match schema::lookup(group, version, &found.kind) {
         Some(kind) => stored::decode(kind, plain).ok(),
@@ -187,7 +207,7 @@ fn whole(plain: &[u8]) -> Option<Value> {
 }
 
 fn object(plain: &[u8], etcd_key: &str, resource: Option<StoredResource<'_>>) -> Option<Object> {
-    let found = identity(plain).ok()?;
+    let found = identify(plain)?;
     let data = whole(plain).map(|object| lengths(&object)).unwrap_or_default();
     let misplaced = !etcd_key.is_empty() && foreign(etcd_key, resource, &found).is_some();
     Some(Object {

@@ -4,6 +4,7 @@
 
 pub mod at_rest;
 pub mod audit;
+pub mod backup;
 pub mod inspect;
 pub mod kms_plugin;
 pub mod migrate;

@@ -59,6 +59,30 @@ const IRREGULAR: [(&str, &str, &str); 5] = [
     ("ingress/", "networking.k8s.io", "ingresses"),
 ];
 
+/// The prefixes of OpenShift's kube-apiserver and of its own API servers.
+pub const OPENSHIFT_ROOTS: [&str; 2] = ["/kubernetes.io/", "/openshift.io/"];
+
+/// Paths below `/openshift.io/`, none of which contains its group.
+const OPENSHIFT: [(&str, &str, &str); 17] = [
+    ("brokertemplateinstances/", "template.openshift.io", "brokertemplateinstances"),
+    ("buildconfigs/", "build.openshift.io", "buildconfigs"),
+    ("builds/", "build.openshift.io", "builds"),
+    ("deploymentconfigs/", "apps.openshift.io", "deploymentconfigs"),
+    ("groups/", "user.openshift.io", "groups"),
+    ("images/", "image.openshift.io", "images"),
+    ("imagestreams/", "image.openshift.io", "imagestreams"),
+    ("oauth/accesstokens/", "oauth.openshift.io", "oauthaccesstokens"),
+    ("oauth/authorizetokens/", "oauth.openshift.io", "oauthauthorizetokens"),
+    ("oauth/clientauthorizations/", "oauth.openshift.io", "oauthclientauthorizations"),
+    ("oauth/clients/", "oauth.openshift.io", "oauthclients"),
+    ("rangeallocations/", "security.openshift.io", "rangeallocations"),
+    ("routes/", "route.openshift.io", "routes"),
+    ("templateinstances/", "template.openshift.io", "templateinstances"),
+    ("templates/", "template.openshift.io", "templates"),
+    ("useridentities/", "user.openshift.io", "identities"),
+    ("users/", "user.openshift.io", "users"),
+];
+
 /// The groups of built-in resources outside of core.
 const GROUPS: &[(&str, &[&str])] = &[
     (
@@ -107,7 +131,8 @@ const GROUPS: &[(&str, &[&str])] = &[
 /// outside of `root` (`/registry/`), or one that is no object's.
 pub fn stored_resource<'k>(root: &str, key: &'k str) -> Option<(StoredResource<'k>, &'k str)> {
     let path = key.strip_prefix(root)?;
-    for (prefix, group, resource) in IRREGULAR {
+    let irregular: &[_] = if root == OPENSHIFT_ROOTS[1] { &OPENSHIFT } else { &IRREGULAR };
+    for &(prefix, group, resource) in irregular {
         if let Some(rest) = path.strip_prefix(prefix) {
             return named(StoredResource { group, resource }, rest);
         }

@@ -4,6 +4,8 @@
 //! are; the [`Report`] holds totals by resource, provider and key, and each copy that is not as
 //! it should be by name. Nothing of a value or key is ever in a report.
 
+pub mod drift;
+pub mod key_guard;
 pub mod live;
 mod misplaced;
 mod newest;

@@ -58,11 +58,6 @@ impl Index {
     pub(super) fn keys(&self) -> impl Iterator<Item = &[u8]> {
         self.0.keys().map(|key| &**key)
     }
-
-    /// The highest revision.
-    pub(super) fn revision(&self) -> Revision {
-        self.0.values().map(|newest| newest.at.0).max().unwrap_or(0)
-    }
 }
 
 #[cfg(test)]
@@ -86,7 +81,6 @@ mod tests {
             old.sort_unstable();
             assert_eq!(old, [7, 8], "{order:?}");
             assert_eq!(index.live(b"key", (5, 0)), None);
-            assert_eq!(index.revision(), 5);
         }
     }
 }

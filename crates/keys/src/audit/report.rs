@@ -25,6 +25,19 @@ pub struct Report {
     pub findings: Vec<Finding>,
 }
 
+impl Report {
+    /// Adds the report of another prefix of the same store.
+    pub fn merge(&mut self, other: Self) {
+        self.revision = self.revision.max(other.revision);
+        self.opened &= other.opened;
+        self.clean &= other.clean;
+        self.copies.extend(other.copies);
+        self.copies.sort_by(|a, b| a.resource.cmp(&b.resource));
+        self.findings.extend(other.findings);
+        self.findings.sort();
+    }
+}
+
 /// The copies of one resource under one key.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -73,6 +86,21 @@ pub struct Finding {
     pub key_id: String,
     /// More about it.
     pub reason: String,
+}
+
+impl Finding {
+    /// OpenShift names an OAuth token object after the token's digest, or formerly after the token itself.
+    fn redact_token(&mut self) {
+        const REDACTED: &str = "REDACTED";
+        if !self.resource.ends_with("tokens.oauth.openshift.io") {
+            return;
+        }
+        self.etcd_key = format!("{}{REDACTED}", self.etcd_key.strip_suffix(&self.name).unwrap_or_default());
+        REDACTED.clone_into(&mut self.name);
+        if self.problem == Problem::Misplaced {
+            "it is another object".clone_into(&mut self.reason);
+        }
+    }
 }
 
 /// What is wrong with a live copy.
@@ -220,6 +248,7 @@ impl Tally {
         groups.sort_by(|a, b| {
             (&a.resource, &a.provider, &a.key, &a.key_id).cmp(&(&b.resource, &b.provider, &b.key, &b.key_id))
         });
+        findings.iter_mut().for_each(Finding::redact_token);
         findings.sort();
         let clean = findings.is_empty() && groups.iter().all(|copies| copies.old_key == 0);
         Report { revision, opened, clean, copies: groups, findings }

@@ -2,7 +2,8 @@
 
 use std::borrow::Cow;
 
-use coffer_store::snapshot::{ReadAt, Snapshot, SnapshotError};
+use coffer_store::kv::Revision;
+use coffer_store::snapshot::{ReadAt, Record, Snapshot, SnapshotError};
 
 use super::misplaced::Suspects;
 use super::newest::{Index, Newest};
@@ -41,16 +42,52 @@ pub fn audit<R: ReadAt + Sync>(
     })
 }
 
-fn read<R: ReadAt>(
-    snapshot: &Snapshot<R>,
+/// A file of records that can be read repeatedly.
+pub(crate) trait History {
+    /// The store had at least this revision, even if no record has.
+    fn min_revision(&self) -> Revision;
+
+    /// Visits at least the records on `pages`, or all. `progress` gets the position and the file's length.
+    fn scan(
+        &self,
+        pages: Option<Vec<u64>>,
+        visit: &mut dyn FnMut(Record<'_>),
+        progress: &mut dyn FnMut(u64, u64),
+    ) -> Result<(), SnapshotError>;
+}
+
+impl<R: ReadAt> History for Snapshot<R> {
+    fn min_revision(&self) -> Revision {
+        self.compacted()
+    }
+
+    fn scan(
+        &self,
+        pages: Option<Vec<u64>>,
+        visit: &mut dyn FnMut(Record<'_>),
+        progress: &mut dyn FnMut(u64, u64),
+    ) -> Result<(), SnapshotError> {
+        let progress = &mut |read| progress(read, self.len());
+        match pages {
+            None => self.records(visit, progress),
+            Some(pages) => self.records_on(pages, visit, progress),
+        }
+    }
+}
+
+pub(crate) fn read(
+    snapshot: &dyn History,
     auditor: &Auditor,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<Report, SnapshotError> {
     let opens = auditor.opens();
-    let total = if opens { snapshot.len() * 2 } else { snapshot.len() };
+    let passes = if opens { 2 } else { 1 };
     let (mut tally, mut index) = (Tally::default(), Index::default());
-    snapshot.records(
+    let mut revision = snapshot.min_revision();
+    snapshot.scan(
+        None,
         &mut |record| {
+            revision = revision.max(record.revision);
             let Some(key) = key_text(auditor, record.key) else { return };
             let at = (record.revision, record.sub);
             let mut newest = Newest { at, group: None, page: record.page, bytes: 0, verdict: None };
@@ -69,9 +106,8 @@ fn read<R: ReadAt>(
                 tally.old(group);
             }
         },
-        &mut |read| progress(read, total),
+        &mut |read, length| progress(read, passes * length),
     )?;
-    let revision = index.revision().max(snapshot.compacted());
     if !opens {
         for (key, newest) in index.into_newest() {
             let Some(group) = newest.group else { continue };
@@ -82,8 +118,8 @@ fn read<R: ReadAt>(
         return Ok(tally.finish(revision, false, true));
     }
     let mut suspects = Suspects::default();
-    snapshot.records_on(
-        index.pages(),
+    snapshot.scan(
+        Some(index.pages().collect()),
         &mut |record| {
             let Some(group) = index.live(record.key, (record.revision, record.sub)) else { return };
             let Some(key) = key_text(auditor, record.key) else { return };
@@ -93,7 +129,7 @@ fn read<R: ReadAt>(
             suspects.note(&judged, &verdict, key, record.value);
             tally.live(group, key, judged.name, record.value.len(), verdict);
         },
-        &mut |read| progress(total / 2 + read, total),
+        &mut |read, length| progress(length + read, passes * length),
     )?;
     if !suspects.is_empty() {
         for key in index.keys() {

@@ -1,12 +1,11 @@
 //! One stored copy, judged.
 
 use coffer_config::encryption::Transformers;
-use coffer_crypto::{Provider, StoredUnder, describe};
+use coffer_crypto::{Provider, StoredUnder};
 use coffer_store::key::{KeyError, clean_prefix};
 use coffer_store::stored_resource::{StoredResource, stored_resource};
-use coffer_types::codec::identity::identity;
 
-use crate::inspect::envelope;
+use crate::inspect::{envelope, identify, stored_under, whole};
 use crate::place::foreign;
 
 /// What is wrong with a stored copy, or that nothing is.
@@ -44,7 +43,8 @@ pub(super) struct Judged<'k> {
 #[derive(Debug, Clone)]
 pub struct Auditor {
     root: String,
-    transformers: Option<Transformers>,
+    /// One for each API server that shares the store.
+    configs: Vec<Transformers>,
 }
 
 impl Auditor {
@@ -54,7 +54,21 @@ impl Auditor {
     /// # Errors
     /// When `etcd_prefix` cannot be one.
     pub fn new(etcd_prefix: &str, transformers: Option<Transformers>) -> Result<Self, KeyError> {
-        Ok(Self { root: clean_prefix(etcd_prefix)?, transformers })
+        Self::with_configs(etcd_prefix, Vec::from_iter(transformers))
+    }
+
+    /// For a store that several API servers share, as in OpenShift. Each resource is decrypted with the first
+    /// configuration that has a rule for it.
+    ///
+    /// # Errors
+    /// When `etcd_prefix` is invalid.
+    pub fn with_configs(etcd_prefix: &str, configs: Vec<Transformers>) -> Result<Self, KeyError> {
+        Ok(Self { root: clean_prefix(etcd_prefix)?, configs })
+    }
+
+    fn config(&self, resource: StoredResource<'_>) -> Option<&Transformers> {
+        let (last, others) = self.configs.split_last()?;
+        others.iter().find(|config| config.has_rule_for(resource.group, resource.resource)).or(Some(last))
     }
 
     /// `/registry/`.
@@ -64,17 +78,15 @@ impl Auditor {
 
     /// Whether copies are opened.
     pub(super) fn opens(&self) -> bool {
-        self.transformers.is_some()
+        !self.configs.is_empty()
     }
 
     /// What is known of a copy without opening it.
     pub(super) fn describe<'k>(&self, key: &'k str, stored: &[u8]) -> Judged<'k> {
-        let under = match &self.transformers {
-            Some(transformers) => transformers.describe(stored),
-            None => describe(stored, &[]),
-        };
+        let place = stored_resource(&self.root, key);
+        let under = stored_under(stored, place.and_then(|(resource, _)| self.config(resource)));
         let key_id = envelope(stored, under.as_ref()).map(|envelope| envelope.key_id).unwrap_or_default();
-        match stored_resource(&self.root, key) {
+        match place {
             Some((resource, name)) => Judged { resource: Some(resource), name, under, key_id },
             None => Judged { resource: None, name: key, under, key_id },
         }
@@ -83,11 +95,13 @@ impl Auditor {
     /// What is wrong with a copy.
     pub(super) fn judge(&self, judged: &Judged<'_>, key: &str, stored: &[u8]) -> Verdict {
         let Some(resource) = judged.resource.filter(StoredResource::has_api) else { return Verdict::Good };
-        let plain = judged.under.as_ref().is_some_and(|under| under.provider == Provider::Identity);
-        let Some(transformers) = &self.transformers else {
+        let provider = judged.under.as_ref().map(|under| under.provider);
+        let (plain, secret) = (provider == Some(Provider::Identity), resource == StoredResource::SECRETS);
+        let Some(transformers) = self.config(resource) else {
             return match plain {
-                true if resource == StoredResource::SECRETS => Verdict::Plaintext,
+                true if secret => Verdict::Plaintext,
                 true => place(key, resource, stored).unwrap_or(Verdict::Good),
+                false if judged.under.is_none() => Verdict::Undecodable,
                 false => Verdict::Good,
             };
         };
@@ -95,12 +109,21 @@ impl Auditor {
             .transformer_for(resource.group, resource.resource)
             .from_storage(stored, key.as_bytes())
         {
+            Err(_) if !transformers.has_rule_for(resource.group, resource.resource) => {
+                Verdict::Undecryptable(
+                    "it is encrypted, but the configuration has no rule for its resource".into(),
+                )
+            }
             Err(error) => Verdict::Undecryptable(error.0),
             Ok(opened) => match place(key, resource, opened.bytes.expose()) {
                 Some(wrong) => wrong,
-                // A rule may say that Secrets are plaintext. That none names them is a typo more often than not.
-                None if resource == StoredResource::SECRETS && !transformers.has_rule_for("", "secrets") => {
-                    Verdict::Plaintext
+                None if secret && plain => Verdict::Plaintext,
+                // aescbc authenticates nothing, so damage can show only when the whole object is decoded.
+                None if secret
+                    && provider == Some(Provider::AesCbc)
+                    && whole(opened.bytes.expose()).is_none() =>
+                {
+                    Verdict::Undecodable
                 }
                 None if !opened.stale => Verdict::Good,
                 None if plain => Verdict::Plaintext,
@@ -112,7 +135,7 @@ impl Auditor {
     /// Whether `stored` would open under another key's name: its authentication then says where it
     /// was taken from.
     pub(super) fn opens_as(&self, resource: StoredResource<'_>, stored: &[u8], key: &[u8]) -> bool {
-        self.transformers.as_ref().is_some_and(|transformers| {
+        self.config(resource).is_some_and(|transformers| {
             transformers.transformer_for(resource.group, resource.resource).from_storage(stored, key).is_ok()
         })
     }
@@ -125,6 +148,6 @@ impl Auditor {
 
 /// What is wrong with a plaintext at this key, if anything: it is no object, or one of another key.
 fn place(key: &str, resource: StoredResource<'_>, plain: &[u8]) -> Option<Verdict> {
-    let Ok(object) = identity(plain) else { return Some(Verdict::Undecodable) };
+    let Some(object) = identify(plain) else { return Some(Verdict::Undecodable) };
     foreign(key, Some(resource), &object).map(Verdict::Misplaced)
 }

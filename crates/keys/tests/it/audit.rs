@@ -127,7 +127,10 @@ async fn without_keys_copies_tell_what_they_are() {
             "secrets unknown  1 0",
         ]
     );
-    assert_eq!(findings(&report), ["plaintext ns/b "]);
+    assert_eq!(
+        findings(&report),
+        ["plaintext ns/b ", "undecodable ns/d it is not an object in any known encoding"]
+    );
     assert!(!report.clean && !report.opened);
 }
 
@@ -160,15 +163,14 @@ async fn with_keys_every_copy_is_opened() {
 }
 
 #[tokio::test]
-async fn what_a_configuration_leaves_in_plaintext_is_no_finding() {
+async fn only_secrets_are_findings_when_the_configuration_leaves_them_in_plaintext() {
     let world = World::new().await;
     world.write(IDENTITY, "/registry/configmaps/ns/c", object("ConfigMap", "ns", "c")).await;
     world.write(IDENTITY, "/registry/secrets/ns/s", secret("ns", "s")).await;
     let report = world.audit(Some(transformers(&[("secrets", IDENTITY)]))).await;
-    assert!(report.clean, "{:?}", report.findings);
+    assert_eq!(findings(&report), ["plaintext ns/s "]);
     let gcm = provider("aesgcm", "one", 1);
     let report = world.audit(Some(transformers(&[("configmaps", &format!("{gcm}, {IDENTITY}"))]))).await;
-    // No rule says that Secrets may be.
     assert_eq!(findings(&report), ["plaintext ns/c ", "plaintext ns/s "]);
 }
 

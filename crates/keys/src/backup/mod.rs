@@ -1,0 +1,196 @@
+//! Reads stored data from files: snapshots of etcd and Coffer, kine's SQLite database and Coffer's data file,
+//! also when they are compressed, archived or piped. Formats are recognised by content. The input is never written.
+
+mod kine;
+mod unpack;
+mod zstd;
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use coffer_store::embedded::{OpenError, SnapshotFile, StoreFile};
+use coffer_store::kv::Revision;
+use coffer_store::snapshot::{Record, Snapshot, SnapshotError};
+use coffer_types::SecretBytes;
+
+use self::kine::Kine;
+use self::unpack::{Database, Format, Member};
+use crate::audit::snapshot::{self, HashCheck, History};
+use crate::audit::{Auditor, Report};
+
+/// The most that is read from a pipe, or unpacked at each level of an archive: twice etcd's largest
+/// recommended database. Plain files have no limit.
+pub const MAX_UNPACKED_BYTES: u64 = 16 << 30;
+
+/// Why a backup cannot be read. No message quotes stored data.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum BackupError {
+    /// Reading or unpacking failed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// It is a damaged etcd snapshot.
+    #[error(transparent)]
+    Etcd(#[from] SnapshotError),
+    /// It is a damaged embedded store.
+    #[error(transparent)]
+    Store(#[from] OpenError),
+    /// It has no known format.
+    #[error("it contains no etcd snapshot, Coffer snapshot or kine database")]
+    Unrecognised,
+    /// An archive contains at least these two databases.
+    #[error("it contains several databases, such as {0:?} and {1:?}; extract one")]
+    Several(String, String),
+}
+
+/// Stored data in a file. All methods block.
+pub struct Backup(Source);
+
+enum Source {
+    Etcd(Snapshot<File>),
+    Coffer(SnapshotFile),
+    Store(Box<StoreFile>),
+    Kine(Kine),
+}
+
+impl From<StoreFile> for Backup {
+    fn from(store: StoreFile) -> Self {
+        Self(Source::Store(Box::new(store)))
+    }
+}
+
+impl Backup {
+    /// Opens a file or a named pipe. Unpacked data goes to unnamed, private files in `scratch`.
+    ///
+    /// # Errors
+    /// When it is unreadable or damaged, or does not contain exactly one database.
+    pub fn open(path: &Path, scratch: &Path) -> Result<Self, BackupError> {
+        let mut file = File::open(path)?;
+        if !file.metadata()?.is_file() {
+            return Self::read(&mut file, scratch);
+        }
+        let head = unpack::head(&mut file)?;
+        match Format::of(&head) {
+            Some(Format::Database(Database::Sqlite)) => Ok(Self(Source::Kine(Kine::open(path, scratch)?))),
+            Some(Format::Database(kind)) => {
+                Self::from_member(Member { name: path.display().to_string(), kind, file, log: None }, scratch)
+            }
+            Some(_) => Self::read(&mut head.chain(file), scratch),
+            // bbolt has a second header, in case the first is damaged.
+            None => match Snapshot::open(file) {
+                Err(SnapshotError::NotASnapshot) => Err(BackupError::Unrecognised),
+                opened => Ok(Self(Source::Etcd(opened?))),
+            },
+        }
+    }
+
+    /// As [`Self::open`], from a stream.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn read(input: &mut dyn Read, scratch: &Path) -> Result<Self, BackupError> {
+        Self::from_member(unpack::database(input, scratch, MAX_UNPACKED_BYTES)?, scratch)
+    }
+
+    fn from_member(Member { name, kind, file, log }: Member, scratch: &Path) -> Result<Self, BackupError> {
+        Ok(match kind {
+            Database::Etcd => Self(Source::Etcd(Snapshot::open(file)?)),
+            Database::Coffer => Self(Source::Coffer(SnapshotFile::open(file)?)),
+            Database::Store => StoreFile::from_file(file, Path::new(&name))?.into(),
+            Database::Sqlite => Self(Source::Kine(Kine::from_files(file, log, scratch)?)),
+        })
+    }
+
+    /// The snapshot, if `coffer snapshot save` wrote this backup.
+    pub fn coffer_snapshot(&self) -> Option<&SnapshotFile> {
+        match &self.0 {
+            Source::Coffer(snapshot) => Some(snapshot),
+            _ => None,
+        }
+    }
+
+    /// Audits everything below the auditor's prefix. `hash` and `progress` apply to etcd snapshots.
+    ///
+    /// # Errors
+    /// When the file is unreadable or damaged.
+    pub fn audit(
+        &self,
+        auditor: &Auditor,
+        hash: HashCheck,
+        progress: &mut dyn FnMut(u64, u64),
+    ) -> Result<Report, BackupError> {
+        Ok(match &self.0 {
+            Source::Etcd(file) => snapshot::audit(file, auditor, hash, progress)?,
+            source => snapshot::read(source, auditor, progress)?,
+        })
+    }
+
+    /// Visits the key and stored value of everything that is not deleted, in no particular order.
+    ///
+    /// # Errors
+    /// When the file is unreadable or damaged.
+    pub fn live(&self, visit: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), BackupError> {
+        if let Source::Etcd(file) = &self.0 {
+            file.check_hash()?;
+        }
+        let mut newest: HashMap<Vec<u8>, (Revision, i64)> = HashMap::new();
+        self.0.visit(&mut |record| {
+            let known = newest.entry(record.key.to_vec()).or_default();
+            *known = (record.revision, record.sub).max(*known);
+        })?;
+        Ok(self.0.visit(&mut |record| {
+            if !record.deleted && newest.get(record.key) == Some(&(record.revision, record.sub)) {
+                visit(record.key, record.value);
+            }
+        })?)
+    }
+
+    /// The stored value of one key, unless it is absent or deleted. This reads the whole file, which is
+    /// ordered by revision.
+    ///
+    /// # Errors
+    /// When the file is unreadable or damaged.
+    pub fn value(&self, key: &[u8]) -> Result<Option<SecretBytes>, BackupError> {
+        let (mut newest, mut value) = (None, None);
+        self.0.visit(&mut |record| {
+            let at = Some((record.revision, record.sub));
+            if record.key == key && newest < at {
+                (newest, value) = (at, (!record.deleted).then(|| SecretBytes::new(record.value.to_vec())));
+            }
+        })?;
+        Ok(value)
+    }
+}
+
+impl Source {
+    fn visit(&self, visit: &mut dyn FnMut(Record<'_>)) -> Result<(), SnapshotError> {
+        match self {
+            Self::Etcd(file) => file.records(visit, &mut |_| {}),
+            Self::Coffer(file) => Ok(file.records(visit)?),
+            Self::Store(file) => Ok(file.records(visit)?),
+            Self::Kine(database) => Ok(database.records(visit)?),
+        }
+    }
+}
+
+impl History for Source {
+    fn min_revision(&self) -> Revision {
+        match self {
+            Self::Etcd(file) => file.compacted(),
+            Self::Coffer(file) => file.revision(),
+            Self::Store(file) => file.revision(),
+            Self::Kine(_) => 0,
+        }
+    }
+
+    fn scan(
+        &self,
+        _: Option<Vec<u64>>,
+        visit: &mut dyn FnMut(Record<'_>),
+        _: &mut dyn FnMut(u64, u64),
+    ) -> Result<(), SnapshotError> {
+        self.visit(visit)
+    }
+}

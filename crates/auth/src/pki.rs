@@ -154,6 +154,17 @@ pub fn complete(files: &mut Files, wanted: &Wanted, now: Timestamp) -> Result<Ve
     Ok(written)
 }
 
+/// The expiry of the first certificate in a PEM file, if that is less than [`RENEW_BEFORE`] from `now` and in
+/// the last fifth of its lifetime. Short-lived certificates are usually renewed before then.
+pub fn expires_soon(pem: &[u8], now: Timestamp) -> Option<Timestamp> {
+    let der = CertificateDer::from_pem_slice(pem).ok()?;
+    let (_, certificate) = X509Certificate::from_der(&der).ok()?;
+    let (start, end) =
+        (certificate.validity().not_before.timestamp(), certificate.validity().not_after.timestamp());
+    let margin = ((end - start) / 5).min(RENEW_BEFORE.as_secs().cast_signed());
+    Timestamp::from_second(end).ok().filter(|_| end - margin < now.as_second())
+}
+
 /// A kubeconfig that holds everything it needs. Its text is secret, because the key is in it.
 pub fn kubeconfig(server: &str, ca: &[u8], certificate: &[u8], key: &SecretBytes) -> SecretBytes {
     let encode = |bytes: &[u8]| zeroize::Zeroizing::new(STANDARD.encode(bytes));

@@ -11,10 +11,12 @@ use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
-use coffer_server::encryption::ConfigFile;
+use coffer_server::encryption::{ConfigFile, SETTLE};
 use coffer_types::SecretBytes;
+use coffer_types::time::Clock;
 use notify::event::{AccessKind, AccessMode};
 use notify::{EventKind, RecommendedWatcher, RecursiveMode, Watcher};
 use parking_lot::Mutex;
@@ -139,6 +141,14 @@ impl ConfigFile for WatchedFile {
     }
 }
 
+/// Waits until one of `files` may have changed, at most a minute: not every file system has notifications.
+pub(crate) async fn any_changed(files: &[WatchedFile], clock: &dyn Clock) {
+    tokio::select! {
+        _ = futures::future::select_all(files.iter().map(|file| file.changed())) => clock.sleep(SETTLE).await,
+        () = clock.sleep(Duration::from_secs(60)) => {}
+    }
+}
+
 /// Whether an event may mean another content.
 fn concerns(event: &notify::Event, places: &[Place]) -> bool {
     match event.kind {
@@ -207,7 +217,6 @@ fn is_mounted_alone(path: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::symlink;
-    use std::time::Duration;
 
     use super::*;
 

@@ -48,6 +48,8 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
         &store::read("--tls-cert-file", &flags.tls_cert_file)?,
         &SecretBytes::new(store::read("--tls-private-key-file", &flags.tls_private_key_file)?),
     )?;
+    let _reloading =
+        certificate::follow(&certificate, &flags.tls_cert_file, &flags.tls_private_key_file, &clock);
     let audit_log = audit_log::open(&flags.audit_log)?;
     let gates = FeatureGates::parse(&flags.feature_gates)?;
     let reload =

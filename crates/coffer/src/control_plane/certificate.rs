@@ -1,13 +1,19 @@
-//! The server's certificate from PEM.
+//! The server's certificate from PEM, reloaded when its files change.
 
+use std::path::Path;
 use std::sync::Arc;
 
+use coffer_server::encryption::ConfigFile as _;
+use coffer_server::pki;
 use coffer_server::serve::tls::ServerCertificate;
 use coffer_types::SecretBytes;
+use coffer_types::time::Clock;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::exit::Failure;
+use crate::watched_file::{WatchedFile, any_changed};
 
 /// Chain (leaf first) and key.
 pub(crate) fn from_pem(
@@ -15,18 +21,60 @@ pub(crate) fn from_pem(
     chain: &[u8],
     key: &SecretBytes,
 ) -> Result<Arc<ServerCertificate>, Failure> {
-    let refused = |why: String| {
+    let certificate = parse(chain, key)
+        .and_then(|(chain, key)| ServerCertificate::new(chain, key).map_err(|error| error.to_string()));
+    certificate.map_err(|why| {
         Failure::problem(format!("{name}: {why}"))
             .next("it must be PEM: the chain, leaf first, and its private key")
-    };
-    let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(chain)
-        .collect::<Result<_, _>>()
-        .map_err(|error| refused(error.to_string()))?;
+    })
+}
+
+fn parse(
+    chain: &[u8],
+    key: &SecretBytes,
+) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), String> {
+    let chain: Vec<CertificateDer<'static>> =
+        CertificateDer::pem_slice_iter(chain).collect::<Result<_, _>>().map_err(|error| error.to_string())?;
     if chain.is_empty() {
-        return Err(refused("it contains no certificate".to_owned()));
+        return Err("it contains no certificate".to_owned());
     }
     // The parser's errors could quote the key.
-    let key = PrivateKeyDer::from_pem_slice(key.expose())
-        .map_err(|_| refused("the private key cannot be read".to_owned()))?;
-    ServerCertificate::new(chain, key).map_err(|error| refused(error.to_string()))
+    let key = PrivateKeyDer::from_pem_slice(key.expose()).map_err(|_| "the private key cannot be read")?;
+    Ok((chain, key))
+}
+
+/// Reloads `certificate` from its files until the result is dropped. An invalid pair leaves the previous one in use.
+pub(crate) fn follow(
+    certificate: &Arc<ServerCertificate>,
+    chain: &Path,
+    key: &Path,
+    clock: &Arc<dyn Clock>,
+) -> AbortOnDropHandle<()> {
+    let (certificate, clock) = (certificate.clone(), clock.clone());
+    let (file, files) = (chain.display().to_string(), [chain, key].map(WatchedFile::new));
+    AbortOnDropHandle::new(tokio::spawn(async move {
+        let mut logged = None;
+        loop {
+            let warning = match reload(&certificate, &files).await {
+                Ok(chain) => pki::expires_soon(chain.expose(), clock.now())
+                    .map(|end| format!("is valid only until {end}")),
+                Err(error) => Some(format!("cannot be reloaded, so the previous one stays in use: {error}")),
+            };
+            if let Some(text) = warning.as_ref().filter(|_| warning != logged) {
+                tracing::warn!(file, "the serving certificate {text}");
+            }
+            logged = warning;
+            any_changed(&files, &*clock).await;
+        }
+    }))
+}
+
+async fn reload(
+    certificate: &ServerCertificate,
+    [chain, key]: &[WatchedFile; 2],
+) -> Result<SecretBytes, String> {
+    let (pem, key) = (chain.read().await?, key.read().await?);
+    let (chain, key) = parse(pem.expose(), &key)?;
+    certificate.replace(chain, key).map_err(|error| error.to_string())?;
+    Ok(pem)
 }

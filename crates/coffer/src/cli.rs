@@ -5,6 +5,7 @@ pub(crate) mod apiserver;
 pub(crate) mod audit;
 pub(crate) mod authentication;
 pub(crate) mod authorization;
+pub(crate) mod backup;
 pub(crate) mod config;
 pub(crate) mod demo;
 pub(crate) mod go_flags;
@@ -131,6 +132,11 @@ pub(crate) enum Command {
     Audit(Audit),
     /// Describe one stored value: its provider, key, layout and object
     Inspect(Inspect),
+    /// Back up and restore the embedded store
+    #[command(subcommand)]
+    Snapshot(backup::Snapshot),
+    /// Rewrite the embedded store to free space and purge old values
+    Defrag(backup::Target),
     /// Run a KMS v2 plugin on a Unix socket, for Coffer or kube-apiserver
     KmsPlugin(KmsPlugin),
     /// Run a command, or print the path, each time a mounted Secret changes

@@ -31,7 +31,9 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return report(&Failure::problem(format!("cannot start: {error}"))),
     };
-    match runtime.block_on(cmd::run(cli)) {
+    let result = runtime.block_on(cmd::run(cli));
+    runtime.block_on(control_plane::store::close_embedded());
+    match result {
         Ok(exit) => exit.into(),
         Err(failure) => report(&failure),
     }

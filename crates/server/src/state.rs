@@ -61,6 +61,11 @@ pub enum Answer {
 pub type Make<T> = Box<dyn Fn(Vec<(String, String)>) -> BoxFuture<'static, Result<T, Status>> + Send + Sync>;
 
 impl Route {
+    /// POST for administrative actions, so that permission to read never allows them; otherwise GET.
+    pub fn method(&self) -> http::Method {
+        if self.path.starts_with("/coffer/v1/actions/") { http::Method::POST } else { http::Method::GET }
+    }
+
     /// A document that is made at each request.
     pub fn new(path: &'static str, content_type: &'static str, make: Make<Vec<u8>>) -> Self {
         Self { path, content_type, cache_control: None, answer: Answer::Whole(make) }

@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::builder::Resettable;
+use clap::{Arg, Args};
 
 use super::EtcdFlags;
 
@@ -10,11 +11,17 @@ use super::EtcdFlags;
 #[derive(Debug, Clone, Args)]
 #[command(group = clap::ArgGroup::new("store").args(["etcd_servers", "snapshot", "data_dir", "api_server"]))]
 #[command(mut_arg("etcd_prefix", |argument| argument.conflicts_with("api_server")))]
+#[command(
+    mut_arg("etcd_cafile", for_etcd),
+    mut_arg("etcd_certfile", for_etcd),
+    mut_arg("etcd_keyfile", for_etcd)
+)]
 pub(crate) struct StoreFlags {
     #[command(flatten)]
     pub(crate) etcd: EtcdFlags,
 
-    /// Snapshot from `etcdctl snapshot save`, or member/snap/db of a stopped member
+    /// Snapshot of etcd or Coffer, member/snap/db, or kine's state.db, which may be compressed or
+    /// archived; - for standard input
     #[arg(long, value_name = "FILE")]
     pub(crate) snapshot: Option<PathBuf>,
 
@@ -28,16 +35,29 @@ pub(crate) struct StoreFlags {
     pub(crate) api_server: bool,
 }
 
+/// The flags that a certificate flag needs may come from the environment instead.
+fn for_etcd(argument: Arg) -> Arg {
+    argument.requires(Resettable::<clap::Id>::Reset).conflicts_with_all([
+        "snapshot",
+        "data_dir",
+        "api_server",
+    ])
+}
+
+const ETCDCTL: &str =
+    "ETCDCTL_ENDPOINTS, ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY are the defaults of the etcd flags.";
+
 /// `coffer audit`.
 #[derive(Debug, Clone, Args)]
-#[command(mut_group("store", |group| group.required(true)))]
+#[command(after_help = ETCDCTL)]
 pub(crate) struct Audit {
     #[command(flatten)]
     pub(crate) store: StoreFlags,
 
-    /// EncryptionConfiguration whose keys are used to decrypt every value
+    /// EncryptionConfiguration whose keys are used to decrypt every value. Repeat it for API servers
+    /// that share the store
     #[arg(long, value_name = "FILE", conflicts_with = "api_server")]
-    pub(crate) config: Option<PathBuf>,
+    pub(crate) config: Vec<PathBuf>,
 
     /// Do not check the hash at the end of the snapshot
     #[arg(long, requires = "snapshot")]
@@ -46,7 +66,7 @@ pub(crate) struct Audit {
 
 /// `coffer inspect`.
 #[derive(Debug, Clone, Args)]
-#[command(mut_group("store", |group| group.required(true)))]
+#[command(after_help = ETCDCTL)]
 pub(crate) struct Inspect {
     /// Key in etcd, such as /registry/secrets/NAMESPACE/NAME
     #[arg(value_name = "KEY")]
@@ -55,7 +75,7 @@ pub(crate) struct Inspect {
     #[command(flatten)]
     pub(crate) store: StoreFlags,
 
-    /// File with the raw value instead of a store; - for standard input
+    /// File with the output of `etcdctl get` or the raw value, instead of a store; - for standard input
     #[arg(long, value_name = "FILE", group = "store")]
     pub(crate) file: Option<PathBuf>,
 

@@ -24,6 +24,8 @@ const ACTING: &[(&[&str], &[&str])] = &[
     (&["keys", "derive"], &["output"]),
     (&["keys", "migrate"], &["kubeconfig", "context", "output", "color", "verbose"]),
     (&["audit"], &["kubeconfig", "context", "output", "color", "verbose"]),
+    (&["snapshot", "save"], &["kubeconfig", "context", "verbose"]),
+    (&["defrag"], &["kubeconfig", "context", "verbose"]),
     (&["inspect"], &["kubeconfig", "context", "output", "color", "verbose"]),
     (&["trace"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
 ];

@@ -1,13 +1,11 @@
 //! `coffer audit`: what is stored, under which provider and key.
 
-use std::fs::File;
 use std::sync::Arc;
 
-use coffer_keys::audit::snapshot::{self, HashCheck};
+use coffer_keys::audit::snapshot::HashCheck;
 use coffer_keys::audit::{Auditor, Report, live};
 use coffer_runtime::random::SystemRandom;
 use coffer_store::kv::Kv;
-use coffer_store::snapshot::Snapshot;
 use coffer_types::random::Random;
 use futures::{AsyncBufReadExt as _, StreamExt as _};
 
@@ -18,69 +16,107 @@ use crate::control_plane::audit::{Line, PATH};
 use crate::control_plane::encryption;
 use crate::exit::{Exit, Failure};
 use crate::print::progress::Progress;
-use crate::print::{self, Paint, audit};
+use crate::print::{self, Paint, audit, escaped};
 use crate::{put, say};
 
-/// Prints the report; 1 when something is not as it should be.
+/// Prints the report; 1 when something is not as it should be, 4 when that could not be established.
 pub(crate) async fn run(global: &Global, flags: &Audit) -> Result<Exit, Failure> {
-    let report = match &flags.store.snapshot {
-        Some(file) => of_snapshot(file.clone(), auditor(flags).await?, flags.skip_hash_check).await?,
-        None => match stored::open(global, &flags.store).await? {
-            Place::Store(kv) => of_store(&*kv, &auditor(flags).await?).await?,
-            Place::Server(server) => {
-                stored::refuse_keys(flags.config.as_deref())?;
-                stored::configured_resources(&server).await;
-                of_server(&server).await?
-            }
-        },
+    let (place, mut report) = gather(global, flags).await.map_err(stored::sanitized)?;
+    let failure = match &place {
+        Place::Server(server) => check_configuration(server, &report).await.err().map(stored::sanitized),
+        _ => None,
     };
-    if report.copies.is_empty() {
-        return Err(Failure::unreachable(format!(
-            "nothing is stored under {}",
-            flags.store.etcd.etcd_prefix
-        ))
-        .next("specify the API server's store, and its prefix with --etcd-prefix"));
-    }
-    let one_etcd = flags.store.snapshot.is_some() || !flags.store.etcd.etcd_servers.is_empty();
+    let one_etcd = flags.store.snapshot.is_some() || matches!(place, Place::Store(_));
     if one_etcd && report.copies.iter().all(|copies| copies.resource != "secrets") {
         say(
-            "coffer: warning: this etcd contains no Secrets\n  if the server has --etcd-servers-overrides, audit each of its etcds",
+            "coffer: warning: this etcd contains no Secrets under the audited prefix\n  if the server has --etcd-servers-overrides, audit each of its etcds",
         );
     }
+    report.clean &= failure.is_none();
     let text = match global.output {
-        Output::Table => audit::render(&report, Paint::new(global.color)),
-        Output::Json | Output::Yaml => print::document(&report, global.output)?,
-        Output::Name => {
-            report.findings.iter().map(|found| format!("{}\n", found.etcd_key)).collect::<String>()
+        Output::Table => {
+            audit::render(&report, failure.as_ref().map(|failure| failure.exit), Paint::new(global.color))
         }
+        Output::Json | Output::Yaml => {
+            let configuration = failure.as_ref().map(|failure| &*failure.message);
+            print::document(&Document { report: &report, configuration }, global.output)?
+        }
+        Output::Name => report.findings.iter().map(|found| escaped(&found.etcd_key) + "\n").collect(),
     };
     put(&text)?;
-    Ok(if report.clean { Exit::Done } else { Exit::Problem })
+    failure.map_or(Ok(if report.clean { Exit::Done } else { Exit::Problem }), Err)
 }
 
-async fn auditor(flags: &Audit) -> Result<Auditor, Failure> {
+#[derive(serde::Serialize)]
+struct Document<'a> {
+    #[serde(flatten)]
+    report: &'a Report,
+    /// What is wrong with the server's configuration file, or why that is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    configuration: Option<&'a str>,
+}
+
+async fn gather(global: &Global, flags: &Audit) -> Result<(Place, Report), Failure> {
     let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
-    let transformers = encryption::readers(flags.config.as_deref(), &random).await?;
-    Auditor::new(&flags.store.etcd.etcd_prefix, transformers)
-        .map_err(|error| Failure::usage(format!("--etcd-prefix: {error}")))
+    let mut configs = Vec::new();
+    for file in &flags.config {
+        configs.extend(encryption::readers(Some(file), &random).await?);
+    }
+    let auditor = |prefix: &str| {
+        Auditor::with_configs(prefix, configs.clone())
+            .map_err(|error| Failure::usage(format!("--etcd-prefix: {error}")))
+    };
+    let prefix = &flags.store.etcd.etcd_prefix;
+    let first = auditor(prefix)?;
+    let place = stored::open(global, &flags.store).await?;
+    let mut report = of_place(&place, &first, flags).await?;
+    // kine writes a health key that belongs to no resource.
+    let empty = |report: &Report| report.copies.iter().all(|copies| copies.resource.is_empty());
+    if !matches!(place, Place::Server(_))
+        && report.copies.iter().all(|copies| copies.resource != "secrets" && copies.resource != "namespaces")
+    {
+        for other in stored::other_prefixes(prefix) {
+            let found = of_place(&place, &auditor(other)?, flags).await?;
+            if !empty(&found) {
+                say(&format!("coffer: auditing OpenShift's prefix {other}"));
+                report.merge(found);
+            }
+        }
+    }
+    if empty(&report) {
+        return Err(Failure::unreachable(format!("nothing is stored under {prefix}"))
+            .next("specify the API server's store, and its prefix with --etcd-prefix"));
+    }
+    Ok((place, report))
 }
 
-/// Reading a large file takes seconds, so it has a thread of its own.
-async fn of_snapshot(
-    file: std::path::PathBuf,
-    auditor: Auditor,
-    skip_hash_check: bool,
-) -> Result<Report, Failure> {
-    let hash = if skip_hash_check { HashCheck::Skip } else { HashCheck::Check };
-    let read = move || {
-        let named = |error: &dyn std::fmt::Display| stored::bad_snapshot(&file, error);
-        let opened = File::open(&file).map_err(|error| named(&error))?;
-        let snapshot = Snapshot::open(opened).map_err(|error| named(&error))?;
-        let mut progress = Progress::bytes("reading");
-        snapshot::audit(&snapshot, &auditor, hash, &mut |done, total| progress.show(done, total))
-            .map_err(|error| named(&error))
-    };
-    tokio::task::spawn_blocking(read).await.map_err(|_| Failure::problem("the audit stopped"))?
+async fn of_place(place: &Place, auditor: &Auditor, flags: &Audit) -> Result<Report, Failure> {
+    match place {
+        Place::Store(kv) => of_store(&**kv, auditor).await,
+        Place::File(backup) => {
+            let hash = if flags.skip_hash_check { HashCheck::Skip } else { HashCheck::Check };
+            let mut progress = Progress::bytes("reading");
+            backup
+                .audit(auditor, hash, &mut |done, total| progress.show(done, total))
+                .map_err(stored::unreadable)
+        }
+        Place::Server(server) => {
+            stored::refuse_keys(flags.config.first().map(|file| &**file))?;
+            of_server(server).await
+        }
+    }
+}
+
+/// A server audits with its loaded keys, which proves nothing about a restart unless the file has them too.
+async fn check_configuration(server: &Server, report: &Report) -> Result<(), Failure> {
+    let drift = stored::drift(server).await.map_err(|failure| Failure {
+        exit: if report.clean { Exit::Undetermined } else { Exit::Problem },
+        message: format!("the encryption configuration file was not checked: {}", failure.message),
+        ..failure
+    })?;
+    let live = report.copies.iter().filter(|copies| 0 < copies.live);
+    let used: Vec<_> = live.map(|copies| (&*copies.resource, &*copies.provider, &*copies.key)).collect();
+    stored::require_loaded(drift.as_ref(), &used)
 }
 
 async fn of_store(kv: &dyn Kv, auditor: &Auditor) -> Result<Report, Failure> {

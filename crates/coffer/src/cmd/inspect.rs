@@ -1,148 +1,194 @@
 //! `coffer inspect`: one stored value explained.
 
-use std::io::Read;
+use std::io::{IsTerminal as _, Read};
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coffer_keys::inspect::{Explained, Stored, explain, reveal};
+use coffer_config::encryption::Transformers;
+use coffer_keys::inspect::{Explained, Opened, Stored, dump, explain, reveal};
 use coffer_runtime::api::percent_encode;
 use coffer_runtime::random::SystemRandom;
-use coffer_store::kv::{Kv, RangeRequest};
-use coffer_store::snapshot::Snapshot;
+use coffer_store::key::{KeyError, clean_prefix};
+use coffer_store::kv::RangeRequest;
 use coffer_types::SecretBytes;
 use coffer_types::random::Random;
 
 use super::stored::{self, Place};
-use crate::cli::{Global, Inspect, Output};
-use crate::client::Server;
+use crate::cli::{Global, Inspect, Output, StoreFlags};
 use crate::control_plane::encryption;
 use crate::control_plane::stored::INSPECT;
 use crate::exit::{Exit, Failure};
-use crate::print::{self, Paint, inspect};
+use crate::print::{self, Paint, escaped, inspect};
 use crate::{put, put_secret, say};
 
 /// A value above etcd's own limit on requests is a mistake in the file's name.
 const LARGEST_VALUE: u64 = 64 << 20;
 
-/// Prints what is known of a value; 1 when the keys that are held do not open it.
+/// A value's description, and its plaintext if that is available.
+type Found = (Explained, Option<SecretBytes>);
+
+/// Prints what is known of a value; 1 when it is unreadable or misplaced, 4 when it is not recognised.
 pub(crate) async fn run(global: &Global, flags: &Inspect) -> Result<Exit, Failure> {
-    let etcd_key = flags.key.clone().unwrap_or_default();
-    let value = match &flags.file {
-        Some(file) => from_file(file)?,
-        None if etcd_key.is_empty() => {
-            return Err(Failure::usage("no etcd key was specified")
-                .next("for example: coffer inspect /registry/secrets/NAMESPACE/NAME --etcd-servers URL"));
+    inspect(global, flags).await.map_err(stored::sanitized)
+}
+
+async fn inspect(global: &Global, flags: &Inspect) -> Result<Exit, Failure> {
+    let etcd_key = flags.key.as_deref().unwrap_or_default();
+    let reader = Reader::new(&flags.store, flags.config.as_deref()).await?;
+    if let Some(file) = &flags.file {
+        return show(global, flags, &reader.file(file, etcd_key)?);
+    }
+    if etcd_key.is_empty() {
+        return Err(Failure::usage("no etcd key was specified")
+            .next("for example: coffer inspect /registry/secrets/NAMESPACE/NAME --etcd-servers URL"));
+    }
+    let place = stored::open(global, &flags.store).await?;
+    if flags.reveal && matches!(place, Place::Server(_)) {
+        return Err(Failure::usage("a running server does not reveal stored values")
+            .next("get the object: kubectl get secret NAME -o yaml, or stop the server first"));
+    }
+    let found = reader.find(&place, etcd_key).await?.ok_or_else(|| missing(etcd_key))?;
+    let exit = show(global, flags, &found)?;
+    if let Place::Server(server) = &place {
+        let Explained { resource, provider, key, .. } = &found.0;
+        stored::require_loaded(
+            stored::drift(server).await.ok().flatten().as_ref(),
+            &[(resource, provider, key)],
+        )?;
+    }
+    Ok(exit)
+}
+
+/// Describes the stored copy of one Secret, for a command that uses the kubeconfig for something else.
+pub(super) async fn secret(
+    global: &Global,
+    store: &StoreFlags,
+    config: Option<&Path>,
+    namespace: &str,
+    name: &str,
+) -> Result<Explained, Failure> {
+    let reader = Reader::new(store, config).await?;
+    let direct = Global { kubeconfig: None, context: None, ..global.clone() };
+    let place = stored::open(if store.api_server { global } else { &direct }, store).await?;
+    let key = |root: &str| format!("{root}secrets/{namespace}/{name}");
+    for root in reader.roots() {
+        if let Some((explained, _)) = reader.find(&place, &key(root)).await? {
+            return Ok(explained);
         }
-        None => match &flags.store.snapshot {
-            Some(file) => from_snapshot(file, &etcd_key).await?,
-            None => match stored::open(global, &flags.store).await? {
-                Place::Store(kv) => from_store(&*kv, &etcd_key).await?,
-                Place::Server(server) => {
-                    let explained = from_server(&server, flags, &etcd_key).await?;
-                    return show(global, &explained);
-                }
-            },
-        },
-    };
-    let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
-    let transformers = encryption::readers(flags.config.as_deref(), &random).await?;
-    let prefix = &flags.store.etcd.etcd_prefix;
-    let value = Stored { etcd_key: &etcd_key, value: &value, prefix, transformers: transformers.as_ref() };
-    let (explained, plain) =
-        explain(&value).map_err(|error| Failure::usage(format!("--etcd-prefix: {error}")))?;
-    if flags.file.is_some() && !explained.readable() {
-        let without_line_feed =
-            value.value.strip_suffix(b"\n").map(|shorter| Stored { value: shorter, ..value });
-        if without_line_feed.is_some_and(|shorter| explain(&shorter).is_ok_and(|(it, _)| it.readable())) {
-            say(
-                "coffer: the value decrypts without the trailing newline that etcdctl adds\n  remove it with: head -c -1",
-            );
-        } else if etcd_key.is_empty() {
+    }
+    Err(missing(&key(&reader.root)))
+}
+
+/// The keys and the prefix with which values are explained.
+struct Reader<'a> {
+    root: String,
+    config: Option<&'a Path>,
+    transformers: Option<Transformers>,
+}
+
+impl<'a> Reader<'a> {
+    async fn new(store: &StoreFlags, config: Option<&'a Path>) -> Result<Self, Failure> {
+        let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
+        let root = clean_prefix(&store.etcd.etcd_prefix).map_err(invalid_prefix)?;
+        Ok(Self { root, config, transformers: encryption::readers(config, &random).await? })
+    }
+
+    fn roots(&self) -> Vec<&str> {
+        [&[&*self.root][..], stored::other_prefixes(self.root.trim_end_matches('/'))].concat()
+    }
+
+    fn stored<'v>(&'v self, etcd_key: &'v str, value: &'v [u8]) -> Stored<'v> {
+        let prefix = self.roots().into_iter().find(|root| etcd_key.starts_with(root)).unwrap_or(&self.root);
+        Stored { etcd_key, value, prefix, transformers: self.transformers.as_ref() }
+    }
+
+    async fn find(&self, place: &Place, etcd_key: &str) -> Result<Option<Found>, Failure> {
+        let value = match place {
+            Place::File(backup) => backup.value(etcd_key.as_bytes()).map_err(stored::unreadable)?,
+            Place::Store(kv) => {
+                let request =
+                    RangeRequest { start: Bytes::from(etcd_key.to_owned()), ..RangeRequest::default() };
+                let found = kv.range(request).await;
+                let found = found
+                    .map_err(|error| Failure::unreachable(format!("the store did not respond: {error}")))?;
+                found.items.first().map(|item| SecretBytes::new(item.value.to_vec()))
+            }
+            Place::Server(server) => {
+                stored::refuse_keys(self.config)?;
+                let mut path = format!("{INSPECT}?key=");
+                percent_encode(etcd_key, &mut path);
+                let found: Option<Explained> = stored::ask(server, &path).await?;
+                return Ok(found.map(|explained| (explained, None)));
+            }
+        };
+        value.map(|value| explain(&self.stored(etcd_key, value.expose())).map_err(invalid_prefix)).transpose()
+    }
+
+    fn file(&self, file: &Path, etcd_key: &str) -> Result<Found, Failure> {
+        let unusable = |error: &dyn std::fmt::Display| {
+            Failure::unreachable(format!("cannot read {}: {error}", file.display()))
+                .next("specify a file with the output of `etcdctl get KEY`, or - for standard input")
+        };
+        let content = read(file).map_err(|error| unusable(&error))?;
+        let dumped =
+            dump::parse(&self.stored(etcd_key, content.expose())).map_err(|error| unusable(&error))?;
+        let found = explain(&self.stored(&dumped.etcd_key, dumped.value.expose())).map_err(invalid_prefix)?;
+        if !found.0.readable() && dumped.etcd_key.is_empty() {
             say(
                 "coffer: aesgcm and KMS need the value's etcd key to decrypt it\n  specify it: /registry/secrets/NAMESPACE/NAME",
             );
         }
+        Ok(found)
     }
-    if flags.reveal && explained.readable() {
+}
+
+fn show(global: &Global, flags: &Inspect, (explained, plain): &Found) -> Result<Exit, Failure> {
+    if flags.reveal && explained.readable() && explained.recognised() {
         let Some(plain) = plain else {
             return Err(Failure::usage("the value is encrypted, and no key is available")
                 .next("specify the EncryptionConfiguration that has its key: --config FILE"));
         };
-        // What is no object is given as it is.
-        put_secret(&reveal(&plain).unwrap_or(plain))?;
+        match reveal(plain) {
+            Some(document) => put_secret(&document)?,
+            None if std::io::stdout().is_terminal() => {
+                put_secret(&format!("{}\n", plain.expose().escape_ascii()).into())?
+            }
+            None => put_secret(plain)?,
+        }
         return Ok(Exit::Done);
     }
-    show(global, &explained)
-}
-
-fn show(global: &Global, explained: &Explained) -> Result<Exit, Failure> {
-    let text = match global.output {
+    put(&match global.output {
         Output::Table => inspect::render(explained, Paint::new(global.color)),
         Output::Json | Output::Yaml => print::document(explained, global.output)?,
-        Output::Name => format!("{}\n", explained.etcd_key),
-    };
-    put(&text)?;
-    Ok(if explained.readable() { Exit::Done } else { Exit::Problem })
+        Output::Name => escaped(&explained.etcd_key) + "\n",
+    })?;
+    Ok(match &explained.opened {
+        None if explained.recognised() => Exit::Done,
+        None => Exit::Undetermined,
+        Some(Opened::Readable { object: Some(object), .. }) if !object.misplaced => Exit::Done,
+        Some(_) => Exit::Problem,
+    })
 }
 
-fn from_file(file: &Path) -> Result<Vec<u8>, Failure> {
-    let mut value = Vec::new();
-    let read = if file.as_os_str() == "-" {
-        std::io::stdin().take(LARGEST_VALUE).read_to_end(&mut value)
+fn read(file: &Path) -> std::io::Result<SecretBytes> {
+    let input: Box<dyn Read> = if file.as_os_str() == "-" {
+        Box::new(std::io::stdin())
     } else {
-        std::fs::File::open(file).and_then(|opened| opened.take(LARGEST_VALUE).read_to_end(&mut value))
+        Box::new(std::fs::File::open(file)?)
     };
-    read.map_err(|error| {
-        Failure::unreachable(format!("cannot read {}: {error}", file.display()))
-            .next("specify a file with the raw value, or - for standard input")
-    })?;
-    Ok(value)
+    let mut content = Vec::new();
+    if LARGEST_VALUE < input.take(LARGEST_VALUE + 1).read_to_end(&mut content)? as u64 {
+        return Err(std::io::Error::other(format!("it is larger than {} MiB", LARGEST_VALUE >> 20)));
+    }
+    Ok(SecretBytes::new(content))
+}
+
+fn invalid_prefix(error: KeyError) -> Failure {
+    Failure::usage(format!("--etcd-prefix: {error}"))
 }
 
 fn missing(etcd_key: &str) -> Failure {
     Failure::unreachable(format!("{etcd_key} is not in the store"))
         .next("list the stored keys with: coffer audit, or: etcdctl get --prefix --keys-only /registry/")
-}
-
-async fn from_store(kv: &dyn Kv, etcd_key: &str) -> Result<Vec<u8>, Failure> {
-    let request = RangeRequest { start: Bytes::from(etcd_key.to_owned()), ..RangeRequest::default() };
-    let found = kv.range(request).await;
-    let found = found.map_err(|error| Failure::unreachable(format!("the store did not respond: {error}")))?;
-    found.items.into_iter().next().map(|item| item.value.to_vec()).ok_or_else(|| missing(etcd_key))
-}
-
-async fn from_server(server: &Server, flags: &Inspect, etcd_key: &str) -> Result<Explained, Failure> {
-    stored::refuse_keys(flags.config.as_deref())?;
-    if flags.reveal {
-        return Err(Failure::usage("a running server does not reveal stored values")
-            .next("get the object: kubectl get secret NAME -o yaml, or stop the server first"));
-    }
-    let mut path = format!("{INSPECT}?key=");
-    percent_encode(etcd_key, &mut path);
-    let found: Option<Explained> = stored::ask(server, &path).await?;
-    found.ok_or_else(|| missing(etcd_key))
-}
-
-async fn from_snapshot(file: &Path, etcd_key: &str) -> Result<Vec<u8>, Failure> {
-    let (file, wanted) = (file.to_owned(), etcd_key.to_owned());
-    let found = tokio::task::spawn_blocking(move || newest_in(&file, wanted.as_bytes())).await;
-    found.map_err(|_| Failure::problem("reading stopped"))??.ok_or_else(|| missing(etcd_key))
-}
-
-/// The value of a key's newest record, unless that is its deletion. The whole file is read: its tree is in the
-/// order of revisions, and nothing in it says at which ones a key was written.
-fn newest_in(file: &Path, wanted: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
-    let named = |error: &dyn std::fmt::Display| stored::bad_snapshot(file, error);
-    let opened = std::fs::File::open(file).map_err(|error| named(&error))?;
-    let snapshot = Snapshot::open(opened).map_err(|error| named(&error))?;
-    let mut newest: Option<((i64, i64), Option<SecretBytes>)> = None;
-    let mut visit = |record: coffer_store::snapshot::Record<'_>| {
-        let at = (record.revision, record.sub);
-        if record.key == wanted && newest.as_ref().is_none_or(|(seen, _)| *seen < at) {
-            newest = Some((at, (!record.deleted).then(|| SecretBytes::new(record.value.to_vec()))));
-        }
-    };
-    snapshot.records(&mut visit, &mut |_| {}).map_err(|error| named(&error))?;
-    Ok(newest.and_then(|(_, value)| value).map(|value| value.expose().to_vec()))
 }

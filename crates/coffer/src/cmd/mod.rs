@@ -2,6 +2,7 @@
 
 mod apiserver;
 mod audit;
+mod backup;
 mod config;
 mod demo;
 mod generate;
@@ -35,6 +36,8 @@ pub(crate) async fn run(cli: Cli) -> Result<Exit, Failure> {
         Command::Sync(command) => sync::run(&cli.global, &command).await,
         Command::Audit(flags) => audit::run(&cli.global, &flags).await,
         Command::Inspect(flags) => inspect::run(&cli.global, &flags).await,
+        Command::Snapshot(command) => backup::snapshot(&cli.global, &command).await,
+        Command::Defrag(flags) => backup::defrag(&cli.global, &flags).await,
         Command::KmsPlugin(flags) => kms_plugin::run(&flags).await,
         Command::Watch(flags) => watch::run(&flags).await,
         Command::Template(flags) => template::run(&cli.global, &flags),

@@ -1,79 +1,166 @@
-//! The store that `audit` and `inspect` read: a running etcd, a directory that no server uses, or
-//! whatever a running server stores.
+//! Opens the store that a command reads: a running etcd, a file, or a running server's store.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
+use coffer_keys::audit::drift::Drift;
+use coffer_keys::backup::{Backup, BackupError};
 use coffer_runtime::clock::SystemClock;
-use coffer_store::embedded::{DATA_FILE, Lock, OpenError};
+use coffer_store::embedded::{OpenError, StoreFile};
 use coffer_store::kv::Kv;
+use coffer_store::stored_resource::OPENSHIFT_ROOTS;
 use coffer_types::time::Clock;
 use serde::de::DeserializeOwned;
 
-use crate::cli::{Global, StoreFlags};
+use crate::cli::{EtcdFlags, Global, StoreFlags};
 use crate::client::{self, Server};
 use crate::control_plane::{data_dir, in_use, store};
 use crate::exit::Failure;
+use crate::print::escaped;
 use crate::say;
 
-/// Who reads.
+/// A server gets this long to reload a file that has just changed.
+const RELOAD_WAIT: Duration = Duration::from_secs(2);
+
+/// Where the stored data is read.
 pub(super) enum Place {
-    /// This process.
+    /// A running etcd.
     Store(Arc<dyn Kv>),
+    /// A snapshot or a stopped store.
+    File(Box<Backup>),
     /// The server that holds the store, with the keys that it uses.
     Server(Server),
 }
 
-/// Opens what the flags name. A store that does not exist is not made.
+/// Opens what the flags name, without writing to it.
 pub(super) async fn open(global: &Global, flags: &StoreFlags) -> Result<Place, Failure> {
     if flags.api_server {
         return Ok(Place::Server(connect(global).await?));
     }
-    for (flag, given) in
-        [("--kubeconfig", global.kubeconfig.is_some()), ("--context", global.context.is_some())]
-    {
-        if given {
-            return Err(Failure::usage(format!("{flag} has no effect without --api-server")));
-        }
+    reject_kubeconfig(global, "without --api-server")?;
+    if let Some(file) = &flags.snapshot {
+        return Ok(Place::File(Box::new(backup(file)?)));
+    }
+    if let Some(directory) = &flags.data_dir {
+        let directory = existing(directory)?;
+        return match StoreFile::open(&directory) {
+            Ok(file) => Ok(Place::File(Box::new(file.into()))),
+            Err(error) => {
+                holder(global, &directory, &error, "--api-server --kubeconfig").await.map(Place::Server)
+            }
+        };
     }
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-    let directory = match &flags.data_dir {
-        Some(directory) => existing(directory)?,
-        None => PathBuf::new(),
-    };
-    if flags.data_dir.is_some()
-        && let Err(error @ OpenError::Locked { .. }) = Lock::take(&directory)
+    Ok(Place::Store(store::connect_once(&with_etcdctl_variables(&flags.etcd)?, &clock).await?))
+}
+
+/// Rejects `--kubeconfig` and `--context` where they would be ignored.
+pub(super) fn reject_kubeconfig(global: &Global, condition: &str) -> Result<(), Failure> {
+    match global.kubeconfig.as_ref().map(|_| "--kubeconfig").or(global.context.as_ref().map(|_| "--context"))
     {
-        return holder(global, &directory, &error).await.map(Place::Server);
+        Some(flag) => Err(Failure::usage(format!("{flag} has no effect {condition}"))),
+        None => Ok(()),
     }
-    Ok(Place::Store(store::open(&flags.etcd, &directory, &clock).await?))
+}
+
+fn with_etcdctl_variables(flags: &EtcdFlags) -> Result<EtcdFlags, Failure> {
+    let variable =
+        |name: &str| std::env::var(format!("ETCDCTL_{name}")).ok().filter(|value| !value.is_empty());
+    let mut etcd = flags.clone();
+    if etcd.etcd_servers.is_empty() {
+        let endpoints = variable("ENDPOINTS").ok_or_else(|| {
+            Failure::usage("no store was specified")
+                .next("use --etcd-servers, --snapshot, --data-dir or --api-server, or set ETCDCTL_ENDPOINTS")
+        })?;
+        etcd.etcd_servers = endpoints.split_terminator(',').map(|url| url.trim().to_owned()).collect();
+    }
+    for (file, name) in [
+        (&mut etcd.etcd_cafile, "CACERT"),
+        (&mut etcd.etcd_certfile, "CERT"),
+        (&mut etcd.etcd_keyfile, "KEY"),
+    ] {
+        *file = file.take().or_else(|| variable(name).map(PathBuf::from));
+    }
+    if etcd.etcd_certfile.is_some() != etcd.etcd_keyfile.is_some() {
+        return Err(Failure::usage("a client certificate and its key must be specified together")
+            .next("use --etcd-certfile and --etcd-keyfile, or set ETCDCTL_CERT and ETCDCTL_KEY"));
+    }
+    for name in ["USER", "INSECURE_SKIP_TLS_VERIFY", "DISCOVERY_SRV"] {
+        if variable(name).is_some_and(|value| value != "false") {
+            say(&format!("coffer: warning: ETCDCTL_{name} is not supported and is ignored"));
+        }
+    }
+    Ok(etcd)
+}
+
+/// The prefixes to try when nothing is found under `prefix`: OpenShift's, unless the user chose one.
+pub(super) fn other_prefixes(prefix: &str) -> &'static [&'static str] {
+    if prefix == "/registry" { &OPENSHIFT_ROOTS } else { &[] }
+}
+
+/// Opens a backup; `-` is standard input.
+pub(super) fn backup(file: &Path) -> Result<Backup, Failure> {
+    let scratch = std::env::temp_dir();
+    let opened = match file.as_os_str() == "-" {
+        true => Backup::read(&mut std::io::stdin(), &scratch),
+        false => Backup::open(file, &scratch),
+    };
+    opened.map_err(|error| {
+        let failure = Failure::unreachable(escaped(&format!("{}: {error}", file.display())));
+        match error {
+            BackupError::Unrecognised => failure.next(
+                "gzip, zstd, xz, bzip2, zip and tar are unpacked; decrypt or unpack other formats first",
+            ),
+            _ if file.is_dir() => failure.next("specify the file in it, such as member/snap/db or state.db"),
+            _ => failure,
+        }
+    })
+}
+
+/// Reports damage that shows only after a backup has been opened.
+pub(super) fn unreadable(error: BackupError) -> Failure {
+    Failure::unreachable(escaped(&format!("cannot read the stored data: {error}")))
+}
+
+/// Escapes a message that may quote a server.
+pub(super) fn sanitized(failure: Failure) -> Failure {
+    Failure { message: escaped(&failure.message), ..failure }
 }
 
 /// The embedded store's directory, named itself or as the `--data-dir` of `coffer up`.
-fn existing(directory: &Path) -> Result<PathBuf, Failure> {
-    let found = [directory.to_owned(), directory.join("store")]
-        .into_iter()
-        .find(|candidate| candidate.join(DATA_FILE).is_file());
-    found.ok_or_else(|| {
+pub(super) fn existing(directory: &Path) -> Result<PathBuf, Failure> {
+    store::find_embedded(directory).ok_or_else(|| {
         Failure::unreachable(format!("{} contains no embedded store", directory.display())).next(
             "specify the --data-dir of coffer up or coffer apiserver, or --etcd-servers if it uses etcd",
         )
     })
 }
 
-/// The server that holds the store: that of `coffer up` has left its kubeconfig beside it.
-async fn holder(global: &Global, store: &Path, locked: &OpenError) -> Result<Server, Failure> {
+/// The server that holds the store, if that is why opening failed: `coffer up` leaves its kubeconfig beside it.
+/// `flags` are suggested for any other server.
+pub(super) async fn holder(
+    global: &Global,
+    store: &Path,
+    error: &OpenError,
+    flags: &str,
+) -> Result<Server, Failure> {
+    if !matches!(error, OpenError::Locked { .. }) {
+        return Err(Failure::problem(error));
+    }
     let kubeconfig = store.join("..").join(data_dir::KUBECONFIG);
-    if !kubeconfig.is_file() {
-        return Err(Failure::unreachable(locked)
-            .next("or query that process: use --api-server --kubeconfig FILE instead of --data-dir"));
+    // Beside any other directory, a file of that name may belong to another cluster.
+    let of_up = store.canonicalize().is_ok_and(|path| path.ends_with("store"));
+    if !of_up || !kubeconfig.is_file() {
+        return Err(Failure::unreachable(error)
+            .next(format!("or query that process: use {flags} FILE instead of --data-dir")));
     }
     connect(&Global { kubeconfig: Some(kubeconfig), context: None, ..global.clone() }).await
 }
 
 /// The server that the user means. One that is busy is not asked again behind the user's back: it says
 /// when to come back.
-async fn connect(global: &Global) -> Result<Server, Failure> {
+pub(super) async fn connect(global: &Global) -> Result<Server, Failure> {
     let mut config = client::configuration(global)?;
     config.retry = false;
     // An audit of a large store may be silent for long.
@@ -96,20 +183,38 @@ pub(super) async fn ask<T: DeserializeOwned>(server: &Server, path: &str) -> Res
     server.client.request::<T>(request).await.map_err(|error| not_told(server, &error))
 }
 
-/// The resources that a server's encryption configuration names; none where it does not tell, as a stock one.
-/// Warns when its file is not what it uses: a rotation that has not begun looks like one that is finished.
-pub(super) async fn configured_resources(server: &Server) -> Vec<String> {
-    let Ok(shown) = ask::<serde_json::Value>(server, in_use::PATH).await else { return Vec::new() };
-    if shown["same"] == false {
-        say(&format!(
-            "coffer: warning: {} has not loaded its current encryption configuration\n  \
-             see its log for the cause",
-            server.url
-        ));
+/// Compares a server's loaded encryption configuration with its file. `None` for kube-apiserver and for a
+/// server without a configuration.
+pub(super) async fn drift(server: &Server) -> Result<Option<Drift>, Failure> {
+    let clock = SystemClock::new();
+    let deadline = clock.monotonic() + RELOAD_WAIT;
+    loop {
+        let request = http::Request::get(in_use::PATH).body(Vec::new()).map_err(Failure::usage)?;
+        match server.client.request::<Drift>(request).await {
+            Ok(drift) if drift.loaded() || deadline < clock.monotonic() => return Ok(Some(drift)),
+            Ok(_) => clock.sleep(RELOAD_WAIT / 10).await,
+            Err(kube::Error::Api(status)) if status.code == 404 => return Ok(None),
+            Err(error) => return Err(not_told(server, &error)),
+        }
     }
-    let rules = shown["inUse"]["rules"].as_array().into_iter().flatten();
-    let names = rules.filter_map(|rule| rule["resources"].as_array()).flatten();
-    names.filter_map(|name| name.as_str().map(str::to_owned)).collect()
+}
+
+/// Fails unless the server has loaded its file: a rotation that has not begun looks like a finished one.
+/// `used` lists the resource, provider and key of stored values.
+pub(super) fn require_loaded(drift: Option<&Drift>, used: &[(&str, &str, &str)]) -> Result<(), Failure> {
+    const NOT_LOADED: &str = "the server has not loaded its current encryption configuration";
+    let Some(drift) = drift.filter(|drift| !drift.loaded()) else { return Ok(()) };
+    let lost = Vec::from_iter(drift.only_in_memory(used));
+    if lost.is_empty() {
+        return Err(Failure::problem(NOT_LOADED)
+            .next("see its log for the cause; without automatic reload, it loads the file only at startup"));
+    }
+    let verb = if lost.len() == 1 { "exists" } else { "exist" };
+    Err(Failure::problem(format!(
+        "{NOT_LOADED}, and {} {verb} only in its memory: do not restart it",
+        escaped(&lost.join(", "))
+    ))
+    .next("put the missing keys back into the file; if they are lost, export the objects with kubectl now"))
 }
 
 /// Why a server does not say it.
@@ -132,10 +237,4 @@ pub(super) fn not_told(server: &Server, error: &kube::Error) -> Failure {
 /// An answer in a form that is not known here.
 pub(super) fn other_version(server: &Server) -> Failure {
     Failure::unreachable(format!("{} returned a response from an incompatible version of Coffer", server.url))
-}
-
-/// A file that is no snapshot, or cannot be read as one.
-pub(super) fn bad_snapshot(file: &Path, error: &dyn std::fmt::Display) -> Failure {
-    Failure::unreachable(format!("--snapshot {}: {error}", file.display()))
-        .next("specify a file written by: etcdctl snapshot save FILE")
 }

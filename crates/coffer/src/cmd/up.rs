@@ -91,6 +91,7 @@ impl Chain {
         let listener = bind(options.listen, "--listen").await?;
         let address = listener.local_addr().map_err(Failure::problem)?;
         let new_key = data.ensure_encryption(&*random)?;
+        data.require_store(&options.etcd)?;
         let kv = store::open(&options.etcd, &data.store(), &clock).await?;
         let mut encryption = Configured::load(
             "--encryption-provider-config",
@@ -144,6 +145,12 @@ clusters: Clusters::one(kv),
             certificate::from_pem("pki/server.crt", file("server.crt")?.expose(), &file("server.key")?)?;
         let stop = CancellationToken::new();
         let mut parts = JoinSet::new();
+        parts.spawn(data.clone().keep_certificates(
+            certificate.clone(),
+            address,
+            clock.clone(),
+            stop.clone(),
+        ));
         let server = control_plane.server.clone();
         parts.spawn(async move { server.serve(listener, certificate).await.map_err(Failure::problem) });
         control_plane.wait_ready().await?;

@@ -6,25 +6,42 @@
 
 use std::sync::Arc;
 
-use coffer_config::encryption::Transformers;
-use coffer_keys::at_rest::{AtRestError, Place, stored_copy};
+use coffer_keys::at_rest::{AtRestError, Place, StoredCopy, stored_copy};
 use coffer_server::api::Route;
 use coffer_server::encryption::Encryption;
 use coffer_store::kv::Kv;
 use coffer_types::Status;
 use futures::future::BoxFuture;
+use serde::Serialize;
+
+use super::encryption::Watched;
+use super::in_use::OnDisk;
 
 /// Where it is served.
 pub(crate) const PATH: &str = "/coffer/v1/at-rest";
 
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Response {
+    #[serde(flatten)]
+    copy: StoredCopy,
+    /// The configuration file lacks its key, so a restart would make it unreadable.
+    only_in_memory: bool,
+    /// The server has loaded the current configuration file.
+    config_loaded: bool,
+}
+
 /// The route.
-pub(crate) fn route(kv: Arc<dyn Kv>, prefix: &str, encryption: Arc<Encryption>) -> Route {
-    let prefix = prefix.to_owned();
-    let answer = move |query: Vec<(String, String)>| {
-        let (kv, prefix, transformers) = (kv.clone(), prefix.clone(), encryption.current().transformers());
-        let answer: BoxFuture<'static, _> =
-            Box::pin(async move { answer(&*kv, &prefix, &transformers, &query).await });
-        answer
+pub(crate) fn route(
+    kv: Arc<dyn Kv>,
+    prefix: &str,
+    encryption: Arc<Encryption>,
+    watched: Option<&Watched>,
+) -> Route {
+    let (prefix, file) = (prefix.to_owned(), watched.map(OnDisk::of));
+    let answer = move |query: Vec<(String, String)>| -> BoxFuture<'static, _> {
+        let (kv, prefix, encryption, file) = (kv.clone(), prefix.clone(), encryption.clone(), file.clone());
+        Box::pin(async move { answer(&*kv, &prefix, &encryption, file, &query).await })
     };
     Route::new(PATH, "application/json", Box::new(answer))
 }
@@ -32,7 +49,8 @@ pub(crate) fn route(kv: Arc<dyn Kv>, prefix: &str, encryption: Arc<Encryption>) 
 async fn answer(
     kv: &dyn Kv,
     prefix: &str,
-    transformers: &Transformers,
+    encryption: &Encryption,
+    file: Option<OnDisk>,
     query: &[(String, String)],
 ) -> Result<Vec<u8>, Status> {
     let parameter = |wanted: &str| {
@@ -44,12 +62,19 @@ async fn answer(
         return Err(Status::bad_request("resource: only \"secrets\" is supported"));
     }
     let place = Place { prefix, resource: &resource, namespace: &namespace, name: &name };
-    let copy = stored_copy(kv, transformers, place).await.map_err(|error| match error {
+    let transformers = encryption.current().transformers();
+    let copy = stored_copy(kv, &transformers, place).await.map_err(|error| match error {
         AtRestError::Key(error) => Status::bad_request(error.to_string()),
         AtRestError::Store(error) => Status::internal(error),
     })?;
     let copy = copy.ok_or_else(|| Status::not_found("", "secrets", &name))?;
-    let mut text = serde_json::to_vec(&copy).map_err(Status::internal)?;
+    let mut response = Response { copy, only_in_memory: false, config_loaded: true };
+    if let Some(file) = file {
+        let drift = file.compare(encryption).await;
+        response.only_in_memory = drift.loses(&resource, &response.copy.provider, &response.copy.key);
+        response.config_loaded = drift.loaded();
+    }
+    let mut text = serde_json::to_vec(&response).map_err(Status::internal)?;
     text.push(b'\n');
     Ok(text)
 }

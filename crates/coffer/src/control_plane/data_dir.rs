@@ -7,13 +7,18 @@ use std::io::{ErrorKind, Write};
 use std::net::SocketAddr;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
 use coffer_server::pki::{self, Client, Files, Wanted};
-use coffer_store::embedded::Lock;
+use coffer_server::serve::tls::ServerCertificate;
+use coffer_store::embedded::{DATA_FILE, Lock};
 use coffer_types::SecretBytes;
 use coffer_types::random::Random;
-use coffer_types::time::Timestamp;
+use coffer_types::time::{Clock, Timestamp};
+use tokio_util::sync::CancellationToken;
 
+use crate::cli::EtcdFlags;
 use crate::exit::Failure;
 
 /// Resources that a generated configuration encrypts. Fake stores and generators contain their values,
@@ -30,10 +35,14 @@ const ENCRYPTED: [&str; 6] = [
 /// The file with the admin's kubeconfig, in the directory.
 pub(crate) const KUBECONFIG: &str = "kubeconfig";
 
+/// How often a running server checks whether its certificates need renewal.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(3600);
+
 /// The directory, which no other process has meanwhile.
+#[derive(Clone)]
 pub(crate) struct DataDir {
     path: PathBuf,
-    _lock: Lock,
+    _lock: Arc<Lock>,
 }
 
 impl DataDir {
@@ -53,12 +62,27 @@ impl DataDir {
         // Absolute, so that the kubeconfig's path works from everywhere.
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let lock = Lock::take(&path).map_err(Failure::problem)?;
-        Ok(Self { path, _lock: lock })
+        Ok(Self { path, _lock: Arc::new(lock) })
     }
 
     /// The embedded store's directory.
     pub(crate) fn store(&self) -> PathBuf {
         self.path.join("store")
+    }
+
+    /// Refuses to create an empty store where a server has run before.
+    pub(crate) fn require_store(&self, etcd: &EtcdFlags) -> Result<(), Failure> {
+        let file = self.store().join(DATA_FILE);
+        if !etcd.etcd_servers.is_empty()
+            || super::store::find_embedded(&self.store()).is_some()
+            || !self.kubeconfig().exists()
+        {
+            return Ok(());
+        }
+        Err(Failure::problem(format!("{} is missing although this data directory has been used", file.display())).next(
+            "run `coffer snapshot restore`, or specify --etcd-servers if the data is in etcd; to start empty, \
+             choose another --data-dir",
+        ))
     }
 
     /// The node's directory.
@@ -132,6 +156,42 @@ impl DataDir {
     pub(crate) fn remove_encryption(&self) {
         // It protects nothing; whoever starts again meets the same refusal.
         let _ = std::fs::remove_file(self.encryption());
+    }
+
+    /// Renews the certificates and the kubeconfig before they expire, and serves the current certificate.
+    pub(crate) async fn keep_certificates(
+        self,
+        certificate: Arc<ServerCertificate>,
+        address: SocketAddr,
+        clock: Arc<dyn Clock>,
+        stop: CancellationToken,
+    ) -> Result<(), Failure> {
+        let [ca, chain, key] = ["ca.crt", "server.crt", "server.key"].map(|name| self.pki_path().join(name));
+        let _reloading = super::certificate::follow(&certificate, &chain, &key, &clock);
+        let trusted = std::fs::read(&ca).map_err(|error| unreadable(&ca, &error))?;
+        let mut published = std::fs::read(self.pki_path().join("admin.crt")).ok().map(SecretBytes::new);
+        let mut renew = || {
+            // Certificates from another CA would lock every client out.
+            if std::fs::read(&ca).ok().as_ref() != Some(&trusted) {
+                return Err(Failure::problem("pki/ca.crt has changed; restart to use it"));
+            }
+            let mut files = self.pki(clock.now(), vec![address.ip().to_string()])?;
+            if files.get("admin.crt") != published.as_ref() {
+                let kubeconfig = self.write_kubeconfig(&files, address)?;
+                tracing::warn!(file = %kubeconfig.display(), "renewed the kubeconfig; replace any copies of it");
+                published = files.remove("admin.crt");
+            }
+            Ok(())
+        };
+        while stop.run_until_cancelled(clock.sleep(RENEWAL_INTERVAL)).await.is_some() {
+            if let Err(failure) = renew() {
+                tracing::error!(error = failure.message, "cannot renew the certificates");
+            }
+            if let Some(end) = pki::expires_soon(&trusted, clock.now()) {
+                tracing::error!(%end, "the CA expires: remove pki/ca.crt and pki/ca.key, then restart");
+            }
+        }
+        Ok(())
     }
 
     /// Writes the admin's kubeconfig for a server at `address`.
@@ -241,6 +301,40 @@ mod tests {
         std::fs::create_dir(data.store()).expect("made");
         let failure = data.ensure_encryption(&Fixed).expect_err("data without its key");
         assert!(failure.message.contains("encryption.yaml is missing"), "{failure}");
+    }
+
+    #[tokio::test]
+    async fn a_running_server_renews_its_certificates_and_kubeconfig() {
+        let base = tempfile::tempdir().expect("a directory");
+        let data = DataDir::open(base.path()).expect("opened");
+        let clock =
+            Arc::new(coffer_sim::SimClock::new(Timestamp::from_second(1_800_000_000).expect("a time")));
+        let old = data.pki(clock.now(), vec![]).expect("created");
+        let served = super::super::certificate::from_pem("", old["server.crt"].expose(), &old["server.key"])
+            .expect("valid");
+        let before = format!("{served:?}");
+        let address = "127.0.0.1:1".parse().expect("an address");
+        tokio::spawn(data.clone().keep_certificates(
+            served.clone(),
+            address,
+            clock.clone(),
+            CancellationToken::new(),
+        ));
+        let mut days = 0;
+        while format!("{served:?}") == before {
+            assert!(days < 365, "the certificate has expired");
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            clock.advance(Duration::from_secs(5 * 24 * 3600));
+            days += 5;
+        }
+        assert!(335 <= days, "renewed after {days} days");
+        assert!(pki::expires_soon(old["admin.crt"].expose(), clock.now()).is_some());
+        let renewed = std::fs::read(data.kubeconfig()).expect("written");
+        let new = data.pki(clock.now(), vec![]).expect("read");
+        assert!(new["ca.crt"] == old["ca.crt"] && new["admin.crt"] != old["admin.crt"]);
+        assert!(
+            std::fs::read(data.write_kubeconfig(&new, address).expect("written")).expect("read") == renewed
+        );
     }
 
     #[test]

@@ -12,6 +12,7 @@ use coffer_types::SecretBytes;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
 
+use super::key_guard::Guard;
 use super::store::read;
 use crate::exit::Failure;
 use crate::watched_file::WatchedFile;
@@ -109,15 +110,16 @@ impl Watched {
     }
 
     /// Keeps `storage` and the file the same, or tells that they are not.
-    pub(crate) fn reloader(self, encryption: Arc<Encryption>, storage: Arc<Storage>) -> Reloader {
-        let swap = Box::new(move |transformers| storage.set_transformers(by_resource(transformers)));
-        Reloader { loader: self.loader, file: self.file, encryption, swap, vet: self.vet }
+    pub(super) fn reloader(
+        self,
+        encryption: Arc<Encryption>,
+        storage: Arc<Storage>,
+        guard: Arc<Guard>,
+    ) -> Reloader {
+        let vet = Some(guard.clone().vet(self.vet));
+        let swap = Box::new(move |transformers| storage.set_transformers(guard.replace(transformers)));
+        Reloader { loader: self.loader, file: self.file, encryption, swap, vet }
     }
-}
-
-/// As a store asks.
-pub(crate) fn by_resource(transformers: Arc<Transformers>) -> coffer_store::Transformers {
-    Box::new(move |group: &str, resource: &str| transformers.transformer_for(group, resource))
 }
 
 fn loader(

@@ -4,10 +4,12 @@ pub(crate) mod access;
 pub(crate) mod at_rest;
 pub(crate) mod audit;
 pub(crate) mod audit_log;
+pub(crate) mod backup;
 pub(crate) mod certificate;
 pub(crate) mod data_dir;
 pub(crate) mod encryption;
 pub(crate) mod in_use;
+mod key_guard;
 pub(crate) mod listen;
 pub(crate) mod policy;
 #[cfg(test)]
@@ -35,7 +37,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::exit::Failure;
-use encryption::{Configured, by_resource};
+use encryption::Configured;
 
 /// How long the server may take until every cache is filled.
 const READY_LIMIT: Duration = Duration::from_secs(60);
@@ -71,6 +73,7 @@ pub(crate) struct ControlPlane {
     /// What `/metrics` shows.
     pub(crate) metrics: Arc<MetricsRegistry>,
     tasks: JoinSet<()>,
+    guard: Arc<key_guard::Guard>,
     stop: CancellationToken,
     /// Set when the policy is known to the authorizer, and when the bootstrap policy is stored.
     policy: [Arc<AtomicBool>; 2],
@@ -93,7 +96,8 @@ impl ControlPlane {
             audit_log,
         } = options;
         let Configured { encryption, watched, metrics } = encryption;
-        let transformers = by_resource(encryption.current().transformers());
+        let (guard, transformers) =
+            key_guard::Guard::new(&clusters, &prefix, encryption.current().transformers(), &clock);
         let storage = Storage::with(StorageConfig {
             clusters: clusters.clone(),
             clock: clock.clone(),
@@ -120,11 +124,14 @@ impl ControlPlane {
             clusters.of(StoredResource::SECRETS).clone(),
             &prefix,
             encryption.clone(),
+            watched.as_ref(),
         ));
+        policy.routes.extend(backup::routes(&clusters));
         policy.routes.push(audit::route(&clusters, &prefix, &encryption, &clock));
         policy.routes.push(stored::route(&clusters, &prefix, &encryption));
         if let Some(watched) = &watched {
             policy.routes.push(in_use::route(encryption.clone(), watched));
+            policy.health_checks.push(guard.clone());
         }
         policy.health_checks.extend(policy::store_checks(&clusters, &clock, &prefix, settings.timeouts));
         policy.health_checks.extend(encryption.health_checks());
@@ -133,7 +140,8 @@ impl ControlPlane {
         let stop = CancellationToken::new();
         let mut tasks = JoinSet::new();
         if let Some(watched) = watched {
-            tasks.spawn(watched.reloader(encryption, storage.clone()).run());
+            tasks.spawn(watched.reloader(encryption, storage.clone(), guard.clone()).run());
+            tasks.spawn(guard.clone().run());
         }
         tasks.spawn(access.run(objects.clone(), clock.clone()));
         let policy_fed = Arc::new(AtomicBool::new(false));
@@ -143,7 +151,7 @@ impl ControlPlane {
             tasks.spawn(controllers::run(controller, objects.clone(), clock.clone()));
         }
         tasks.spawn(storage.maintain(settings.compaction_interval, stop.clone()));
-        Ok(Self { server, metrics, tasks, stop, policy: [policy_fed, security.policy_ready], clock })
+        Ok(Self { server, metrics, tasks, guard, stop, policy: [policy_fed, security.policy_ready], clock })
     }
 
     /// Waits until every cache is filled and the policy is known.
@@ -160,6 +168,7 @@ impl ControlPlane {
             }
             self.clock.sleep(Duration::from_millis(2)).await;
         }
+        self.guard.cleared().await;
         Ok(())
     }
 

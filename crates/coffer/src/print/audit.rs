@@ -5,13 +5,15 @@ use std::fmt::Write as _;
 
 use coffer_keys::audit::{Copies, Problem, Report};
 
-use super::{Paint, columns};
+use super::{Paint, columns, escaped};
+use crate::exit::Exit;
 
 /// How many findings are shown; `-o json` has them all.
 const SHOWN: usize = 50;
 
-/// The text: totals, what is not as it should be, and what to do next.
-pub(crate) fn render(report: &Report, paint: Paint) -> String {
+/// The text: totals, what is not as it should be, and what to do next. `configuration` is the result of
+/// checking the server's configuration file, unless that succeeded.
+pub(crate) fn render(report: &Report, configuration: Option<Exit>, paint: Paint) -> String {
     let mut out = String::new();
     let mut rows =
         vec![["RESOURCE", "PROVIDER", "KEY", "LIVE", "OLD REVISIONS", "STATE"].map(str::to_owned).to_vec()];
@@ -20,10 +22,10 @@ pub(crate) fn render(report: &Report, paint: Paint) -> String {
         let resource = or_dash(&copies.resource);
         let key = match copies.key_id.as_str() {
             "" => or_dash(&copies.key),
-            id => format!("{} ({})", copies.key, id.escape_debug()),
+            id => escaped(&format!("{} ({id})", copies.key)),
         };
         let live = copies.live.to_string();
-        rows.push(vec![resource, copies.provider.clone(), key, live, old, state(copies, report, paint)]);
+        rows.push(vec![resource, escaped(&copies.provider), key, live, old, state(copies, report, paint)]);
     }
     out.push_str(&columns(&rows, ""));
     if !report.findings.is_empty() {
@@ -32,7 +34,7 @@ pub(crate) fn render(report: &Report, paint: Paint) -> String {
         let rows: Vec<Vec<String>> = shown
             .map(|found| {
                 let problem = found.problem.name().to_owned();
-                vec![problem, found.resource.clone(), found.name.clone(), found.reason.clone()]
+                vec![problem, escaped(&found.resource), escaped(&found.name), escaped(&found.reason)]
             })
             .collect();
         out.push_str(&columns(&rows, "  "));
@@ -41,12 +43,12 @@ pub(crate) fn render(report: &Report, paint: Paint) -> String {
         }
     }
     out.push('\n');
-    out.push_str(&verdict(report, paint));
+    out.push_str(&verdict(report, configuration, paint));
     out
 }
 
 fn or_dash(text: &str) -> String {
-    if text.is_empty() { "-".to_owned() } else { text.to_owned() }
+    if text.is_empty() { "-".to_owned() } else { escaped(text) }
 }
 
 fn state(copies: &Copies, report: &Report, paint: Paint) -> String {
@@ -83,12 +85,25 @@ fn counted<'a>(names: impl Iterator<Item = &'a str>) -> Vec<(&'a str, usize)> {
     counts
 }
 
-fn verdict(report: &Report, paint: Paint) -> String {
+fn verdict(report: &Report, configuration: Option<Exit>, paint: Paint) -> String {
     let mut out = String::new();
     let live: u64 = report.copies.iter().map(|copies| copies.live).sum();
     let old: u64 = report.copies.iter().map(|copies| copies.old_key).sum();
     let wrong = report.findings.len() as u64;
     let _ = match (report.clean, report.opened) {
+        _ if configuration == Some(Exit::Undetermined) => {
+            writeln!(out, "Unknown: the loaded keys decrypt all {live} copies, but the file was not checked.")
+        }
+        _ if configuration.is_some() && wrong + old == 0 => {
+            writeln!(out, "{}: the server's keys differ from its configuration file.", paint.red("Not clean"))
+        }
+        (true, false) if report.copies.iter().all(|copies| copies.resource != "secrets") => {
+            writeln!(
+                out,
+                "No Secret was found among {live} copies (revision {}). To check the other resources, add --config FILE.",
+                report.revision
+            )
+        }
         (true, true) => writeln!(
             out,
             "{}: all {live} copies are readable and stored as configured (revision {}).",
@@ -109,7 +124,12 @@ fn verdict(report: &Report, paint: Paint) -> String {
     };
     let stale = report.copies.iter().filter(|copies| 0 < copies.old_key).map(|copies| &*copies.resource);
     let plain = report.findings.iter().filter(|found| found.problem == Problem::Plaintext);
-    let resources: BTreeSet<&str> = stale.chain(plain.map(|found| &*found.resource)).collect();
+    // Anything else cannot be migrated, and must not reach a command that the user pastes.
+    let valid = |name: &&str| {
+        !name.starts_with('-')
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte))
+    };
+    let resources: BTreeSet<&str> = stale.chain(plain.map(|found| &*found.resource)).filter(valid).collect();
     if !resources.is_empty() {
         let resources = Vec::from_iter(resources).join(" ");
         let _ = writeln!(
@@ -127,7 +147,7 @@ fn verdict(report: &Report, paint: Paint) -> String {
         let _ = writeln!(
             out,
             "{history} old revisions of Secrets are plaintext; they stay in the store until it is \
-             compacted and defragmented, and in every copy of its file."
+             compacted and defragmented (coffer defrag, or etcdctl), and in every copy of its file."
         );
     }
     out

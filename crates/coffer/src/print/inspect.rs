@@ -4,12 +4,12 @@ use std::fmt::Write as _;
 
 use coffer_keys::inspect::{Envelope, Explained, Object, Opened};
 
-use super::{Paint, columns};
+use super::{Paint, columns, escaped};
 
 /// The text, from the outside to the inside.
 pub(crate) fn render(explained: &Explained, paint: Paint) -> String {
     let mut out = String::new();
-    let row = |name: &str, text: String| vec![name.to_owned(), text];
+    let row = |name: &str, text: String| vec![name.to_owned(), escaped(&text)];
     let mut rows = Vec::new();
     if !explained.etcd_key.is_empty() {
         rows.push(row("key in etcd", explained.etcd_key.clone()));
@@ -32,15 +32,18 @@ pub(crate) fn render(explained: &Explained, paint: Paint) -> String {
         explained.parts.iter().map(|part| format!("{} {}", part.name, part.length)).collect();
     rows.push(row("bytes", format!("{}: {}", explained.bytes, parts.join(", "))));
     let state = match &explained.opened {
+        None if !explained.recognised() => "neither an object nor a known encrypted format".to_owned(),
         None => "not tried: add --config FILE".to_owned(),
-        Some(Opened::Undecryptable { reason }) => paint.red(&format!("no key decrypts it: {reason}")),
+        Some(Opened::Undecryptable { reason }) => {
+            paint.red(&format!("no key decrypts it: {}", escaped(reason)))
+        }
         Some(Opened::Readable { stale: true, .. }) => {
             paint.red("readable, but not stored with the write key")
         }
         Some(Opened::Readable { .. }) if explained.provider == "identity" => "readable by anyone".to_owned(),
         Some(Opened::Readable { .. }) => paint.green("decrypts with the write key"),
     };
-    rows.push(row("state", state));
+    rows.push(vec!["state".to_owned(), state]);
     out.push_str(&columns(&rows, ""));
     if let Some(Opened::Readable { object, .. }) = &explained.opened {
         match object {
@@ -55,8 +58,7 @@ pub(crate) fn render(explained: &Explained, paint: Paint) -> String {
 fn of_plugin(envelope: &Envelope) -> Vec<(&'static str, String)> {
     let mut rows = Vec::new();
     if !envelope.key_id.is_empty() {
-        // Whoever may write to the store has chosen it.
-        rows.push(("plugin's key", envelope.key_id.escape_debug().to_string()));
+        rows.push(("plugin's key", envelope.key_id.clone()));
     }
     let source = &envelope.source;
     rows.push(("encrypted by it", format!("the {source}, {} bytes", envelope.source_length)));
@@ -74,19 +76,13 @@ fn inside(object: &Object, paint: Paint) -> String {
         "" => object.name.clone(),
         namespace => format!("{namespace}/{}", object.name),
     };
-    let _ = writeln!(
-        out,
-        "{} {} {} ({})",
-        paint.bold("Holds"),
-        format_args!("{} {}", object.api_version, object.kind),
-        name,
-        object.encoding
-    );
+    let summary = format!("{} {} {name} ({})", object.api_version, object.kind, object.encoding);
+    let _ = writeln!(out, "{} {}", paint.bold("Holds"), escaped(&summary));
     if object.misplaced {
         let _ = writeln!(out, "  {}", paint.red("but the key in etcd is that of another object"));
     }
     let rows: Vec<Vec<String>> =
-        object.data.iter().map(|(name, length)| vec![name.clone(), format!("{length} bytes")]).collect();
+        object.data.iter().map(|(name, length)| vec![escaped(name), format!("{length} bytes")]).collect();
     out.push_str(&columns(&rows, "  "));
     out
 }

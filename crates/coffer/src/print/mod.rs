@@ -55,13 +55,33 @@ pub(crate) fn document(shown: &impl Serialize, output: Output) -> Result<String,
     let cannot = |error: &dyn std::fmt::Display| Failure::problem(format!("cannot print: {error}"));
     if output != Output::Yaml {
         let text = serde_json::to_string_pretty(shown).map_err(|error| cannot(&error))?;
-        return Ok(text + "\n");
+        return Ok(replace_unsafe(&text, |character| character != '\n') + "\n");
     }
     let text = serde_json::to_vec(shown).map_err(|error| cannot(&error))?;
     let value = json::decode_untyped(&text).map_err(|error| cannot(&error))?.object;
     let mut out = Vec::new();
     yaml::encode_untyped(&value, &mut out);
     Ok(String::from_utf8_lossy(&out).into_owned())
+}
+
+/// Makes a name or message from elsewhere safe for a terminal: it cannot move the cursor, start a line or
+/// reorder text.
+pub(crate) fn escaped(text: &str) -> String {
+    replace_unsafe(text, |_| true)
+}
+
+/// Replaces control and direction characters with escapes that are valid in JSON too.
+fn replace_unsafe(text: &str, selected: fn(char) -> bool) -> String {
+    let mut out = String::with_capacity(text.len());
+    for character in text.chars() {
+        let reorders = matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        if (character.is_control() || reorders) && selected(character) {
+            out.push_str(&format!("\\u{:04x}", u32::from(character)));
+        } else {
+            out.push(character);
+        }
+    }
+    out
 }
 
 /// Rows in aligned columns, three spaces apart, as kubectl prints them.

@@ -43,11 +43,12 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
         ["apis", group] => classic::group(&served, group).is_some(),
         _ => false,
     };
-    if !any_method && call.method != Method::GET {
-        let known = known(&parts, &served) || call.server.routes.iter().any(|route| route.path == path);
+    let route = call.server.routes.iter().find(|route| route.path == path);
+    if !any_method && call.method != route.map_or(Method::GET, |route| route.method()) {
+        let known = known(&parts, &served) || route.is_some();
         return if known { Err(respond::no_such_method()) } else { Ok(respond::page_not_found()) };
     }
-    if let Some(route) = call.server.routes.iter().find(|route| route.path == path) {
+    if let Some(route) = route {
         negotiate::routable(&call.headers, false)?;
         let parameters = call.query.pairs();
         let mut response = match &route.answer {

@@ -18,7 +18,15 @@ use crate::{client, put};
 /// Rewrites, and prints what became of it; 1 when an object could not be rewritten.
 pub(super) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failure> {
     let server = client::connect(global).await?;
-    let objects = resources(&server, &flags.resources).await?;
+    // A user of kube-apiserver is usually forbidden to request this.
+    let drift = stored::drift(&server).await.ok().flatten();
+    let loaded = || stored::require_loaded(drift.as_ref(), &[]);
+    if drift.as_ref().is_some_and(|drift| !drift.only_in_memory(&[]).is_empty()) {
+        // Migrating would put more objects under a key that a restart loses.
+        loaded()?;
+    }
+    let configured = drift.iter().flat_map(|drift| drift.resources()).map(str::to_owned).collect();
+    let objects = resources(&server, &flags.resources, configured).await?;
     let mut progress = Progress::new(&server.url, &objects.resources(), flags.dry_run);
     if let Some(file) = &flags.checkpoint {
         progress = resumed(file, progress)?;
@@ -47,6 +55,7 @@ pub(super) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failur
             if let Some(file) = flags.checkpoint.as_deref() {
                 remove(file)?;
             }
+            loaded()?;
             Ok(if progress.failed() == 0 { Exit::Done } else { Exit::Problem })
         }
     }
@@ -61,8 +70,11 @@ fn go_on(flags: &Migrate) -> String {
 }
 
 /// Those that are named; else Secrets and whatever else the server says that it encrypts, if it serves that.
-async fn resources(server: &client::Server, named: &[String]) -> Result<Client, Failure> {
-    let configured = stored::configured_resources(server).await;
+async fn resources(
+    server: &client::Server,
+    named: &[String],
+    configured: Vec<String>,
+) -> Result<Client, Failure> {
     let names =
         if named.is_empty() { [vec!["secrets".to_owned()], configured].concat() } else { named.to_vec() };
     let (objects, unknown) = Client::new(server.client.clone(), &names).await.map_err(|error| {

@@ -1,0 +1,121 @@
+//! Connects [`KeyGuard`] to a server's storage, reloads and readiness.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_config::encryption::Transformers;
+use coffer_crypto::Transformer;
+use coffer_keys::audit::key_guard::KeyGuard;
+use coffer_server::encryption::Vet;
+use coffer_server::health::HealthCheck;
+use coffer_store::clusters::Clusters;
+use coffer_store::kv::Kv;
+use coffer_store::stored_resource::StoredResource;
+use coffer_types::time::Clock;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// How often a conflict is checked again. It ends when the conflicting Secrets are gone.
+const RECHECK: Duration = Duration::from_secs(5);
+
+/// The guard of the current write key.
+pub(super) struct Guard {
+    current: Mutex<Arc<KeyGuard>>,
+    clear: Notify,
+    kv: Arc<dyn Kv>,
+    prefix: String,
+    clock: Arc<dyn Clock>,
+}
+
+impl Guard {
+    /// Also returns the storage's transformers, which write no Secret before [`Self::run`] has checked the key.
+    pub(super) fn new(
+        clusters: &Clusters,
+        prefix: &str,
+        transformers: Arc<Transformers>,
+        clock: &Arc<dyn Clock>,
+    ) -> (Arc<Self>, coffer_store::Transformers) {
+        let secrets = Arc::new(KeyGuard::unchecked(transformers.transformer_for("", "secrets")));
+        let guard = Self {
+            current: Mutex::new(secrets.clone()),
+            clear: Notify::new(),
+            kv: clusters.of(StoredResource::SECRETS).clone(),
+            prefix: prefix.to_owned(),
+            clock: clock.clone(),
+        };
+        (Arc::new(guard), by_resource(transformers, secrets))
+    }
+
+    /// Rejects a reloaded file whose write key is in conflict, or that `other` rejects.
+    pub(super) fn vet(self: Arc<Self>, other: Option<Vet>) -> Vet {
+        Box::new(move |next| {
+            let (guard, other) = (self.clone(), other.as_ref().map(|vet| vet(next.clone())));
+            Box::pin(async move {
+                if let Some(other) = other {
+                    other.await?;
+                }
+                guard.verify(&KeyGuard::new(next.transformer_for("", "secrets"))).await
+            })
+        })
+    }
+
+    /// Guards the transformers of a reloaded file.
+    pub(super) fn replace(&self, transformers: Arc<Transformers>) -> coffer_store::Transformers {
+        let secrets = Arc::new(KeyGuard::new(transformers.transformer_for("", "secrets")));
+        *self.current.lock() = secrets.clone();
+        by_resource(transformers, secrets)
+    }
+
+    /// Checks the key at startup and whenever it is in conflict. Never returns.
+    pub(super) async fn run(self: Arc<Self>) {
+        let mut logged = None;
+        loop {
+            let key = self.key();
+            let error = if key.conflict().is_some() { self.verify(&key).await.err() } else { None };
+            match &error {
+                None => self.clear.notify_one(),
+                Some(_) if error == logged => {}
+                Some(error) => tracing::error!(error, "this server is not ready and writes no Secrets"),
+            }
+            logged = error;
+            self.clock.sleep(RECHECK).await;
+        }
+    }
+
+    /// Waits until Secrets can be written.
+    pub(super) async fn cleared(&self) {
+        while self.key().conflict().is_some() {
+            self.clear.notified().await;
+        }
+    }
+
+    fn key(&self) -> Arc<KeyGuard> {
+        self.current.lock().clone()
+    }
+
+    async fn verify(&self, key: &KeyGuard) -> Result<(), String> {
+        key.check(&*self.kv, &self.prefix).await.map_err(|error| error.to_string())?.map_or(Ok(()), Err)
+    }
+}
+
+fn by_resource(transformers: Arc<Transformers>, secrets: Arc<dyn Transformer>) -> coffer_store::Transformers {
+    Box::new(move |group: &str, resource: &str| match (group, resource) {
+        ("", "secrets") => secrets.clone(),
+        _ => transformers.transformer_for(group, resource),
+    })
+}
+
+#[async_trait::async_trait]
+impl HealthCheck for Guard {
+    fn name(&self) -> &str {
+        "encryption-key"
+    }
+
+    fn ready_only(&self) -> bool {
+        true
+    }
+
+    async fn check(&self) -> Result<(), String> {
+        self.key().conflict().map_or(Ok(()), Err)
+    }
+}

@@ -56,6 +56,11 @@ CARRIED = {
 DEBS = {
     "ssh-keygen": (["openssh-client"], "usr/bin/ssh-keygen"),
     "openssl": (["openssl"], "usr/bin/openssl"),
+    "bzip2": (["bzip2"], "bin/bzip2"),
+    "sqlite3": (["sqlite3"], "usr/bin/sqlite3"),
+    "xz": (["xz-utils"], "usr/bin/xz"),
+    "zip": (["zip"], "usr/bin/zip"),
+    "zstd": (["zstd"], "usr/bin/zstd"),
     "softhsm2-util": (["softhsm2", "libsofthsm2"], "usr/bin/softhsm2-util"),
     "slapd": (["slapd", "libltdl7", "libodbc2", "libwrap0"], "usr/sbin/slapd"),
     "etcd-3.4": (["etcd-server"], "usr/bin/etcd"),

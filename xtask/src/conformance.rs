@@ -70,6 +70,24 @@ pub(crate) fn dr(servers: &[&str]) -> anyhow::Result<()> {
     })
 }
 
+/// Restores 50 snapshots that were taken under write load.
+pub(crate) fn backup() -> anyhow::Result<()> {
+    install(&["etcdctl"])?;
+    run(cargo()
+        .args([
+            "test",
+            "--package",
+            "coffer",
+            "--features",
+            "peers",
+            "--test",
+            "peers",
+            "snapshots_under_write_load",
+        ])
+        .env("COFFER_PEERS", cache()?)
+        .env("COFFER_SNAPSHOTS", "50"))
+}
+
 /// The Vault provider against HashiCorp Vault, in a network namespace that has only loopback.
 pub(crate) fn vault() -> anyhow::Result<()> {
     const RUNNER: &str = r#"['unshare', '-rn', 'sh', '-c', 'ip link set lo up && exec "$@"', 'sh']"#;

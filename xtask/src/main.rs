@@ -52,6 +52,7 @@ Long suites:
                          Run the peer tests and their long variants against a live kube-apiserver
   conformance linearizability [--minutes N]
                          Check concurrent clients under faults for N minutes per engine (default: 5)
+  conformance backup     Take 50 snapshots under write load and start a server from each
   conformance etcd       Run the store's suites on etcd 3.4, 3.5, 3.6 and 3.7
   conformance dr [coffer|kube-apiserver]
                          Run the disaster-recovery runbooks on two sites under load (default: both servers)
@@ -136,6 +137,7 @@ fn main() -> ExitCode {
         }
         ["conformance", "differential", filters @ ..] => test::live(filters),
         ["conformance", "vault"] => conformance::vault(),
+        ["conformance", "backup"] => conformance::backup(),
         ["conformance", "etcd"] => conformance::etcd(),
         ["conformance", "dr"] => conformance::dr(&["coffer", "kube-apiserver"]),
         ["conformance", "dr", server @ ("coffer" | "kube-apiserver")] => conformance::dr(&[server]),

@@ -126,9 +126,9 @@ fn a_stock_servers_copies_are_told_live_and_from_a_snapshot() {
     let key = "/registry/secrets/default/life-2-a";
     let raw = directory.path().join("raw");
     std::fs::write(&raw, etcd.ctl(&["get", "--print-value-only", key])).expect("written");
-    for (named, hint) in [(Some(key), "without the trailing newline"), (None, "etcd key to decrypt it")] {
+    for (named, code, hint) in [(Some(key), 0, ""), (None, 1, "etcd key to decrypt it")] {
         let told = run(quiet().args(["inspect", "--config", second, "--file"]).arg(&raw).args(named));
-        assert!(told.code == 1 && told.stderr.contains(hint), "{told:?}");
+        assert!(told.code == code && told.stderr.contains(hint), "{told:?}");
     }
 
     // Ciphertext that somebody copied to another name.

@@ -2,6 +2,7 @@
 //!
 //! They come from the cache that `cargo xtask peers` fills; a missing one is a failure, never a skip.
 
+mod at_rest;
 mod audit;
 mod audit_log;
 mod bootstrap;

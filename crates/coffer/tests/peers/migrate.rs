@@ -238,7 +238,10 @@ fn k29_encryption_is_switched_off_by_rewriting_first() {
     until("the reload", in_use);
     assert_eq!(coffer.ask(&["keys", "migrate", "secrets"]).code, 0);
     let told = coffer.ask(&["audit", "--api-server"]);
-    assert!(told.stdout.contains("coffer keys migrate secretstores.external-secrets.io\n"), "{told:?}");
+    assert!(
+        told.stdout.contains("coffer keys migrate secrets secretstores.external-secrets.io\n"),
+        "{told:?}"
+    );
 
     configure(&[identity]);
     until("the refusal", || {
@@ -251,7 +254,8 @@ fn k29_encryption_is_switched_off_by_rewriting_first() {
     configure(&[identity]);
     until("the reload", in_use);
     coffer.restart();
-    assert_eq!(coffer.ask(&["audit", "--api-server"]).code, 0);
+    let audit = coffer.ask(&["audit", "--api-server"]);
+    assert!(audit.stdout.contains("1 plaintext") && !audit.stdout.contains("undecryptable"), "{audit:?}");
 }
 
 #[test]

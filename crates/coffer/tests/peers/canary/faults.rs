@@ -24,8 +24,10 @@ fn attempts(api: &Api, mark: &Mark, round: usize) -> usize {
     let new = format!("new-{round}");
     let yaml =
         format!("apiVersion: v1\nkind: Secret\nmetadata: {{name: y{round}}}\nstringData: {{v: '{MARK}'}}\n");
-    let at = |name: &str| format!("{SECRETS}/{name}?timeout=3s");
-    let all = format!("{SECRETS}?timeout=3s");
+    // Later rounds run without etcd, for which the server would wait.
+    let timeout = if round == 0 { "3s" } else { "200ms" };
+    let at = |name: &str| format!("{SECRETS}/{name}?timeout={timeout}");
+    let all = format!("{SECRETS}?timeout={timeout}");
     let mut failed = 0;
     for (method, path, content, body) in [
         ("POST", &all, JSON, marked(&new)),
@@ -53,11 +55,16 @@ fn attempts(api: &Api, mark: &Mark, round: usize) -> usize {
 
 /// What is told besides: traces, metrics, events, and the log of a coffer that has ended.
 fn told_elsewhere(coffer: &mut Coffer, api: &Api, mark: &Mark) {
-    for format in ["table", "json"] {
-        let output = coffer.ask(&["trace", "secret/kept", "-o", format]);
-        mark.assert_absent("trace", output.stdout + &output.stderr);
-    }
-    for path in ["/metrics", "/api/v1/events", "/readyz?verbose", "/livez?verbose"] {
+    std::thread::scope(|threads| {
+        for format in ["table", "json"] {
+            let coffer = &*coffer;
+            threads.spawn(move || {
+                let output = coffer.ask(&["trace", "secret/kept", "-o", format]);
+                mark.assert_absent("trace", output.stdout + &output.stderr);
+            });
+        }
+    });
+    for path in ["/metrics", "/api/v1/events?timeout=3s", "/readyz?verbose", "/livez?verbose"] {
         let request = Request::get(path).body(Vec::new()).expect("a request");
         if let Ok((_, answer)) = api.try_send(&api.admin, request) {
             mark.assert_absent(path, answer);

@@ -100,7 +100,7 @@ impl Machine {
             (self.generation, self.migration, self.audit) = (state.plan.generation, None, None);
             self.state_seen = Some((state.serial, view.monotonic));
         }
-        if !state.unmigrated {
+        if !state.unmigrated || view.policy.paused {
             self.migration = None;
         }
     }

@@ -4,7 +4,7 @@ use coffer_crypto::derive::Algorithm;
 use coffer_types::time::Timestamp;
 
 use super::observe::Observed;
-use crate::rotation::layout::{KeyId, names};
+use crate::rotation::layout::{KeyId, manages, names};
 use crate::rotation::machine::{Approval, Machine, Problem, Step, Strategy, View, Wait};
 use crate::rotation::report::Phase;
 use crate::rotation::role::Role;
@@ -185,6 +185,11 @@ fn paired(observed: &Observed, view: &View<'_>, status: &Status) -> Option<Findi
     if let Some(problem) = mismatch.or(reported) {
         return Some(failed(&format!("{:?}", problem.reason), problem.message));
     }
+    if let Some(name) = view.peer.and_then(|_| unmanaged_resource(view)) {
+        let message =
+            format!("the file encrypts {name}; add it to spec.resources so that it can be replicated");
+        return Some(failed("ResourceUnmanaged", message));
+    }
     if view.role == Role::Standby {
         let Some(settings) = observed.config.spec.derivation() else {
             return Some(failed("StrategyMismatch", "a Standby needs spec.keyStrategy: deterministic"));
@@ -201,4 +206,10 @@ fn paired(observed: &Observed, view: &View<'_>, status: &Status) -> Option<Findi
     };
     let write = view.state.plan.write.as_ref().filter(|key| !standby.holds(&key.prefix, &key.check_value))?;
     Some(failed("StandbyNotReady", format!("the Standby has not loaded the write key {write}")))
+}
+
+fn unmanaged_resource<'a>(view: &View<'a>) -> Option<&'a String> {
+    let rules = &view.nodes.first()?.rules;
+    let encrypting = rules.iter().filter(|rule| !rule.keys.iter().all(KeyId::is_identity));
+    encrypting.flat_map(|rule| &rule.resources).find(|name| !manages(rules, view.scope(), name))
 }

@@ -13,6 +13,7 @@ pub(crate) mod keys;
 pub(crate) mod kms_plugin;
 pub(crate) mod node;
 pub(crate) mod operator;
+pub(crate) mod rotation;
 pub(crate) mod shared;
 pub(crate) mod storage;
 pub(crate) mod sync;
@@ -33,6 +34,7 @@ pub(crate) use self::demo::*;
 pub(crate) use self::keys::*;
 pub(crate) use self::kms_plugin::*;
 pub(crate) use self::node::*;
+pub(crate) use self::rotation::RotationFlags;
 pub(crate) use self::storage::*;
 pub(crate) use self::trace::*;
 pub(crate) use self::up::*;
@@ -123,7 +125,7 @@ pub(crate) enum Command {
     Node(Node),
     /// Trace a Secret from its source to its consumers and report problems
     Trace(Trace),
-    /// Derive encryption keys and re-encrypt stored objects
+    /// Rotate, derive and recover the keys that encrypt stored objects
     Keys(KeysCommand),
     /// Replicate etcd to a disaster-recovery Standby, and compare the two sites
     #[command(subcommand)]

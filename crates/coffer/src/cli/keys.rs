@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
+use super::rotation;
+
 /// `coffer keys`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct KeysCommand {
@@ -14,6 +16,41 @@ pub(crate) struct KeysCommand {
 /// What to do with keys.
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum KeysSubcommand {
+    /// Set up automatic rotation, or change its settings
+    ///
+    /// Installs the CRDs and creates or updates the EtcdEncryptionConfig. Omitted
+    /// flags keep their values. An Active cluster starts its first rotation at once.
+    Init(rotation::Init),
+    /// Run the key manager, which decides each step of a rotation
+    ///
+    /// Replicas elect a leader. Each exits with code 3 after the cluster has changed
+    /// between Active and Standby. etcd is only read, to prove that a key is unused.
+    Run(rotation::Run),
+    /// Maintain the EncryptionConfiguration of one control-plane node
+    Agent(rotation::Agent),
+    /// Show the keys, the nodes and the progress of a rotation
+    ///
+    /// Exits with 1 if there is a problem, and with 4 if the state is unknown.
+    Status(rotation::Wait),
+    /// Show what the next rotation would do
+    Plan,
+    /// Start a rotation; coffer up needs no other setup
+    Rotate(rotation::Rotate),
+    /// Let the pending derived key become the write key
+    Approve(rotation::Approve),
+    /// Make an earlier key the write key again, and re-encrypt with it
+    Rollback(rotation::Rollback),
+    /// Stop rotating, migrating and pruning
+    Pause(rotation::Pause),
+    /// Continue after a pause
+    Resume(rotation::Pause),
+    /// List the steps of recent rotations
+    History,
+    /// Rebuild the EncryptionConfiguration of a backup; needs no cluster
+    Recover(rotation::Recover),
+    /// Manage the root from which both sites of a pair derive their keys
+    #[command(subcommand)]
+    Root(rotation::Root),
     /// Derive one key from a root secret and a seed bundle; needs no cluster
     ///
     /// Prints the key in base64, the form that an EncryptionConfiguration uses.
@@ -51,7 +88,7 @@ pub(crate) struct Migrate {
 /// `coffer keys derive`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Derive {
-    /// File with the root secret: 32 bytes, readable by its owner only
+    /// File with the root secret: 32 bytes
     #[arg(long, value_name = "FILE")]
     pub(crate) root_file: PathBuf,
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::{AuditLogFlags, EtcdFlags};
+use super::{AuditLogFlags, EtcdFlags, RotationFlags};
 
 /// `coffer up`.
 #[derive(Debug, Clone, Args)]
@@ -24,6 +24,9 @@ pub(crate) struct Up {
     /// Name of the built-in node
     #[arg(long, value_name = "NAME", default_value = "coffer")]
     pub(crate) node_name: String,
+
+    #[command(flatten)]
+    pub(crate) rotation: RotationFlags,
 
     #[command(flatten)]
     pub(crate) audit_log: AuditLogFlags,

@@ -11,13 +11,15 @@ use coffer_server::authn::{service_account_groups, service_account_username};
 use coffer_server::ports::UserInfo;
 use coffer_server::security::SecurityConfig;
 use coffer_store::clusters::Clusters;
+use coffer_store::kv::Kv;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use super::keys::serve::Embedded;
 use super::{node, operator};
-use crate::cli::{AuditLogFlags, EtcdFlags, Up};
+use crate::cli::{AuditLogFlags, EtcdFlags, RotationFlags, Up};
 use crate::control_plane::data_dir::DataDir;
 use crate::control_plane::encryption::{Configured, FeatureGates, require_plugins};
 use crate::control_plane::listen::bind;
@@ -39,7 +41,8 @@ pub(crate) async fn run(flags: &Up) -> Result<Exit, Failure> {
         audit_log: flags.audit_log.clone(),
         node_name: flags.node_name.clone(),
     };
-    let Some(mut chain) = Chain::start_unless_asked_to_end(options, &mut signals).await? else {
+    let start = Chain::start_with(options, flags.rotation);
+    let Some(mut chain) = Chain::unless_asked_to_end(start, &mut signals).await? else {
         signals::ended();
         return Ok(Exit::Done);
     };
@@ -73,6 +76,7 @@ pub(crate) struct Chain {
     pub(crate) kubeconfig: PathBuf,
     /// A client that may do anything, without a socket.
     pub(crate) admin: kube::Client,
+    pub(crate) kv: Arc<dyn Kv>,
     control_plane: ControlPlane,
     node_name: String,
     /// Ours until the end.
@@ -83,7 +87,7 @@ pub(crate) struct Chain {
 
 impl Chain {
     /// Starts everything and returns when the API server is ready.
-    pub(crate) async fn start(options: ChainOptions) -> Result<Self, Failure> {
+    pub(crate) async fn start_with(options: ChainOptions, timing: RotationFlags) -> Result<Self, Failure> {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
         let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
         let audit_log = audit_log::open(&options.audit_log)?;
@@ -126,7 +130,7 @@ impl Chain {
         let (ca, account_key) = (file("ca.crt")?, file("service-account.key")?);
         let control_plane = ControlPlane::start(ServerOptions {
             access: coffer_server::access::Access::default(),
-clusters: Clusters::one(kv),
+            clusters: Clusters::one(kv.clone()),
             prefix: options.etcd.etcd_prefix.clone(),
             encryption,
             security: SecurityConfig::of(ca.expose(), account_key.expose(), ISSUER, &address.to_string()),
@@ -162,6 +166,16 @@ clusters: Clusters::one(kv),
             random: random.clone(),
         };
         parts.spawn(operator::start(operator, stop.clone()));
+        let keys = Embedded {
+            client: client(user("coffer-keys", &["system:masters", "system:authenticated"])),
+            store: (kv.clone(), options.etcd.etcd_prefix.clone()),
+            member: (!options.etcd.etcd_servers.is_empty())
+                .then(|| format!("{}:{}", node::host_name(), data.encryption().display())),
+            file: data.encryption(),
+            timing,
+            metrics: control_plane.metrics.clone(),
+        };
+        parts.spawn(keys.run(stop.clone()));
         let node_client = client(node_user(&options.node_name));
         let metrics = control_plane.metrics.clone();
         let node = node::config(node_client, options.node_name.clone(), data.node(), metrics);
@@ -174,6 +188,7 @@ clusters: Clusters::one(kv),
             address,
             kubeconfig,
             admin: client(admin()),
+            kv,
             control_plane,
             node_name: options.node_name,
             data,
@@ -187,7 +202,13 @@ clusters: Clusters::one(kv),
         options: ChainOptions,
         signals: &mut Signals,
     ) -> Result<Option<Self>, Failure> {
-        let start = Self::start(options);
+        Self::unless_asked_to_end(Self::start_with(options, RotationFlags::default()), signals).await
+    }
+
+    async fn unless_asked_to_end(
+        start: impl Future<Output = Result<Self, Failure>>,
+        signals: &mut Signals,
+    ) -> Result<Option<Self>, Failure> {
         tokio::pin!(start);
         tokio::select! {
             chain = &mut start => chain.map(Some),

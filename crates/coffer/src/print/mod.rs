@@ -2,6 +2,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod inspect;
+pub(crate) mod keys;
 pub(crate) mod progress;
 pub(crate) mod trace;
 

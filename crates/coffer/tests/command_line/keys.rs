@@ -99,7 +99,6 @@ fn what_cannot_be_derived() {
         assert_eq!(ran.stderr, expected, "{more:?}");
     };
     write(&fixture.path().join("good"), &[1; 32], 0o600);
-    write(&fixture.path().join("open"), &[1; 32], 0o640);
     write(&fixture.path().join("long"), &[b'\n'; 33], 0o400);
     check(
         &["--root-file=missing"],
@@ -107,16 +106,18 @@ fn what_cannot_be_derived() {
         "coffer: cannot read missing: No such file or directory (os error 2)\n  \
          specify a readable file with --root-file\n",
     );
+    write(&fixture.path().join("encoded"), format!("{}=\n", "A".repeat(43)).as_bytes(), 0o600);
     check(
-        &["--root-file=open"],
+        &["--root-file=encoded"],
         1,
-        "coffer: open contains a root secret but is accessible to other users (mode 0640)\n  type: chmod 600 open\n",
+        "coffer: encoded: root secret must be 32 bytes, got 45 (its base64 text was stored, not its bytes)\n  \
+         decode it into a new file: base64 -di FILE > NEW_FILE\n",
     );
     check(
         &["--root-file=long"],
         1,
         "coffer: long: root secret must be 32 bytes, got 33 (a newline at its end?)\n  \
-         create one with: openssl rand -out FILE 32\n",
+         copy it without the newline: head -c 32 FILE > NEW_FILE\n",
     );
     check(
         &["--seed=abc"],
@@ -139,4 +140,22 @@ fn what_cannot_be_derived() {
     let mut command = coffer(fixture.path());
     let ran = run(command.args(["keys", "derive", "--revision=18446744073709551616"]));
     assert_eq!(ran.code, 2, "{}", ran.stderr);
+}
+
+#[test]
+fn a_root_file_from_a_secret_volume_is_accepted_with_a_warning() {
+    let directory = tempfile::tempdir().expect("a directory");
+    write(&directory.path().join("root"), &Vec::from_iter(0..32), 0o644);
+    let seed = "a25ca73c7189e2a2ca5acf2088b57e283d4cd45aef7549185c2c3b28a4bef1de";
+    for (command, expected) in [
+        (format!("derive --check-only --revision=1 --seed={seed}"), "e10aac0eb64cc7b2\n"),
+        ("root check --offline".to_owned(), "Root check value: 2d9dea69a3878d34\n"),
+    ] {
+        let line = format!("keys {command} --root-file=root --group=6f1b9e2c-7c3a-4a9c-8b72-2fd0f8f3c1ab");
+        let ran = run(coffer(directory.path()).args(line.split(' ')));
+        assert_eq!((ran.code, ran.stdout.as_str()), (0, expected), "{}", ran.stderr);
+        let warning =
+            "coffer: warning: root contains a root secret but is accessible to other users (mode 0644)\n";
+        assert_eq!(ran.stderr, warning);
+    }
 }

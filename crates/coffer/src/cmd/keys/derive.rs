@@ -1,23 +1,12 @@
 //! `coffer keys derive`.
 
-use std::io::Read;
-use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
-
 use coffer_crypto::check_value::{KeyIdentity, key_check_value, root_check_value};
 use coffer_crypto::derive::{Algorithm, Bundle, DeriveError, Profile, derive, to_base64};
-use coffer_types::SecretBytes;
 use serde::Serialize;
 
 use crate::cli::{Derive, Global, Output};
 use crate::exit::{Exit, Failure};
 use crate::{print, put};
-
-/// No root secret is larger, and every usual mistake is smaller.
-const LARGEST_ROOT_FILE: u64 = 4096;
-
-/// Bits of a file's mode that let others than its owner at it.
-const OTHERS: u32 = 0o077;
 
 /// What `-o json` shows.
 #[derive(Serialize)]
@@ -46,12 +35,10 @@ pub(super) fn run(global: &Global, flags: &Derive) -> Result<Exit, Failure> {
         let names: Vec<String> = Profile::all().map(|profile| profile.to_string()).collect();
         wrong_flag("--profile", &error).next(format!("use one of {}", names.join(", ")))
     })?;
-    let root = root_secret(&flags.root_file)?;
+    let root = super::root::read_file(&flags.root_file)?;
     let identity = KeyIdentity { group: &flags.group, dimension: &flags.dimension, revision: flags.revision };
     let bundle = Bundle { identity, seed: &flags.seed, algorithm };
     let key = derive(root.expose(), bundle, profile).map_err(|error| match &error {
-        DeriveError::Root(_) => Failure::problem(format!("{}: {error}", flags.root_file.display()))
-            .next("create one with: openssl rand -out FILE 32"),
         DeriveError::SeedText | DeriveError::SeedLength(_) => wrong_flag("--seed", &error)
             .next("write the seed as 64 hexadecimal digits, as in the seed bundle"),
         _ => Failure::usage(&error),
@@ -78,25 +65,4 @@ pub(super) fn run(global: &Global, flags: &Derive) -> Result<Exit, Failure> {
         }
     }
     Ok(Exit::Done)
-}
-
-/// The bytes of a file that only its owner can read.
-fn root_secret(file: &Path) -> Result<SecretBytes, Failure> {
-    let shown = file.display();
-    let unreadable = |error| {
-        Failure::unreachable(format!("cannot read {shown}: {error}"))
-            .next("specify a readable file with --root-file")
-    };
-    let opened = std::fs::File::open(file).map_err(unreadable)?;
-    let metadata = opened.metadata().map_err(unreadable)?;
-    let mode = metadata.permissions().mode() & 0o777;
-    if metadata.is_file() && mode & OTHERS != 0 {
-        return Err(Failure::problem(format!(
-            "{shown} contains a root secret but is accessible to other users (mode {mode:04o})"
-        ))
-        .next(format!("type: chmod 600 {shown}")));
-    }
-    let mut bytes = Vec::with_capacity(LARGEST_ROOT_FILE as usize);
-    opened.take(LARGEST_ROOT_FILE).read_to_end(&mut bytes).map_err(unreadable)?;
-    Ok(SecretBytes::new(bytes))
 }

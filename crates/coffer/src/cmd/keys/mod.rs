@@ -1,14 +1,37 @@
 //! `coffer keys …`.
 
+mod change;
+mod cluster;
 mod derive;
+mod init;
 mod migrate;
+mod recover;
+mod root;
+pub(super) mod serve;
 
+use crate::cli::rotation::Root;
 use crate::cli::{Global, KeysSubcommand};
 use crate::exit::{Exit, Failure};
+use cluster::Cluster;
 
 /// Runs one of the commands about keys.
 pub(crate) async fn run(global: &Global, command: &KeysSubcommand) -> Result<Exit, Failure> {
+    let cluster = Cluster::connect(global);
     match command {
+        KeysSubcommand::Init(flags) => init::run(&cluster.await?, flags).await,
+        KeysSubcommand::Run(flags) => serve::manager(cluster.await?, flags).await,
+        KeysSubcommand::Agent(flags) => serve::agent(cluster.await?, flags).await,
+        KeysSubcommand::Status(flags) => cluster.await?.status(flags).await,
+        KeysSubcommand::Plan => change::plan(&cluster.await?).await,
+        KeysSubcommand::Rotate(flags) => change::rotate(&cluster.await?, flags).await,
+        KeysSubcommand::Approve(flags) => change::approve(&cluster.await?, flags).await,
+        KeysSubcommand::Rollback(flags) => change::rollback(&cluster.await?, flags).await,
+        KeysSubcommand::Pause(flags) => change::pause(&cluster.await?, flags, true).await,
+        KeysSubcommand::Resume(flags) => change::pause(&cluster.await?, flags, false).await,
+        KeysSubcommand::History => cluster.await?.history().await,
+        KeysSubcommand::Recover(flags) => recover::run(global, flags),
+        KeysSubcommand::Root(Root::Create(flags)) => root::create(&cluster.await?, flags).await,
+        KeysSubcommand::Root(Root::Check(flags)) => root::check(global, flags).await,
         KeysSubcommand::Derive(flags) => derive::run(global, flags),
         KeysSubcommand::Migrate(flags) => migrate::run(global, flags).await,
     }

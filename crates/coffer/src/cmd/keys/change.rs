@@ -1,0 +1,146 @@
+//! `coffer keys plan`, `rotate`, `approve`, `rollback`, `pause` and `resume`.
+
+use coffer_keys::rotation::control::{self, Request};
+use coffer_keys::rotation::report::Report;
+use coffer_keys::rotation::role::Role;
+use coffer_runtime::random::SystemRandom;
+use coffer_types::time::Clock;
+use serde_json::json;
+
+use super::cluster::{Cluster, paused};
+use super::serve::is_embedded;
+use crate::cli::Output;
+use crate::cli::rotation::{Approve, Change, Pause, Rollback, Rotate, Wait};
+use crate::exit::{Exit, Failure};
+use crate::print::keys as print;
+use crate::{put, say};
+
+pub(super) async fn plan(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
+    let change = Change { wait: Wait { wait: false, timeout: None }, dry_run: true };
+    rotate(cluster, &Rotate { emergency: false, change }).await
+}
+
+pub(super) async fn rotate(cluster: &Cluster<'_>, flags: &Rotate) -> Result<Exit, Failure> {
+    if cluster.report_if_set_up().await?.is_none() && is_embedded(&cluster.server).await {
+        return set_up(cluster, &flags.change).await;
+    }
+    let mut report = active_report(cluster).await?;
+    if flags.emergency {
+        (report.target_revision, report.deterministic) = (None, None);
+    }
+    let request = if flags.emergency { Request::Emergency } else { Request::Rotate };
+    submit(cluster, &report, request, &flags.change).await
+}
+
+/// The first rotation on `coffer up`. Its one local server needs no throttling, and checks each file for losses.
+async fn set_up(cluster: &Cluster<'_>, flags: &Change) -> Result<Exit, Failure> {
+    let spec = json!({"resources": ["secrets"], "pruneDelay": "1s", "migration": {"qps": 1000}});
+    if flags.dry_run {
+        let config = cluster.check(control::preview(&cluster.api, &spec).await)?;
+        let text = "Rotation is not set up yet. The first rotation installs its CRDs, adds a new key to encryption.yaml,\n\
+                    re-encrypts the stored objects and moves the old keys to encryption-history.bak.\n";
+        return print::either(cluster.global, &config, text, "").map(|()| Exit::Done);
+    }
+    cluster.check(control::configure(&cluster.api, &cluster.clock, &spec).await)?;
+    say("coffer: keys now rotate every 168h; change that with coffer keys init or coffer keys pause");
+    conclude(cluster, &flags.wait, None, "Started the first rotation.").await
+}
+
+pub(super) async fn rollback(cluster: &Cluster<'_>, flags: &Rollback) -> Result<Exit, Failure> {
+    let report = active_report(cluster).await?;
+    let loaded = || report.keys.iter().filter(|key| key.loaded).filter_map(|key| key.revision);
+    let limit = report.revision + u64::from(report.target_revision.is_some());
+    let revision = match flags.to {
+        Some(to) => {
+            loaded().find(|revision| *revision == to).ok_or(format!("key_{to} is not loaded on every node"))
+        }
+        None => loaded()
+            .filter(|revision| *revision < limit)
+            .max()
+            .ok_or("there is no earlier revision".to_owned()),
+    };
+    let revision =
+        revision.map_err(|cause| Failure::problem(cause).next("coffer keys status lists the keys"))?;
+    submit(cluster, &report, Request::Rollback(revision), &flags.change).await
+}
+
+pub(super) async fn approve(cluster: &Cluster<'_>, flags: &Approve) -> Result<Exit, Failure> {
+    let report = active_report(cluster).await?;
+    let pending = report.target_revision.filter(|_| report.deterministic.is_some());
+    let revision = pending.ok_or_else(|| Failure::problem("no key is waiting for approval"))?;
+    if let Some(other) = flags.revision.filter(|named| *named != revision) {
+        return Err(Failure::problem(format!("the pending revision is {revision}, not {other}")));
+    }
+    warn(&report);
+    if flags.change.dry_run {
+        return print::preview(cluster.global, &report.preview(None)).map(|()| Exit::Done);
+    }
+    cluster.check(control::approve(&cluster.api, revision).await)?;
+    conclude(cluster, &flags.change.wait, None, &format!("Approved key_{revision}.")).await
+}
+
+pub(super) async fn pause(cluster: &Cluster<'_>, flags: &Pause, paused: bool) -> Result<Exit, Failure> {
+    if flags.dry_run {
+        return print::status(cluster.global, &cluster.report().await?, cluster.clock.now())
+            .map(|()| Exit::Done);
+    }
+    cluster.check(control::set_paused(&cluster.api, paused).await)?;
+    let text = if paused { "Paused. Continue with: coffer keys resume\n" } else { "Resumed.\n" };
+    print::either(cluster.global, &cluster.report().await?, text, "").map(|()| Exit::Done)
+}
+
+async fn active_report(cluster: &Cluster<'_>) -> Result<Report, Failure> {
+    let report = cluster.report().await?;
+    match report.role {
+        Some(Role::Standby) => Err(Failure::problem("this cluster is the Standby")
+            .next("run the command on the Active; after a failover, first run: coffer keys status --wait")),
+        _ => Ok(report),
+    }
+}
+
+async fn submit(
+    cluster: &Cluster<'_>,
+    report: &Report,
+    request: Request,
+    flags: &Change,
+) -> Result<Exit, Failure> {
+    let preview = report.preview(match request {
+        Request::Rollback(revision) => Some(revision),
+        Request::Rotate | Request::Emergency => None,
+    });
+    warn(report);
+    if flags.dry_run {
+        return print::preview(cluster.global, &preview).map(|()| Exit::Done);
+    }
+    if report.paused {
+        return Err(paused());
+    }
+    let id = cluster.check(control::request(&cluster.api, request, &SystemRandom::new()).await)?;
+    conclude(cluster, &flags.wait, Some(&id), &format!("Requested {} as the write key.", preview.key)).await
+}
+
+fn warn(report: &Report) {
+    for condition in report.conditions.iter().filter(|condition| condition.status != "True") {
+        say(&format!("coffer: warning: {}: {}", condition.reason, condition.message));
+    }
+}
+
+async fn conclude(
+    cluster: &Cluster<'_>,
+    flags: &Wait,
+    request: Option<&str>,
+    done: &str,
+) -> Result<Exit, Failure> {
+    if !flags.wait && cluster.global.output == Output::Table {
+        return put(&format!("{done} Follow it with: coffer keys status --wait\n")).map(|()| Exit::Done);
+    }
+    let report =
+        if flags.wait { cluster.wait(flags.timeout, request).await? } else { cluster.report().await? };
+    print::status(cluster.global, &report, cluster.clock.now())?;
+    let audit = report.conditions.iter().find(|condition| flags.wait && condition.kind == "Audited");
+    Ok(match audit.map(|condition| condition.status.as_str()) {
+        Some("False") => Exit::Problem,
+        Some("Unknown") => Exit::Undetermined,
+        _ => Exit::Done,
+    })
+}

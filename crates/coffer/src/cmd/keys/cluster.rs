@@ -1,0 +1,170 @@
+//! The connection that the rotation commands share, and `coffer keys status` and `history`.
+
+use std::time::Duration;
+
+use coffer_keys::rotation::Error;
+use coffer_keys::rotation::report::{self, Phase, Report};
+use coffer_runtime::api::Api;
+use coffer_runtime::clock::SystemClock;
+use coffer_types::time::Clock;
+
+use crate::cli::Global;
+use crate::cli::rotation::Wait;
+use crate::client::{self, CHECK_CREDENTIALS, CHECK_SERVER, Server};
+use crate::exit::{Exit, Failure};
+use crate::print::keys as print;
+use crate::print::progress::Progress;
+use crate::say;
+
+/// Waiting ends when a problem has lasted this long. A lost Lease clears sooner.
+const PROBLEM_TIMEOUT: Duration = Duration::from_secs(20);
+/// Waiting ends when the API server or the manager has been absent this long.
+const ABSENCE_TIMEOUT: Duration = Duration::from_secs(120);
+
+pub(super) struct Cluster<'a> {
+    pub(super) global: &'a Global,
+    pub(super) server: Server,
+    pub(super) api: Api,
+    pub(super) clock: SystemClock,
+}
+
+impl<'a> Cluster<'a> {
+    pub(super) async fn connect(global: &'a Global) -> Result<Self, Failure> {
+        let server = client::connect(global).await?;
+        Ok(Self { global, api: Api::new(server.client.clone()), server, clock: SystemClock::new() })
+    }
+
+    /// Gives an error its exit code and hint.
+    pub(super) fn check<T>(&self, result: Result<T, Error>) -> Result<T, Failure> {
+        result.map_err(|error| {
+            let unreachable = Failure::unreachable(format!("{}: {error}", self.server.url));
+            match &error {
+                Error::NotConfigured => Failure::problem(&error).next(
+                    "set it up with: coffer keys init; on coffer up, just run: coffer keys rotate --wait",
+                ),
+                Error::Api(cause) if matches!(cause.code, 0 | 429 | 500..) => unreachable.next(CHECK_SERVER),
+                Error::Api(cause) if cause.code == 401 => unreachable.next(CHECK_CREDENTIALS),
+                Error::Api(cause) if cause.code == 403 => unreachable,
+                _ => Failure::problem(&error),
+            }
+        })
+    }
+
+    pub(super) async fn report_if_set_up(&self) -> Result<Option<Report>, Failure> {
+        self.check(report::status(&self.api).await)
+    }
+
+    pub(super) async fn report(&self) -> Result<Report, Failure> {
+        self.check(self.report_if_set_up().await?.ok_or(Error::NotConfigured))
+    }
+
+    pub(super) async fn history(&self) -> Result<Exit, Failure> {
+        print::history(self.global, &self.report().await?.history).map(|()| Exit::Done)
+    }
+
+    pub(super) async fn status(&self, flags: &Wait) -> Result<Exit, Failure> {
+        let mut report = self.report().await?;
+        if flags.wait {
+            report = self.wait(flags.timeout, None).await?;
+        }
+        print::status(self.global, &report, self.clock.now())?;
+        let has = |status: &str| report.conditions.iter().any(|condition| condition.status == status);
+        let unknown =
+            has("Unknown") || report.phase == Phase::Pending || !report.is_current(self.clock.now());
+        Ok(match (has("False"), unknown) {
+            (true, _) => Exit::Problem,
+            (false, true) => Exit::Undetermined,
+            (false, false) => Exit::Done,
+        })
+    }
+
+    /// Shows the progress until the manager has finished `request` and all other work.
+    pub(super) async fn wait(
+        &self,
+        timeout: Option<Duration>,
+        request: Option<&str>,
+    ) -> Result<Report, Failure> {
+        let started = self.clock.monotonic();
+        let (mut healthy_at, mut narrator) = (started, Narrator::default());
+        loop {
+            let (result, now) = (self.report().await, self.clock.monotonic());
+            let trouble = match result {
+                Ok(report) if is_finished(&report, request)? => return Ok(report),
+                Ok(report) => {
+                    narrator.show(&report);
+                    self.trouble(&report)
+                }
+                Err(failure) if failure.exit == Exit::Unreachable => Some((failure, ABSENCE_TIMEOUT)),
+                Err(failure) => return Err(failure),
+            };
+            match trouble {
+                Some((failure, limit)) if limit <= now - healthy_at => return Err(failure),
+                Some(_) => {}
+                None => healthy_at = now,
+            }
+            if timeout.is_some_and(|timeout| timeout <= now - started) {
+                return Err(Failure::timed_out(format!("timed out in {}", narrator.line))
+                    .next("the manager continues; follow it with: coffer keys status --wait"));
+            }
+            self.clock
+                .sleep(((now - started) / 10).clamp(Duration::from_millis(50), Duration::from_secs(1)))
+                .await;
+        }
+    }
+
+    /// A reason to stop waiting, and how long it is tolerated.
+    fn trouble(&self, report: &Report) -> Option<(Failure, Duration)> {
+        if report.phase == Phase::Pending || !report.is_current(self.clock.now()) {
+            let failure = Failure { exit: Exit::Undetermined, ..Failure::problem("no key manager responds") };
+            return Some((failure.next("start one with: coffer keys run"), ABSENCE_TIMEOUT));
+        }
+        let mut failing = report.conditions.iter().filter(|condition| condition.status == "False");
+        let condition = failing.find(|condition| {
+            matches!(condition.kind.as_str(), "Reconciled" | "Deployed")
+                || condition.reason.ends_with("Mismatch")
+        })?;
+        let failure = Failure::problem(format!("{}: {}", condition.reason, condition.message));
+        Some((failure.next("the manager continues once this is fixed"), PROBLEM_TIMEOUT))
+    }
+}
+
+fn is_finished(report: &Report, request: Option<&str>) -> Result<bool, Failure> {
+    let taken_up = request == Some(report.last_request.as_str());
+    match &report.rejection {
+        Some(reason) if taken_up => Err(Failure::problem(reason)),
+        _ if request.is_some() && !taken_up && report.pending_request.as_deref() != request => {
+            Err(Failure::problem("a later request has replaced this one")
+                .next("follow it with: coffer keys status --wait"))
+        }
+        _ if report.phase == Phase::Paused => Err(paused()),
+        _ => Ok(report.phase == Phase::Idle),
+    }
+}
+
+pub(super) fn paused() -> Failure {
+    Failure::problem("rotation is paused").next("continue with: coffer keys resume")
+}
+
+/// Prints each change of phase, and a bar during the migration.
+#[derive(Default)]
+struct Narrator {
+    line: String,
+    bar: Option<Progress>,
+}
+
+impl Narrator {
+    fn show(&mut self, report: &Report) {
+        let line = print::phase(report);
+        // A phase that has only stopped waiting is no news.
+        if !self.line.starts_with(&line) {
+            self.bar = None;
+            say(&line);
+            self.line = line;
+        }
+        if report.phase == Phase::Migrating && report.migration.state == "Processing" {
+            self.bar
+                .get_or_insert_with(|| Progress::items("rewriting"))
+                .show(report.migration.done, report.migration.total);
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! `coffer keys init`.
+
+use coffer_keys::rotation::{CRDS, Error, control};
+use serde_json::{Value as Json, json};
+
+use super::cluster::Cluster;
+use crate::cli::Output;
+use crate::cli::rotation::Init;
+use crate::exit::{Exit, Failure};
+use crate::{print, put};
+
+pub(super) async fn run(cluster: &Cluster<'_>, flags: &Init) -> Result<Exit, Failure> {
+    let result = match flags.dry_run {
+        true => control::preview(&cluster.api, &changes(flags)).await,
+        false => control::configure(&cluster.api, &cluster.clock, &changes(flags)).await,
+    };
+    let config = match result {
+        Err(Error::Rejected(rule)) => return Err(Failure::usage(rule)),
+        other => cluster.check(other)?,
+    };
+    if flags.dry_run && matches!(cluster.global.output, Output::Table | Output::Yaml) {
+        put(&format!("{CRDS}---\n{}", print::document(&config, Output::Yaml)?))?;
+    } else {
+        let text = "Configured key rotation. Follow it with: coffer keys status --wait\n";
+        print::keys::either(cluster.global, &config, text, "etcdencryptionconfig/default\n")?;
+    }
+    Ok(Exit::Done)
+}
+
+/// A merge patch of the spec with the flags that were given.
+fn changes(flags: &Init) -> Json {
+    let policy = flags
+        .approval
+        .as_deref()
+        .map(|name| if name == "manual" { name.to_owned() } else { format!("{name}-approval") });
+    let fields = [
+        ("resources", json!(flags.resources)),
+        ("rotationInterval", json!(flags.rotation_interval)),
+        ("keepRevisions", json!(flags.keep)),
+        ("migration.qps", json!(flags.rate)),
+        ("pruneDelay", json!(flags.prune_delay)),
+        ("nodes", json!(flags.nodes)),
+        ("keyStrategy", json!(flags.group.as_ref().map(|_| "deterministic"))),
+        ("deterministic.replicationGroupID", json!(flags.group)),
+        ("deterministic.dimension", json!(flags.dimension)),
+        ("deterministic.rootSecretRef.name", json!(flags.root_secret)),
+        ("deterministic.activationPolicy", json!(policy)),
+        ("deterministic.approvalDelay", json!(flags.approval_delay)),
+    ];
+    let mut spec = json!({});
+    for (path, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {
+        *path.split('.').fold(&mut spec, |parent, name| &mut parent[name]) = value;
+    }
+    spec
+}

@@ -1,0 +1,80 @@
+//! `coffer keys recover`.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use coffer_keys::rotation::agent::{create_private, read_bounded};
+use coffer_keys::rotation::file::KeyFile;
+use coffer_keys::rotation::recover::{Sources, recover};
+use coffer_runtime::random::SystemRandom;
+use coffer_types::SecretBytes;
+
+use super::root;
+use crate::cli::Global;
+use crate::cli::rotation::Recover;
+use crate::exit::{Exit, Failure};
+use crate::print::progress::Progress;
+use crate::{print, say};
+
+/// Writes the configuration. Exits with 1 if it does not decrypt every value.
+pub(super) fn run(global: &Global, flags: &Recover) -> Result<Exit, Failure> {
+    let out = flags.out.as_deref().filter(|_| !flags.dry_run);
+    if let Some(out) = out.filter(|out| out.exists()) {
+        return Err(Failure::usage(format!("{} exists and may contain keys", out.display()))
+            .next("specify a new file with --out"));
+    }
+    let roots = flags.root_file.iter().map(|file| root::read_file(file)).collect::<Result<_, _>>()?;
+    let sources = Sources { roots, keys: surviving_keys(flags)?, prefix: flags.etcd_prefix.clone() };
+    let mut scan = |visit: &mut dyn FnMut(&[u8], &[u8])| {
+        live(&flags.snapshot, visit).map_err(|error| format!("{}: {error}", flags.snapshot.display()))
+    };
+    let recovered = recover(&mut scan, sources, Arc::new(SystemRandom::new())).map_err(Failure::problem)?;
+    if let Some(out) = out {
+        create_private(out, &recovered.content)
+            .map_err(|error| Failure::problem(format!("cannot create {}: {error}", out.display())))?;
+        say(&format!("coffer: wrote {}", out.display()));
+    }
+    print::keys::recovered(global, &recovered)?;
+    Ok(if recovered.undecryptable.is_empty() { Exit::Done } else { Exit::Problem })
+}
+
+fn live(file: &Path, visit: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), Box<dyn std::error::Error>> {
+    let snapshot = coffer_store::snapshot::Snapshot::open(std::fs::File::open(file)?)?;
+    let (mut newest, mut bar) = (std::collections::HashMap::new(), Progress::bytes("reading"));
+    snapshot.records(
+        &mut |record| {
+            let at = newest.entry(record.key.to_vec()).or_insert((0, 0));
+            *at = (record.revision, record.sub).max(*at);
+        },
+        &mut |read| bar.show(read, snapshot.len()),
+    )?;
+    Ok(snapshot.records(
+        &mut |record| {
+            if !record.deleted && newest.get(record.key) == Some(&(record.revision, record.sub)) {
+                visit(record.key, record.value);
+            }
+        },
+        &mut |read| bar.show(read, snapshot.len()),
+    )?)
+}
+
+fn surviving_keys(flags: &Recover) -> Result<KeyFile, Failure> {
+    let mut keys = match &flags.config {
+        Some(file) => {
+            KeyFile::parse(&file.display().to_string(), read(file)?.expose()).map_err(Failure::problem)?
+        }
+        None => KeyFile::default(),
+    };
+    if let Some(file) = &flags.history
+        && keys.add_history(read(file)?.expose()).is_empty()
+    {
+        return Err(Failure::problem(format!("{} is not a history of keys in UTF-8", file.display()))
+            .next("specify the file named *-history.bak from a node's configuration directory"));
+    }
+    Ok(keys)
+}
+
+fn read(file: &Path) -> Result<SecretBytes, Failure> {
+    read_bounded(file)
+        .map_err(|error| Failure::unreachable(format!("cannot read {}: {error}", file.display())))
+}

@@ -1,0 +1,157 @@
+//! `coffer keys run` and `coffer keys agent`, and both inside `coffer up`.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_keys::rotation::agent::{Agent, NodeFile};
+use coffer_keys::rotation::crds_installed;
+use coffer_keys::rotation::manager::Manager;
+use coffer_runtime::api::Api;
+use coffer_runtime::clock::SystemClock;
+use coffer_runtime::health::{self, Health};
+use coffer_runtime::metrics::Registry;
+use coffer_runtime::random::SystemRandom;
+use coffer_store::kv::Kv;
+use coffer_types::random::uuid;
+use tokio_util::sync::CancellationToken;
+
+use super::cluster::Cluster;
+use crate::cli::go_flags::ListenAddress;
+use crate::cli::rotation::{self as flags, RotationFlags};
+use crate::client::{self, Server};
+use crate::cmd::node::host_name;
+use crate::cmd::operator::process::bind;
+use crate::control_plane::store;
+use crate::exit::{Exit, Failure};
+use crate::say;
+use crate::signals::{self, Signals};
+
+/// The metric by which a server announces that it contains a manager and an agent.
+const EMBEDDED: &str = "coffer_keys_embedded";
+/// Coffer's server reloads at once, unless it rejects the file.
+const EMBEDDED_RELOAD_TIMEOUT: Duration = Duration::from_secs(90);
+
+pub(super) async fn manager(cluster: Cluster<'_>, flags: &flags::Run) -> Result<Exit, Failure> {
+    let mut manager = new_manager(cluster.api, flags.timing, Arc::default())?;
+    if flags.etcd.etcd_servers.is_empty() {
+        say("coffer: warning: without --etcd-servers, no migration is verified and no key is pruned");
+    } else {
+        let kv = store::open(&flags.etcd, Path::new(""), &manager.clock).await?;
+        manager.store = Some((kv, flags.etcd.etcd_prefix.clone()));
+    }
+    let (health, stop) = start("manager", flags.listen, &manager.metrics).await?;
+    if let Some((old, new)) = manager.run(&health, &stop).await {
+        return Err(Failure::unreachable(format!("the role changed from {old:?} to {new:?}"))
+            .next("restart the manager to take the new role"));
+    }
+    signals::ended();
+    Ok(Exit::Done)
+}
+
+pub(super) async fn agent(cluster: Cluster<'_>, flags: &flags::Agent) -> Result<Exit, Failure> {
+    NodeFile::read(&flags.config).map_err(|error| {
+        Failure::unreachable(error)
+            .next("specify the API server's --encryption-provider-config with --config")
+    })?;
+    let server = match &flags.apiserver_url {
+        Some(url) => {
+            let config = client::configuration(cluster.global)?.with_server(url);
+            Server::of(config.ok_or_else(|| Failure::usage("--apiserver-url: must be an https:// URL"))?)
+                .await?
+        }
+        None => cluster.server,
+    };
+    let agent = Agent {
+        api: cluster.api,
+        server: server.client,
+        node: flags.node_name.clone().unwrap_or_else(host_name),
+        file: flags.config.clone(),
+        poll_interval: flags.poll_interval,
+        reload_timeout: flags.reload_timeout,
+        clock: Arc::new(cluster.clock),
+    };
+    let metrics = Arc::default();
+    let (health, stop) = start("agent", flags.listen, &metrics).await?;
+    stop.run_until_cancelled(agent.run(&health, &metrics)).await;
+    signals::ended();
+    Ok(Exit::Done)
+}
+
+fn new_manager(api: Api, timing: RotationFlags, metrics: Arc<Registry>) -> Result<Manager, Failure> {
+    let random = Arc::new(SystemRandom::new());
+    let identity = Some(format!("{}_{}", host_name(), uuid(&*random).map_err(Failure::problem)?));
+    let RotationFlags { poll_interval, role_flip_delay } = timing;
+    let clock = Arc::new(SystemClock::new());
+    Ok(Manager { api, store: None, identity, poll_interval, role_flip_delay, clock, random, metrics })
+}
+
+/// Serves the probes and metrics. A signal cancels the returned token.
+async fn start(
+    name: &str,
+    listen: ListenAddress,
+    metrics: &Arc<Registry>,
+) -> Result<(Arc<Health>, CancellationToken), Failure> {
+    let (health, stop) = (Arc::<Health>::default(), CancellationToken::new());
+    let (mut signals, signalled) = (Signals::listen()?, stop.clone());
+    tokio::spawn(async move {
+        signals.asked_to_end().await;
+        signalled.cancel();
+    });
+    let mut line = format!("coffer: the key {name} is running");
+    if let Some(address) = listen.0 {
+        let (listener, address) = bind(address, "--listen").await?;
+        tokio::spawn(health::serve(listener, Some(health.clone()), Some(metrics.clone()), stop.clone()));
+        line += &format!("; probes and metrics at http://{address}");
+    }
+    say(&line);
+    Ok((health, stop))
+}
+
+/// The manager and the agent of `coffer up`.
+pub(crate) struct Embedded {
+    pub(crate) client: kube::Client,
+    pub(crate) store: (Arc<dyn Kv>, String),
+    /// This server's name, if others can share its store.
+    pub(crate) member: Option<String>,
+    pub(crate) file: PathBuf,
+    pub(crate) timing: RotationFlags,
+    pub(crate) metrics: Arc<Registry>,
+}
+
+impl Embedded {
+    /// Does nothing until rotation is set up. A change of role restarts only the manager.
+    pub(crate) async fn run(self, stop: CancellationToken) -> Result<(), Failure> {
+        self.metrics.gauge(EMBEDDED, "1 if this process can rotate its own keys.", &[]).set(&[], 1.0);
+        let mut manager = new_manager(Api::new(self.client.clone()), self.timing, self.metrics)?;
+        manager.store = Some(self.store);
+        manager.identity.take_if(|_| self.member.is_none());
+        let agent = Agent {
+            api: manager.api.clone(),
+            server: self.client,
+            node: self.member.unwrap_or_else(|| "local".to_owned()),
+            file: self.file,
+            poll_interval: manager.poll_interval,
+            reload_timeout: EMBEDDED_RELOAD_TIMEOUT,
+            clock: manager.clock.clone(),
+        };
+        let manage = async {
+            while let Some((old, new)) = manager.run(&Health::default(), &stop).await {
+                tracing::info!(?old, ?new, "the role changed; restarting the key manager");
+            }
+        };
+        let both = async {
+            crds_installed(&manager.api, &*manager.clock).await;
+            futures::future::join(manage, agent.run(&Health::default(), &manager.metrics)).await
+        };
+        stop.run_until_cancelled(Box::pin(both)).await;
+        Ok(())
+    }
+}
+
+/// Whether the server is a `coffer up`.
+pub(super) async fn is_embedded(server: &Server) -> bool {
+    let Ok(request) = http::Request::get("/metrics").body(Vec::new()) else { return false };
+    let metrics = server.client.request_text(request).await.unwrap_or_default();
+    metrics.lines().any(|line| line.starts_with(EMBEDDED))
+}

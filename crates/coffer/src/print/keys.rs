@@ -1,0 +1,160 @@
+//! The output of the commands that rotate keys.
+
+use std::collections::BTreeSet;
+
+use coffer_keys::rotation::HistoryEntry;
+use coffer_keys::rotation::recover::Recovered;
+use coffer_keys::rotation::report::{Key, Node, Preview, Report};
+use coffer_types::time::{Timestamp, rfc3339};
+use serde::Serialize;
+
+use super::{Paint, columns, document};
+use crate::cli::{Global, Output};
+use crate::exit::Failure;
+use crate::put;
+
+/// Prints the form that `-o` selects.
+pub(crate) fn either(
+    global: &Global,
+    data: &impl Serialize,
+    table: &str,
+    names: &str,
+) -> Result<(), Failure> {
+    match global.output {
+        Output::Table => put(table),
+        Output::Name => put(names),
+        Output::Json | Output::Yaml => put(&document(data, global.output)?),
+    }
+}
+
+/// The phase with its message.
+pub(crate) fn phase(report: &Report) -> String {
+    match report.message.as_str() {
+        "" => format!("{:?}", report.phase),
+        message => format!("{:?}: {message}", report.phase),
+    }
+}
+
+pub(crate) fn status(global: &Global, report: &Report, now: Timestamp) -> Result<(), Failure> {
+    let paint = Paint::new(global.color);
+    let keys = table(["KEY", "CHECK VALUE", "USE", "OBJECTS"], report.keys.iter().map(key_row).collect());
+    let mut text = [overview(report), keys, nodes(&report.nodes)].join("\n");
+    for condition in report.conditions.iter().filter(|condition| condition.status != "True") {
+        let reason = if condition.status == "False" {
+            paint.red(&condition.reason)
+        } else {
+            paint.bold(&condition.reason)
+        };
+        text += &format!("\n{reason}: {}\n", condition.message);
+    }
+    if !report.is_current(now) {
+        text += "\nNo manager has reported in the last 5 minutes. Start one with: coffer keys run\n";
+    }
+    either(global, report, &text, &lines(report.keys.iter().map(|key| &key.name)))
+}
+
+fn overview(report: &Report) -> String {
+    let (derived, migration) = (report.deterministic.as_ref(), &report.migration);
+    let approval = derived.map(|derived| match &derived.approval_delay {
+        Some(delay) => format!("{} after {delay}", derived.activation_policy),
+        None => derived.activation_policy.clone(),
+    });
+    let progress = format!("{}, {} of {} objects", migration.state, migration.done, migration.total);
+    fields(vec![
+        ("Role:", report.role.map(|role| format!("{role:?}"))),
+        ("Phase:", Some(phase(report))),
+        ("Strategy:", Some(report.strategy.clone())),
+        ("Group:", derived.map(|derived| format!("{}, dimension {}", derived.group, derived.dimension))),
+        ("Root check value:", derived.map(|derived| or_dash(&derived.root_check_value))),
+        ("Approval:", approval),
+        ("Approval due:", derived.and_then(|derived| derived.approval_at).map(rfc3339)),
+        ("Standby T_prep:", derived.and_then(|derived| derived.preparation.clone())),
+        ("Resources:", Some(report.resources.join(", "))),
+        ("Migration:", (!migration.state.is_empty()).then_some(progress)),
+        ("Last rotation:", report.last_rotation.map(rfc3339)),
+        ("Next rotation:", report.next_rotation.map(rfc3339)),
+    ])
+}
+
+fn key_row(key: &Key) -> [String; 4] {
+    let usage = match (key.writes, key.loaded) {
+        (true, _) => "write",
+        (false, true) => "read",
+        (false, false) => "changing",
+    };
+    let objects = key.objects.map_or("unknown".to_owned(), |count| count.to_string());
+    [key.name.clone(), or_dash(&key.key_check_value), usage.to_owned(), objects]
+}
+
+fn nodes(nodes: &[Node]) -> String {
+    let short = |hash: &str| or_dash(hash.trim_start_matches("sha256:").get(..12).unwrap_or_default());
+    let row = |node: &Node| {
+        [
+            node.name.clone(),
+            format!("{:?}", node.state),
+            short(&node.config_hash),
+            short(&node.loaded_hash),
+            node.message.clone(),
+        ]
+    };
+    table(["NODE", "STATE", "FILE", "LOADED", "MESSAGE"], nodes.iter().map(row).collect())
+}
+
+pub(crate) fn preview(global: &Global, preview: &Preview) -> Result<(), Failure> {
+    let size = preview.objects.zip(preview.migration_seconds);
+    let size =
+        size.map(|(objects, seconds)| format!(" ({objects} objects at the last audit, about {seconds}s)"));
+    let steps = fields(vec![
+        ("New write key:", Some(preview.key.clone())),
+        ("Add for reading:", Some(format!("[{}]", preview.prepared.join(", ")))),
+        ("Approve:", preview.approval.clone()),
+        ("Promote:", Some(format!("[{}]", preview.promoted.join(", ")))),
+        ("Migrate:", Some(preview.resources.join(", ") + &size.unwrap_or_default())),
+        ("Prune if unused:", Some(or_dash(&preview.pruned.join(", ")))),
+    ]);
+    either(global, preview, &format!("{steps}\n{}", nodes(&preview.nodes)), &format!("{}\n", preview.key))
+}
+
+pub(crate) fn history(global: &Global, history: &[HistoryEntry]) -> Result<(), Failure> {
+    let row = |entry: &HistoryEntry| {
+        [rfc3339(entry.time), entry.event.clone(), or_dash(&entry.keys), entry.detail.clone()]
+    };
+    let text = table(["TIME", "EVENT", "KEYS", "DETAIL"], history.iter().map(row).collect());
+    let promoted = history.iter().filter(|entry| entry.event == "Promoted");
+    either(global, &history, &text, &lines(promoted.map(|entry| &entry.keys)))
+}
+
+pub(crate) fn recovered(global: &Global, recovered: &Recovered) -> Result<(), Failure> {
+    let names: BTreeSet<&String> = recovered.decrypted.keys().chain(recovered.undecryptable.keys()).collect();
+    let row = |name: &String| {
+        let [good, bad] = [&recovered.decrypted, &recovered.undecryptable]
+            .map(|counts| counts.get(name).unwrap_or(&0).to_string());
+        [name.clone(), good, bad]
+    };
+    let mut text = table(["KEY", "DECRYPTED", "UNDECRYPTABLE"], names.into_iter().map(row).collect());
+    text += &match recovered.undecryptable.is_empty() {
+        true => "\nThe configuration decrypts every encrypted value.\n".to_owned(),
+        false => format!(
+            "\n{}Some values need other keys. Supply them with --root-file, --history or --config.\n",
+            lines(recovered.skipped_bundles.iter())
+        ),
+    };
+    either(global, recovered, &text, &lines(recovered.keys.iter()))
+}
+
+fn table<const N: usize>(head: [&str; N], rows: Vec<[String; N]>) -> String {
+    columns(&[head.map(str::to_owned)].into_iter().chain(rows).map(Vec::from).collect::<Vec<_>>(), "")
+}
+
+fn fields(fields: Vec<(&str, Option<String>)>) -> String {
+    let rows = fields.into_iter().filter_map(|(name, value)| Some(vec![name.to_owned(), value?]));
+    columns(&rows.collect::<Vec<_>>(), "")
+}
+
+fn lines<'a>(items: impl Iterator<Item = &'a String>) -> String {
+    items.flat_map(|item| [item, "\n"]).collect()
+}
+
+fn or_dash(text: &str) -> String {
+    if text.is_empty() { "-" } else { text }.to_owned()
+}

@@ -1,10 +1,10 @@
 //! The Policy of audit.k8s.io/v1: which requests the audit log is told of, and at which stages.
 
-use coffer_types::codec::yaml;
 use coffer_types::meta::Meta as _;
-use coffer_types::validation::field::{FieldError, FieldErrors, Path, aggregate};
+use coffer_types::validation::field::{FieldError, FieldErrors, Path};
 use coffer_types::{Value, names};
 
+use crate::document::{self, Rejected};
 use crate::strict::{At, Strict};
 
 const LEVELS: [&str; 4] = ["None", "Metadata", "Request", "RequestResponse"];
@@ -97,11 +97,14 @@ impl Policy {
     /// Upstream's texts. An unknown field is one too, where upstream only warns: a rule of level `None` whose
     /// one condition is misspelt would switch the log off.
     pub fn parse(text: &[u8]) -> Result<Self, String> {
-        let text = crate::text::utf8(text).map_err(|error| format!("failed decoding: {error}"))?;
-        let tree =
-            yaml::decode_untyped(text.expose()).map_err(|error| format!("failed decoding: {error}"))?;
+        Self::decode(text).map_err(|rejected| rejected.to_string())
+    }
+
+    pub(crate) fn decode(text: &[u8]) -> Result<Self, Rejected> {
+        let undecodable = |why: String| Rejected::Decode(format!("failed decoding: {why}"));
+        let tree = document::parse(text).map_err(|error| undecodable(error.to_string()))?;
         if (tree.object.api_version(), tree.object.kind()) != ("audit.k8s.io/v1", "Policy") {
-            return Err("failed decoding: apiVersion must be audit.k8s.io/v1, and kind Policy".to_owned());
+            return Err(undecodable("apiVersion must be audit.k8s.io/v1, and kind Policy".to_owned()));
         }
         let (mut policy, mut strict, root) = (Self::default(), Strict::default(), At::root());
         for (name, value) in strict.object(&tree.object, &root, "v1.Policy") {
@@ -113,16 +116,14 @@ impl Policy {
                 _ => strict.unknown(&root, name),
             }
         }
-        strict.finish(tree.strict_errors).map_err(|why| format!("failed decoding: {why}"))?;
+        strict.finish(tree.strict_errors).map_err(undecodable)?;
         let mut errors = check_stages(&policy.omitted, &Path::new("omitStages"));
         for (index, rule) in policy.rules.iter().enumerate() {
             rule.check(&Path::new("rules").index(index), &mut errors);
         }
-        if !errors.is_empty() {
-            return Err(aggregate(&errors));
-        }
+        Rejected::unless_empty(errors)?;
         if policy.rules.is_empty() {
-            return Err("loaded illegal policy with 0 rules".to_owned());
+            return Err(Rejected::Other("loaded illegal policy with 0 rules".to_owned()));
         }
         Ok(policy)
     }

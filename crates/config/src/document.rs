@@ -15,6 +15,12 @@ use crate::strict::{At, Strict};
 /// Returns whether a path is a regular file, or an error such as `stat /x: no such file or directory`.
 pub type Stat<'a> = &'a dyn Fn(&str) -> Result<bool, String>;
 
+/// Returns the content of a file.
+pub type Read<'a> = &'a dyn Fn(&std::path::Path) -> std::io::Result<Vec<u8>>;
+
+/// The start of an error about unknown or duplicate fields.
+pub(crate) const STRICT_PREFIX: &str = "strict decoding error: ";
+
 /// The reason that a configuration file was rejected. `Display` is upstream's message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rejected {
@@ -102,6 +108,8 @@ impl Schema {
 
 /// Parses JSON or the first document of a YAML stream.
 pub(crate) fn parse(bytes: &[u8]) -> Result<Decoded, Rejected> {
+    let source = crate::text::utf8(bytes).map_err(Rejected::Decode)?;
+    let bytes = source.expose();
     let parsed = if bytes.trim_ascii_start().starts_with(b"{") {
         // YAML's flow style starts with a brace too.
         json::decode_untyped(bytes).or_else(|_| yaml::decode_untyped(bytes))

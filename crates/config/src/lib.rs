@@ -7,14 +7,18 @@
 //! Absent on purpose: files. Callers bring bytes; when new bytes replace old ones is a table
 //! ([`encryption::reload`]) that callers act on.
 
+pub mod admission;
 pub mod audit;
 pub mod authentication;
 pub mod authorization;
+pub mod check;
 pub mod document;
+pub mod egress;
 pub mod encryption;
 mod error;
 pub mod expression;
 mod strict;
 pub mod text;
+pub mod tracing;
 
 pub use error::{ConfigError, Problem};

@@ -2,6 +2,7 @@
 #![allow(missing_docs, reason = "tests")]
 
 mod build;
+mod check;
 mod kms;
 mod rules;
 mod support;

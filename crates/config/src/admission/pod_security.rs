@@ -1,0 +1,182 @@
+//! `PodSecurityConfiguration`, and the levels and versions that it shares with namespace labels.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
+
+use coffer_types::codec::json::Decoded;
+use coffer_types::validation::field::{FieldError, FieldErrors, Path};
+use coffer_types::{Value, names};
+
+use crate::document::{Fields, Rejected, Schema, Shape, strings};
+
+const DEFAULTS: Fields = &[
+    ("enforce", Shape::String),
+    ("enforce-version", Shape::String),
+    ("audit", Shape::String),
+    ("audit-version", Shape::String),
+    ("warn", Shape::String),
+    ("warn-version", Shape::String),
+];
+
+const NAMES: Shape = Shape::List(&Shape::String);
+const EXEMPTIONS: Fields = &[("usernames", NAMES), ("namespaces", NAMES), ("runtimeClasses", NAMES)];
+
+const SCHEMA: Schema = Schema {
+    kind: "PodSecurityConfiguration",
+    api_versions: &[
+        "pod-security.admission.config.k8s.io/v1",
+        "pod-security.admission.config.k8s.io/v1beta1",
+        "pod-security.admission.config.k8s.io/v1alpha1",
+    ],
+    fields: &[
+        ("defaults", Shape::Struct("PodSecurityDefaults", DEFAULTS)),
+        ("exemptions", Shape::Struct("PodSecurityExemptions", EXEMPTIONS)),
+    ],
+};
+
+/// The configuration of the PodSecurity plugin.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Configuration {
+    /// The policy of a namespace without labels.
+    pub defaults: Policy,
+    /// Namespaces whose pods are not checked.
+    pub exempt_namespaces: BTreeSet<String>,
+    /// Runtime classes whose pods are not checked.
+    pub exempt_runtime_classes: BTreeSet<String>,
+    /// Users whose pods are not checked.
+    pub exempt_users: BTreeSet<String>,
+}
+
+/// The standard that applies in each mode.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Policy {
+    /// Violations are rejected.
+    pub enforce: Standard,
+    /// Violations are recorded in the audit log.
+    pub audit: Standard,
+    /// Violations are returned as warnings.
+    pub warn: Standard,
+}
+
+/// A Pod Security Standard, such as `restricted:v1.30`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Standard {
+    /// The level.
+    pub level: Level,
+    /// The Kubernetes version that defines the level.
+    pub version: Version,
+}
+
+/// A level, ordered by strictness.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Level {
+    /// No restrictions.
+    #[default]
+    Privileged,
+    /// Prevents known privilege escalations.
+    Baseline,
+    /// Also requires hardening.
+    Restricted,
+}
+
+/// A version of the standards, ordered by age.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Version {
+    /// `v1.N`.
+    Minor(i64),
+    /// `latest`.
+    #[default]
+    Latest,
+}
+
+impl Level {
+    /// The name in labels and messages.
+    pub fn as_str(self) -> &'static str {
+        ["privileged", "baseline", "restricted"][self as usize]
+    }
+}
+
+impl FromStr for Level {
+    type Err = &'static str;
+
+    fn from_str(name: &str) -> Result<Self, Self::Err> {
+        let mut levels = [Self::Privileged, Self::Baseline, Self::Restricted].into_iter();
+        levels.find(|level| level.as_str() == name).ok_or("must be one of privileged, baseline, restricted")
+    }
+}
+
+impl FromStr for Version {
+    type Err = &'static str;
+
+    fn from_str(name: &str) -> Result<Self, Self::Err> {
+        let minor = name.strip_prefix("v1.").and_then(|minor| minor.parse().ok()).filter(|minor| 0 <= *minor);
+        let version = minor.map_or(Self::Latest, Self::Minor);
+        // The round trip also rejects signs and leading zeros.
+        if version.to_string() == name { Ok(version) } else { Err(r#"must be "latest" or "v1.x""#) }
+    }
+}
+
+impl fmt::Display for Version {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Minor(minor) => write!(formatter, "v1.{minor}"),
+            Self::Latest => formatter.write_str("latest"),
+        }
+    }
+}
+
+impl fmt::Display for Standard {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}:{}", self.level.as_str(), self.version)
+    }
+}
+
+pub(super) fn read(document: Decoded) -> Result<Configuration, Rejected> {
+    let (tree, mut errors) = (SCHEMA.check(document)?, FieldErrors::new());
+    let [enforce, warn, audit] = ["enforce", "warn", "audit"].map(|mode| Standard {
+        level: default(&tree, mode, &mut errors),
+        version: default(&tree, &format!("{mode}-version"), &mut errors),
+    });
+    let username =
+        |name: &str| Vec::from_iter(name.is_empty().then(|| "username must not be empty".to_owned()));
+    let config = Configuration {
+        defaults: Policy { enforce, audit, warn },
+        exempt_namespaces: exemptions(&tree, "namespaces", names::is_dns1123_label, &mut errors),
+        exempt_runtime_classes: exemptions(&tree, "runtimeClasses", names::is_dns1123_subdomain, &mut errors),
+        exempt_users: exemptions(&tree, "usernames", username, &mut errors),
+    };
+    Rejected::unless_empty(errors).map(|()| config)
+}
+
+fn default<T: FromStr<Err = &'static str> + Default>(
+    tree: &Value,
+    name: &str,
+    errors: &mut FieldErrors,
+) -> T {
+    let value = tree.str_at(&["defaults", name]);
+    value.parse().unwrap_or_else(|detail| {
+        if !value.is_empty() {
+            errors.push(FieldError::invalid(&Path::of(&["defaults", name]), value, detail));
+        }
+        T::default()
+    })
+}
+
+fn exemptions(
+    tree: &Value,
+    list: &str,
+    validate: fn(&str) -> Vec<String>,
+    errors: &mut FieldErrors,
+) -> BTreeSet<String> {
+    let mut exempt = BTreeSet::new();
+    for (index, name) in strings(tree.get("exemptions").unwrap_or(&Value::Null), list).iter().enumerate() {
+        let (path, problems) = (Path::of(&["exemptions", list]).index(index), validate(name));
+        if !problems.is_empty() {
+            errors.push(FieldError::invalid(&path, name, problems.join(", ")));
+        } else if !exempt.insert(name.clone()) {
+            errors.push(FieldError::duplicate(&path, name));
+        }
+    }
+    exempt
+}

@@ -19,7 +19,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("store", &["types", "crypto", "http"]),
     ("runtime", &["types", "http"]),
     ("auth", &["types", "lang", "http", "config", "store", "runtime"]),
-    ("admission", &["types", "lang", "http", "runtime", "auth"]),
+    ("admission", &["types", "lang", "http", "config", "runtime", "auth"]),
     ("crd", &["types", "lang"]),
     (
         "server",

@@ -10,6 +10,7 @@ use coffer_types::{Status, Value};
 use x509_parser::prelude::FromDer as _;
 
 use super::forbid;
+use crate::selection::Selection;
 
 const GROUP: &str = "certificates.k8s.io";
 const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
@@ -18,12 +19,18 @@ const MASTERS: &str = "system:masters";
 /// The plugins.
 pub struct CertificateSigners {
     authorizer: Arc<dyn Authorizer>,
+    selection: Selection,
 }
 
 impl CertificateSigners {
     /// `authorizer` decides on `approve` and `sign` of signers.
     pub fn new(authorizer: Arc<dyn Authorizer>) -> Self {
-        Self { authorizer }
+        Self::selected(authorizer, Selection::default())
+    }
+
+    /// Runs only the enabled plugins.
+    pub(crate) fn selected(authorizer: Arc<dyn Authorizer>, selection: Selection) -> Self {
+        Self { authorizer, selection }
     }
 
     /// Whether the user may do that for a signer, by its name or for its whole domain.
@@ -66,8 +73,9 @@ impl Admit for CertificateSigners {
             return Ok(());
         };
         let signer = request.old.unwrap_or(object).str_at(&["spec", "signerName"]).to_owned();
+        let on = |plugin| self.selection.contains(plugin);
         let verb = match (request.operation, attributes.subresource.as_str()) {
-            (Operation::Create, "") => {
+            (Operation::Create, "") if on("CertificateSubjectRestriction") => {
                 return match asks_for_masters(object) {
                     true => {
                         let why =
@@ -77,8 +85,10 @@ impl Admit for CertificateSigners {
                     false => Ok(()),
                 };
             }
-            (Operation::Update, "approval") => "approve",
-            (Operation::Update, "status") if issues(object, request.old) => "sign",
+            (Operation::Update, "approval") if on("CertificateApproval") => "approve",
+            (Operation::Update, "status") if on("CertificateSigning") && issues(object, request.old) => {
+                "sign"
+            }
             _ => return Ok(()),
         };
         if self.may(request, verb, &signer).await {

@@ -3,7 +3,9 @@
 //! Webhooks and policies stand at the end of the chain in rooms of their own.
 
 pub mod certificate_signers;
+mod event_rate_limit;
 pub mod expressions;
+mod external_ips;
 mod followed;
 pub mod limit_ranges;
 mod matching;
@@ -12,15 +14,21 @@ pub mod namespace_lifecycle;
 pub mod node_restriction;
 pub mod node_taint;
 pub mod owner_references;
+mod plugins;
 pub mod pod_priority;
+mod pod_security;
+mod pod_spec;
 pub mod pod_tolerations;
 pub mod policies;
+mod privileged;
+mod pull_images;
 pub mod quota;
 pub mod rbac_escalation;
 mod request;
 pub mod resource_quota;
 mod rule;
 pub mod runtime_class;
+pub mod selection;
 pub mod service_account;
 mod token_audience;
 pub mod webhook;
@@ -44,6 +52,7 @@ pub use self::namespace_lifecycle::NamespaceLifecycle;
 pub use self::node_restriction::NodeRestriction;
 pub use self::node_taint::NodeTaint;
 pub use self::owner_references::OwnerReferences;
+pub use self::plugins::Plugins;
 pub use self::pod_priority::PodPriority;
 pub use self::pod_tolerations::PodTolerations;
 pub use self::policies::{MutatingPolicies, ParamAccess, ValidatingPolicies};
@@ -51,7 +60,6 @@ pub use self::rbac_escalation::RbacEscalation;
 pub use self::resource_quota::Quotas;
 pub use self::runtime_class::RuntimeClasses;
 pub use self::service_account::ServiceAccounts;
-use self::webhooks::Phase;
 pub use self::webhooks::Webhooks;
 
 /// What the plugins need.
@@ -77,26 +85,6 @@ pub struct Enabled {
     pub owner_references: bool,
 }
 
-/// Plugins that are always on, by upstream's names.
-const ALWAYS: [&str; 16] = [
-    "NamespaceLifecycle",
-    "LimitRanger",
-    "ServiceAccount",
-    "NodeRestriction",
-    "TaintNodesByCondition",
-    "Priority",
-    "DefaultTolerationSeconds",
-    "RuntimeClass",
-    "CertificateApproval",
-    "CertificateSigning",
-    "CertificateSubjectRestriction",
-    "MutatingAdmissionPolicy",
-    "MutatingAdmissionWebhook",
-    "ValidatingAdmissionPolicy",
-    "ValidatingAdmissionWebhook",
-    "ResourceQuota",
-];
-
 impl Enabled {
     /// Reads the names of `--enable-admission-plugins`.
     ///
@@ -107,7 +95,7 @@ impl Enabled {
         for name in names {
             match name {
                 "OwnerReferencesPermissionEnforcement" => enabled.owner_references = true,
-                name if ALWAYS.contains(&name) => {}
+                name if selection::DEFAULT.contains(&name) => {}
                 name => {
                     let name = coffer_types::go::quote::go_quote(name);
                     return Err(format!("enable-admission-plugins plugin {name} is unknown"));
@@ -118,34 +106,15 @@ impl Enabled {
     }
 }
 
-/// The plugins in upstream's order. The check of roles and bindings comes after all changes, because upstream's
-/// storage does it after every change and before validation.
+/// Returns the default plugins, without configuration. See [`Plugins`] for other chains.
 pub fn chain(dependencies: Dependencies) -> AdmissionChain {
-    let Dependencies { objects, clock, random, rbac, authorizer, enabled } = dependencies;
-    let webhooks =
-        |phase| Webhooks::new(phase, objects.clone(), clock.clone(), random.clone(), authorizer.clone());
-    let mut plugins: AdmissionChain = vec![
-        Arc::new(NamespaceLifecycle::new(objects.clone(), clock.clone())),
-        Arc::new(LimitRanges::new(objects.clone())),
-        Arc::new(ServiceAccounts::new(objects.clone(), clock.clone(), random.clone())),
-        Arc::new(NodeRestriction::new(objects.clone()).with_authorizer(authorizer.clone())),
-        Arc::new(NodeTaint),
-        Arc::new(PodPriority::new(objects.clone())),
-        Arc::new(PodTolerations),
-    ];
-    if enabled.owner_references {
-        plugins.push(Arc::new(OwnerReferences::new(objects.clone(), authorizer.clone())));
-    }
-    plugins.push(Arc::new(RuntimeClasses::new(objects.clone())));
-    plugins.push(Arc::new(CertificateSigners::new(authorizer.clone())));
-    plugins.push(Arc::new(ParamAccess::new(objects.clone(), authorizer.clone())));
-    plugins.push(Arc::new(MutatingPolicies::new(objects.clone(), clock.clone(), authorizer.clone())));
-    plugins.push(Arc::new(webhooks(Phase::Mutating)));
-    plugins.push(Arc::new(ValidatingPolicies::new(objects.clone(), clock.clone(), authorizer.clone())));
-    plugins.push(Arc::new(webhooks(Phase::Validating)));
-    plugins.push(Arc::new(RbacEscalation::new(rbac, authorizer)));
-    plugins.push(Arc::new(Quotas::new(objects, clock)));
-    plugins
+    Plugins::default().chain(dependencies)
+}
+
+/// Whether the request is for a resource of the core group, and not for one of its subresources.
+fn is_core(request: &Admission<'_>, resource: &str) -> bool {
+    let attributes = request.attributes;
+    attributes.group.is_empty() && attributes.resource == resource && attributes.subresource.is_empty()
 }
 
 /// The 403 of a refused request; an object without a name yet is called by what its name begins with.

@@ -2,11 +2,13 @@
 //!
 //! What a deletion gives back is counted by the quota controller (`controllers/resource_quota.rs`), as upstream.
 
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use coffer_auth::ports::{Admission, Admit, GroupResource, Objects, Operation};
+use coffer_config::admission::resource_quota::LimitedResource;
 use coffer_types::meta::Meta as _;
 use coffer_types::time::Clock;
 use coffer_types::{Status, Value};
@@ -27,12 +29,18 @@ pub struct Quotas {
     clock: Arc<dyn Clock>,
     /// One charge at a time for each namespace: charges that race would only have to be repeated.
     charging: [Mutex<()>; LOCKS],
+    limited: Vec<LimitedResource>,
 }
 
 impl Quotas {
     /// Over the stored quotas.
     pub fn new(objects: Arc<dyn Objects>, clock: Arc<dyn Clock>) -> Self {
-        Self { objects, clock, charging: [const { Mutex::const_new(()) }; LOCKS] }
+        Self { objects, clock, charging: [const { Mutex::const_new(()) }; LOCKS], limited: Vec::new() }
+    }
+
+    /// Admits these resources only where a quota covers them.
+    pub(crate) fn limiting(self, limited: Vec<LimitedResource>) -> Self {
+        Self { limited, ..self }
     }
 
     fn lock(&self, namespace: &str) -> &Mutex<()> {
@@ -46,6 +54,10 @@ impl Quotas {
         let resource = GroupResource::new("", "resourcequotas");
         let namespace = &request.attributes.namespace;
         let known = self.objects.cached(&resource, namespace).await?;
+        if !self.limited.is_empty() {
+            Demand { request, counted, object, now: self.clock.now() }
+                .check_covered(&self.limited, &known)?;
+        }
         if known.is_empty() {
             return Ok(());
         }
@@ -120,6 +132,55 @@ struct Demand<'a> {
 }
 
 impl Demand<'_> {
+    /// Fails if the write increases usage, and no quota covers one of its limited resources or scopes.
+    fn check_covered(&self, limited: &[LimitedResource], quotas: &[Value]) -> Result<(), Status> {
+        let Self { request, counted, object, now } = *self;
+        let mut usage = counted.usage(object, now);
+        usage.retain(|_, amount| !amount.is_zero() && !amount.is_negative());
+        let before = request.old.map(|old| counted.usage(old, now)).unwrap_or_default();
+        if usage.iter().all(|(name, amount)| before.get(name).is_some_and(|before| amount <= before)) {
+            return Ok(());
+        }
+        let matching = quotas.iter().filter(|quota| counted.matches(quota, object));
+        let covered =
+            BTreeSet::from_iter(matching.flat_map(|quota| amounts(quota, &["status", "hard"]).into_keys()));
+        let attributes = request.attributes;
+        let own = limited
+            .iter()
+            .filter(|item| item.group == attributes.group && item.resource == attributes.resource);
+        let parts = Vec::from_iter(own.flat_map(|item| &item.match_contains));
+        usage.retain(|name, _| !covered.contains(name) && parts.iter().any(|part| name.contains(*part)));
+        if !usage.is_empty() {
+            let names = Vec::from_iter(usage.into_keys()).join(",");
+            return Err(forbid(request, Some(object), format!("insufficient quota to consume: {names}")));
+        }
+        self.check_scopes_covered(limited, quotas)
+    }
+
+    fn check_scopes_covered(&self, limited: &[LimitedResource], quotas: &[Value]) -> Result<(), Status> {
+        let applies =
+            |scope: &str, selector: Option<&Value>| self.counted.is_in_scope(scope, selector, self.object);
+        let mut uncovered = Vec::new();
+        for selector in limited.iter().flat_map(|item| &item.match_scopes) {
+            let name = selector.str_at(&["scopeName"]);
+            let mut scopes = quotas.iter().flat_map(Counted::scopes);
+            if applies(name, Some(selector))
+                && !scopes.any(|(scope, own)| scope == name && applies(scope, own))
+            {
+                let values = Vec::from_iter(selector.items_at(&["values"]).iter().filter_map(Value::as_str));
+                uncovered.push(format!(
+                    "{{{name} {} [{}]}}",
+                    selector.str_at(&["operator"]),
+                    values.join(" ")
+                ));
+            }
+        }
+        if uncovered.is_empty() {
+            return Ok(());
+        }
+        Err(Status::plain(format!("insufficient quota to match these scopes: [{}]", uncovered.join(" "))))
+    }
+
     /// The quotas whose use changes, with what is used then.
     fn charge(&self, quotas: &[Value]) -> Result<Vec<(Value, Amounts)>, Status> {
         let refuse = |why: String| Err(forbid(self.request, Some(self.object), why));

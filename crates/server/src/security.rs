@@ -435,7 +435,7 @@ mod tests {
             let (decision, _) = block_on(security.authorizer.authorize(&attributes));
             assert_eq!(matches!(decision, Decision::Allow(_)), expected, "{} {verb} {resource}", user.name);
         }
-        assert_eq!(security.admission.len(), 16);
+        assert_eq!(security.admission.len(), 17);
         assert_eq!(security.create_only.len(), 7);
         assert_eq!(security.controllers.len(), 14);
     }

@@ -116,14 +116,19 @@ impl Counted {
 
     /// Whether all scopes of a quota are about the object.
     pub fn is_in_scopes(&self, quota: &Value, object: &Value) -> bool {
+        Self::scopes(quota).all(|(scope, selector)| self.is_in_scope(scope, selector, object))
+    }
+
+    /// Returns the scopes of a quota, each with its selector requirement.
+    pub(crate) fn scopes(quota: &Value) -> impl Iterator<Item = (&str, Option<&Value>)> {
         let list = |path: &[&str]| quota.at(path).and_then(Value::as_array).unwrap_or_default();
         let scopes = list(&["spec", "scopes"]).iter().map(|scope| (scope.as_str().unwrap_or_default(), None));
         let selectors = list(&["spec", "scopeSelector", "matchExpressions"]).iter();
         let selectors = selectors.map(|one| (one.str_at(&["scopeName"]), Some(one)));
-        scopes.chain(selectors).all(|(scope, selector)| self.is_in_scope(scope, selector, object))
+        scopes.chain(selectors)
     }
 
-    fn is_in_scope(&self, scope: &str, selector: Option<&Value>, object: &Value) -> bool {
+    pub(crate) fn is_in_scope(&self, scope: &str, selector: Option<&Value>, object: &Value) -> bool {
         let exists = selector.is_none_or(|one| one.str_at(&["operator"]) == "Exists");
         match (self, scope) {
             (Self::Pods, "Terminating") => is_terminating(object),

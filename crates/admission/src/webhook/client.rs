@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coffer_http::tls::{Trust, client_config};
+use coffer_runtime::client::webhook::Users;
 use coffer_types::go::quote::go_quote as quote;
 use coffer_types::time::Clock;
 use http::header::{ACCEPT, CONTENT_TYPE, USER_AGENT};
@@ -18,6 +19,7 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
 use super::pieces::Pieces;
@@ -31,10 +33,15 @@ const ANSWER_LIMIT: usize = 64 * 1024 * 1024;
 /// Idle connections that are kept.
 const IDLE: usize = 4;
 
+type Pool = Client<HttpsConnector<Dial>, Pieces>;
+
 /// A client of one webhook, with connections of its own.
 pub struct WebhookClient {
     target: Target,
-    client: Client<HttpsConnector<Dial>, Pieces>,
+    dial: Dial,
+    /// The client certificate, and the connections that present it.
+    pool: Mutex<(Option<Vec<u8>>, Pool)>,
+    users: Option<Arc<Users>>,
     clock: Arc<dyn Clock>,
     answer_limit: usize,
     /// What is said of a webhook that does not answer in time.
@@ -44,13 +51,30 @@ pub struct WebhookClient {
 impl WebhookClient {
     /// Creates a client; fails if the CA bundle is invalid.
     pub fn new(target: Target, services: Arc<dyn Resolve>, clock: Arc<dyn Clock>) -> Result<Self, String> {
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(tls(&target.bundle)?)
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(Dial { service: target.service.clone(), services });
-        let client = Client::builder(TokioExecutor::new()).pool_max_idle_per_host(IDLE).build(connector);
-        Ok(Self { target, client, clock, answer_limit: ANSWER_LIMIT, overdue: OVERDUE })
+        let dial = Dial { service: target.service.clone(), services };
+        let pool = Mutex::new((None, pool(&target.bundle, None, dial.clone())?));
+        Ok(Self { target, dial, pool, users: None, clock, answer_limit: ANSWER_LIMIT, overdue: OVERDUE })
+    }
+
+    /// Authenticates as the user whose name matches the webhook's host.
+    pub(crate) fn with_users(self, users: Option<Arc<Users>>) -> Self {
+        Self { users, ..self }
+    }
+
+    /// Adds credentials to a request and returns the connections to send it on.
+    async fn authenticate(&self, request: &mut Request<Pieces>) -> Result<Pool, String> {
+        let Some(users) = &self.users else { return Ok(self.pool.lock().1.clone()) };
+        let port = if request.uri().port().is_some() { "" } else { ":443" };
+        let login = users.credentials(&format!("{}{port}", self.target.authority), &*self.clock).await?;
+        request.headers_mut().extend(login.headers);
+        let identity =
+            login.identity.as_ref().map(|(certificate, key)| (certificate.as_slice(), key.expose()));
+        let certificate = identity.map(|(certificate, _)| certificate);
+        let mut current = self.pool.lock();
+        if current.0.as_deref() != certificate {
+            *current = (certificate.map(Vec::from), pool(&self.target.bundle, identity, self.dial.clone())?);
+        }
+        Ok(current.1.clone())
     }
 
     /// Sends JSON and gives the JSON that is answered. `limit` is for all of it, the answer included.
@@ -79,8 +103,9 @@ impl WebhookClient {
         }
     }
 
-    async fn exchange(&self, request: Request<Pieces>, answered: &mut bool) -> Result<Bytes, Failure> {
-        let response = self.client.request(request).await;
+    async fn exchange(&self, mut request: Request<Pieces>, answered: &mut bool) -> Result<Bytes, Failure> {
+        let pool = self.authenticate(&mut request).await.map_err(Failure::Call)?;
+        let response = pool.request(request).await;
         let response = response.map_err(|error| Failure::Call(cause(&error)))?;
         *answered = true;
         let code = response.status().as_u16();
@@ -151,10 +176,13 @@ fn refused(code: u16) -> String {
     }
 }
 
-fn tls(bundle: &[u8]) -> Result<rustls::ClientConfig, String> {
+fn pool(bundle: &[u8], identity: Option<(&[u8], &[u8])>, dial: Dial) -> Result<Pool, String> {
     const UNREADABLE: &str = "unable to load root certificates: unable to parse bytes as PEM block";
     let trust = Trust::new((!bundle.is_empty()).then_some(bundle)).map_err(|_| UNREADABLE)?;
-    client_config(trust, None).map_err(|error| error.to_string())
+    let tls = client_config(trust, identity).map_err(|error| error.to_string())?;
+    let connector =
+        HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().wrap_connector(dial);
+    Ok(Client::builder(TokioExecutor::new()).pool_max_idle_per_host(IDLE).build(connector))
 }
 
 /// Opens connections: to where the address says, or to an endpoint of the service.

@@ -16,6 +16,7 @@ use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use coffer_auth::ports::{Admission, Admit, Authorizer, GroupResource, Objects, Startup};
+use coffer_runtime::client::webhook::Users;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
 use coffer_types::{Status, Value};
@@ -75,12 +76,25 @@ impl Webhooks {
         random: Arc<dyn Random>,
         authorizer: Arc<dyn Authorizer>,
     ) -> Self {
+        Self::with_users(phase, objects, clock, random, authorizer, None)
+    }
+
+    /// Authenticates to webhooks with the users of a kubeconfig.
+    pub(crate) fn with_users(
+        phase: Phase,
+        objects: Arc<dyn Objects>,
+        clock: Arc<dyn Clock>,
+        random: Arc<dyn Random>,
+        authorizer: Arc<dyn Authorizer>,
+        users: Option<Arc<Users>>,
+    ) -> Self {
         let source = {
             let (objects, clock) = (Arc::clone(&objects), Arc::clone(&clock));
             let client = move |address: &Value| {
                 let services = Arc::new(Services(Arc::clone(&objects)));
                 Target::of(address)
                     .and_then(|target| WebhookClient::new(target, services, Arc::clone(&clock)))
+                    .map(|client| client.with_users(users.clone()))
             };
             // Who is called as before is called over the connections from before.
             move |configuration: &Value, known: &[Arc<Hook>]| {

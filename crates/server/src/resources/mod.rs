@@ -1,5 +1,6 @@
 //! What is served: one entry per resource, with its store and its rules.
 
+mod app_armor;
 pub(crate) mod builtin;
 pub(crate) mod custom;
 pub(crate) mod info;

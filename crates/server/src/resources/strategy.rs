@@ -156,7 +156,10 @@ impl Strategy for BuiltIn {
     fn prepare_create(&self, object: &mut Value) {
         match self {
             Self::Namespace => plain::prepare_namespace_create(object),
-            Self::Pod => pod::prepare_create(object),
+            Self::Pod => {
+                pod::prepare_create(object);
+                super::app_armor::copy_annotations(object);
+            }
             Self::Lease => plain::drop_lease_election(object, None),
             _ => {}
         }

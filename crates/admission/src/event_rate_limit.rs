@@ -1,0 +1,121 @@
+//! EventRateLimit: token buckets for writes of core Events.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use coffer_auth::ports::{Admission, Admit, Attributes};
+use coffer_config::admission::event_rate_limit::{Limit, Scope};
+use coffer_types::time::Clock;
+use coffer_types::{Status, Value};
+use lru::LruCache;
+use parking_lot::Mutex;
+
+pub(crate) struct EventRateLimit {
+    limits: Vec<Buckets>,
+    clock: Arc<dyn Clock>,
+}
+
+impl EventRateLimit {
+    pub(crate) fn new(limits: &[Limit], clock: Arc<dyn Clock>) -> Self {
+        Self { limits: limits.iter().copied().map(Buckets::new).collect(), clock }
+    }
+}
+
+#[async_trait]
+impl Admit for EventRateLimit {
+    async fn validate(
+        &self,
+        request: &Admission<'_>,
+        object: Option<&Value>,
+        _: &mut Vec<String>,
+    ) -> Result<(), Status> {
+        let is_limited = request.kind == "Event" && request.attributes.group.is_empty() && !request.dry_run;
+        let Some(event) = object.filter(|_| is_limited) else { return Ok(()) };
+        let (now, mut reached) = (self.clock.monotonic(), Vec::new());
+        // Every limit is charged, even after one has been reached.
+        for buckets in &self.limits {
+            let (scope, key) =
+                (buckets.limit.scope.as_str(), key(buckets.limit.scope, request.attributes, event));
+            if !buckets.take(&key, now) {
+                reached.push(format!("limit reached on type {scope} for key {key}"));
+            }
+        }
+        let message = match reached.as_slice() {
+            [] => return Ok(()),
+            [single] => single.clone(),
+            several => format!("[{}]", several.join(", ")),
+        };
+        Err(Status::new(429, "TooManyRequests", format!("Too many requests: {message}")))
+    }
+}
+
+fn key(scope: Scope, attributes: &Attributes, event: &Value) -> String {
+    match scope {
+        Scope::Server => String::new(),
+        Scope::Namespace => attributes.namespace.clone(),
+        Scope::User => attributes.user.name.clone(),
+        Scope::SourceAndObject => {
+            let source = ["component", "host"].map(|field| event.str_at(&["source", field]));
+            let object = ["kind", "namespace", "name", "uid", "apiVersion"]
+                .map(|field| event.str_at(&["involvedObject", field]));
+            source.into_iter().chain(object).collect()
+        }
+    }
+}
+
+/// The buckets of one limit.
+struct Buckets {
+    limit: Limit,
+    /// Clients choose the keys, so only hashes are kept.
+    hasher: RandomState,
+    /// The time at which each bucket is full again.
+    full_at: Mutex<LruCache<u64, Duration>>,
+}
+
+impl Buckets {
+    fn new(limit: Limit) -> Self {
+        // `LruCache::new` would allocate the whole capacity.
+        let mut full_at = LruCache::unbounded();
+        full_at.resize(limit.cache_size);
+        Self { limit, hasher: RandomState::new(), full_at: Mutex::new(full_at) }
+    }
+
+    fn take(&self, key: &str, now: Duration) -> bool {
+        let (key, interval) = (self.hasher.hash_one(key), Duration::from_secs(1) / self.limit.qps.max(1));
+        let mut buckets = self.full_at.lock();
+        let full_at = buckets.get_or_insert_mut(key, || now);
+        let next = now.max(*full_at) + interval;
+        let has_token = next <= now + interval * self.limit.burst;
+        if has_token {
+            *full_at = next;
+        }
+        has_token
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn buckets_refill_up_to_the_burst_and_the_least_recent_is_evicted() {
+        let buckets =
+            Buckets::new(Limit { scope: Scope::User, qps: 2, burst: 3, cache_size: 2.try_into().unwrap() });
+        for (key, millis, tokens) in [
+            ("a", 0, 3),
+            ("a", 499, 0),
+            ("a", 500, 1),
+            ("b", 500, 3),
+            ("a", 500, 0),
+            ("c", 500, 3),
+            ("a", 500, 0),
+            ("b", 500, 3),
+            ("a", 60_000, 3),
+        ] {
+            let taken = (0..10).filter(|_| buckets.take(key, Duration::from_millis(millis))).count();
+            assert_eq!(taken, tokens, "{key} at {millis} ms");
+        }
+    }
+}

@@ -176,6 +176,12 @@ pub(crate) fn routable(headers: &HeaderMap, watchable: bool) -> Result<(), Statu
     Err(status)
 }
 
+/// As [`routable`], for a document that has a media type of its own.
+pub(crate) fn routable_as(headers: &HeaderMap, content_type: &str) -> Result<(), Status> {
+    let is_own = |clause: &str| clause.split(';').next().map(str::trim) == content_type.split(';').next();
+    if joined(headers).split(',').any(is_own) { Ok(()) } else { routable(headers, false) }
+}
+
 fn not_acceptable() -> Status {
     Status::new(
         406,

@@ -49,7 +49,7 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
         return if known { Err(respond::no_such_method()) } else { Ok(respond::page_not_found()) };
     }
     if let Some(route) = route {
-        negotiate::routable(&call.headers, false)?;
+        negotiate::routable_as(&call.headers, route.content_type)?;
         let parameters = call.query.pairs();
         let mut response = match &route.answer {
             Answer::Whole(make) => respond::raw(StatusCode::OK, route.content_type, make(parameters).await?),

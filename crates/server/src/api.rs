@@ -27,8 +27,9 @@ use crate::resources::row::Built;
 use crate::resources::scale::Scale;
 use crate::resources::strategy::{self, Strategy};
 use crate::resources::{Resource, Resources};
+use crate::serve::options::Options;
 use crate::serve::pipeline::Pipeline;
-use crate::serve::tls::{ServerCertificate, server_config};
+use crate::serve::tls::{ServerCertificate, server_config_with};
 use crate::serve::{InProcess, listener};
 use crate::service_addresses::Range;
 use crate::standard_checks;
@@ -151,6 +152,11 @@ impl Foundation {
 
     /// Builds the server and starts to serve custom resources as their definitions come and go.
     pub fn build(self, policy: Policy) -> ApiServer {
+        self.build_with(policy, Options::default())
+    }
+
+    /// As [`Foundation::build`], with other TLS settings and request limits.
+    pub fn build_with(self, policy: Policy, options: Options) -> ApiServer {
         let Self { config, registries, objects, stop } = self;
         let resources: Vec<Arc<Resource>> = builtin::all()
             .filter_map(|built| built_in(built, &registries, &policy.create_only, policy.kubelets.is_some()))
@@ -180,7 +186,7 @@ impl Foundation {
         });
         objects.connect(Arc::clone(&server));
         CustomResources::start(Arc::clone(&server), Arc::clone(&storage), objects);
-        let pipeline = Arc::new(Pipeline::new(Arc::clone(&server), policy.audit_log));
+        let pipeline = Arc::new(Pipeline::new(Arc::clone(&server), policy.audit_log, options));
         ApiServer { pipeline, server, storage }
     }
 }
@@ -244,7 +250,7 @@ impl ApiServer {
         listener: TcpListener,
         certificate: Arc<ServerCertificate>,
     ) -> Result<(), rustls::Error> {
-        let tls = server_config(certificate)?;
+        let tls = server_config_with(certificate, &self.pipeline.options)?;
         let (pipeline, clock) = (Arc::clone(&self.pipeline), Arc::clone(&self.server.clock));
         listener::serve(listener, tls, pipeline, clock, self.server.stop.clone()).await;
         Ok(())

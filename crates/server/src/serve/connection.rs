@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::gather::{ROOM, gather};
 use super::linger::Lingering;
 use super::pipeline::{Peer, Pipeline};
+use super::unread;
 use crate::body::{Body, BoxError};
 
 /// Time for a request's headers to arrive, upstream's `ReadHeaderTimeout`. A connection that has
@@ -66,12 +67,17 @@ pub(super) async fn serve(
     let builder = builder(http2, &clock);
     let activity = Arc::new(Activity::default());
     let service = {
-        let activity = Arc::clone(&activity);
+        let (activity, clock) = (Arc::clone(&activity), Arc::clone(&clock));
         hyper::service::service_fn(move |request: http::Request<hyper::body::Incoming>| {
             let open = Activity::begin(&activity);
-            let answer = Arc::clone(&pipeline).handle(request.map(crate::body::incoming), Arc::clone(&peer));
+            let (request, unread) = unread::track(request);
+            let unread = unread.map(|unread| (unread, Arc::clone(&clock)));
+            let answer = Arc::clone(&pipeline).handle(request, Arc::clone(&peer));
             async move {
-                let answer = answer.await;
+                let mut answer = answer.await;
+                if let Some((unread, clock)) = unread {
+                    unread.discard(answer.headers_mut(), &*clock).await;
+                }
                 Ok::<_, std::convert::Infallible>(answer.map(|body| Answering { body, _open: open }))
             }
         })

@@ -20,7 +20,7 @@ pub const LINGER: Duration = Duration::from_secs(1);
 
 /// How much of it is thrown away: a client that sends more than this beyond a refused body may
 /// miss the answer.
-const LINGER_BYTES: usize = 16 * 1024 * 1024;
+pub(super) const LINGER_BYTES: usize = 16 * 1024 * 1024;
 
 /// A TLS connection whose end lingers.
 pub(super) struct Lingering {

@@ -6,8 +6,10 @@ mod half_open;
 mod in_process;
 pub mod linger;
 pub mod listener;
+pub mod options;
 pub(crate) mod pipeline;
 pub mod tls;
+mod unread;
 mod warnings;
 
 pub use self::in_process::InProcess;

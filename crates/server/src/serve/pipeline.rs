@@ -18,6 +18,7 @@ use hyper::upgrade::OnUpgrade;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use super::options::Options;
 use super::warnings;
 use crate::audit_log::{AuditLog, Entry, Received};
 use crate::authz::{self, Selectors, impersonation};
@@ -33,17 +34,11 @@ use crate::respond;
 use crate::route::RequestInfo;
 use crate::state::Server;
 
-/// Longest that any request but a watch may take.
-const REQUEST_DEADLINE: Duration = Duration::from_secs(60);
-
 /// Longest that a write may take.
 const WRITE_DEADLINE: Duration = Duration::from_secs(34);
 
 /// Reads in flight, upstream's default.
 pub const MAX_READS: usize = 400;
-
-/// Writes in flight, upstream's default.
-const MAX_WRITES: usize = 200;
 
 /// Health probes in flight. They have places of their own: a server that has much to do is well.
 const MAX_PROBES: usize = 20;
@@ -82,6 +77,7 @@ pub(crate) struct Pipeline {
     reads: Semaphore,
     writes: Semaphore,
     probes: Semaphore,
+    pub(crate) options: Options,
 }
 
 /// What is known about a request once it is answered.
@@ -98,13 +94,18 @@ struct Record {
 }
 
 impl Pipeline {
-    pub(crate) fn new(server: Arc<Server>, audit_log: Option<AuditLog>) -> Self {
+    pub(crate) fn new(server: Arc<Server>, audit_log: Option<AuditLog>, options: Options) -> Self {
+        let slots = |limit| match limit {
+            1..Semaphore::MAX_PERMITS => Semaphore::new(limit),
+            _ => Semaphore::new(Semaphore::MAX_PERMITS),
+        };
         Self {
             server,
             audit_log: audit_log.map(Arc::new),
-            reads: Semaphore::new(MAX_READS),
-            writes: Semaphore::new(MAX_WRITES),
+            reads: slots(options.max_reads),
+            writes: slots(options.max_writes),
             probes: Semaphore::new(MAX_PROBES),
+            options,
         }
     }
 
@@ -167,6 +168,9 @@ impl Pipeline {
         if info.is_some() {
             headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache, private"));
         }
+        if let Some(directives) = &self.options.strict_transport_security {
+            headers.insert(http::header::STRICT_TRANSPORT_SECURITY, directives.clone());
+        }
         if let Ok(audit_id) = HeaderValue::from_str(audit_id) {
             headers.insert(AUDIT_ID, audit_id);
         }
@@ -215,7 +219,9 @@ impl Pipeline {
         let deadline = if content_length(parts).is_some_and(|length| length > body::MAX_BODY as u64) {
             Err(body::too_large())
         } else {
-            (!is_long_running(info)).then(|| request_deadline(&parts.method, query)).transpose()
+            (!is_long_running(info))
+                .then(|| request_deadline(&parts.method, query, self.options.request_timeout))
+                .transpose()
         };
         let deadline = deadline.inspect_err(|_| record.entry = self.entry(parts, info, peer, None))?;
         let must_end = deadline.map(|(limit, _)| self.server.clock.monotonic() + limit);
@@ -498,17 +504,21 @@ fn content_length(parts: &Head) -> Option<u64> {
 }
 
 /// How long the request may take, and what is said when it took longer.
-fn request_deadline(method: &Method, query: &Query) -> Result<(Duration, &'static str), Status> {
+fn request_deadline(
+    method: &Method,
+    query: &Query,
+    limit: Duration,
+) -> Result<(Duration, &'static str), Status> {
     const READ: &str = "Timeout: request did not complete within the allotted timeout";
     const WRITE: &str =
         "Timeout: request did not complete within requested timeout - context deadline exceeded";
     let asked = match query.text("timeout") {
-        "" => REQUEST_DEADLINE,
+        "" => limit,
         text => duration::parse_non_negative(text).map_err(|error| {
             Status::bad_request(format!("invalid timeout specified in the request URL - {error}"))
         })?,
     };
-    let asked = if asked.is_zero() { REQUEST_DEADLINE } else { asked.min(REQUEST_DEADLINE) };
+    let asked = if asked.is_zero() { limit } else { asked.min(limit) };
     Ok(if is_read(method) { (asked, READ) } else { (asked.min(WRITE_DEADLINE), WRITE) })
 }
 
@@ -532,7 +542,7 @@ mod tests {
             (Method::POST, "timeout=40s", Ok(34)),
             (Method::GET, "timeout=abc", Err(400)),
         ] {
-            let got = request_deadline(&method, &Query::parse(query));
+            let got = request_deadline(&method, &Query::parse(query), Options::default().request_timeout);
             assert_eq!(
                 got.map(|(limit, _)| limit.as_secs()).map_err(|status| status.code),
                 expected,

@@ -11,6 +11,8 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme};
 
+use super::options::Options;
+
 /// The server's certificate; a new one is used from the next handshake on.
 #[derive(Debug)]
 pub struct ServerCertificate(ArcSwap<CertifiedKey>);
@@ -51,13 +53,22 @@ fn certified(
 
 /// The TLS settings of the listener: HTTP/2 and HTTP/1.1, client certificates requested.
 pub fn server_config(certificate: Arc<ServerCertificate>) -> Result<Arc<ServerConfig>, rustls::Error> {
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    server_config_with(certificate, &Options::default())
+}
+
+/// As [`server_config`], limited to the cipher suites, groups and protocols of `options`.
+pub(crate) fn server_config_with(
+    certificate: Arc<ServerCertificate>,
+    options: &Options,
+) -> Result<Arc<ServerConfig>, rustls::Error> {
+    let provider = Arc::new(options.tls.clone());
     let verifier = Arc::new(Requested(Arc::clone(&provider)));
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(certificate);
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    config.alpn_protocols.retain(|protocol| options.http2 || protocol != b"h2");
     Ok(Arc::new(config))
 }
 

@@ -3,6 +3,7 @@
 mod cli;
 mod client;
 mod cmd;
+mod config_files;
 mod control_plane;
 mod environment;
 mod exit;

@@ -45,6 +45,27 @@ impl Kubelets {
     ) -> Result<Self, KubeletError> {
         let trust = Trust::new(Some(authority))
             .map_err(|_| KubeletError::Authority("it contains no PEM certificate".to_owned()))?;
+        Self::trusting(trust, certificate, key, address_types)
+    }
+
+    /// Accepts any kubelet certificate, as kube-apiserver does without `--kubelet-certificate-authority`.
+    ///
+    /// # Errors
+    /// When the client certificate or its key cannot be used.
+    pub fn unverified(
+        certificate: &[u8],
+        key: &[u8],
+        address_types: Vec<String>,
+    ) -> Result<Self, KubeletError> {
+        Self::trusting(Trust::insecure(), certificate, key, address_types)
+    }
+
+    fn trusting(
+        trust: Trust,
+        certificate: &[u8],
+        key: &[u8],
+        address_types: Vec<String>,
+    ) -> Result<Self, KubeletError> {
         let tls = client_config(trust, Some((certificate, key)))
             .map_err(|error| KubeletError::Client(error.to_string()))?;
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_only().enable_http1().build();

@@ -4,12 +4,15 @@
 
 pub mod access;
 pub mod api;
+pub mod audit_file;
 pub mod audit_log;
 pub mod body;
 pub mod controllers;
 mod conversion;
 mod discovery;
 pub mod encryption;
+pub mod endpoints;
+pub mod flags;
 mod gzip;
 mod handlers;
 pub mod health;

@@ -4,6 +4,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use super::go_flags::GoBool as _;
+use super::kube_flags::Unhonoured;
+use super::serving::ServingFlags;
 use super::{EtcdFlags, StorageFlags};
 
 /// Which requests are recorded, and where.
@@ -14,12 +17,33 @@ pub(crate) struct AuditLogFlags {
     pub(crate) audit_policy_file: Option<PathBuf>,
 
     /// File to append audit events to, one per line; - is standard output
-    #[arg(long, value_name = "FILE", requires = "audit_policy_file")]
+    #[arg(long, value_name = "FILE")]
     pub(crate) audit_log_path: Option<PathBuf>,
+
+    /// Size at which the audit log is rotated; 100 if only other rotation flags are set, 0 is no limit
+    #[arg(long, value_name = "MIB")]
+    pub(crate) audit_log_maxsize: Option<u32>,
+
+    /// Number of rotated audit logs to keep; 100 if only other rotation flags are set, 0 is no limit
+    #[arg(long, value_name = "N")]
+    pub(crate) audit_log_maxbackup: Option<u32>,
+
+    /// Age at which rotated audit logs are deleted; 366 if only other rotation flags are set, 0 is no limit
+    #[arg(long, value_name = "DAYS")]
+    pub(crate) audit_log_maxage: Option<u32>,
+
+    /// Compress rotated audit logs with gzip
+    #[arg(long, go_bool = false)]
+    pub(crate) audit_log_compress: bool,
 }
 
 /// `coffer apiserver`.
 #[derive(Debug, Clone, Args)]
+#[command(version, args_override_self = true)]
+#[command(
+    after_help = "kube-apiserver's other flags are logged as ignored, or rejected if ignoring them would\n\
+    weaken security. See docs/reference/apiserver-flags.md."
+)]
 pub(crate) struct Apiserver {
     #[command(flatten)]
     pub(crate) etcd: EtcdFlags,
@@ -60,6 +84,9 @@ pub(crate) struct Apiserver {
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_private_key_file: PathBuf,
 
+    #[command(flatten)]
+    pub(crate) serving: ServingFlags,
+
     /// HTTPS port
     #[arg(long, value_name = "PORT", default_value_t = 6443)]
     pub(crate) secure_port: u16,
@@ -68,9 +95,17 @@ pub(crate) struct Apiserver {
     #[arg(long, value_name = "ADDR", default_value = "0.0.0.0")]
     pub(crate) bind_address: std::net::IpAddr,
 
-    /// Address published in the OpenID discovery documents; defaults to --bind-address
+    /// Address published in the kubernetes Service and the OpenID documents; defaults to --bind-address
     #[arg(long, value_name = "ADDR")]
     pub(crate) advertise_address: Option<std::net::IpAddr>,
+
+    /// Host, with an optional port, in the OpenID documents; defaults to --advertise-address
+    #[arg(long, value_name = "HOST")]
+    external_hostname: Option<String>,
+
+    /// Whether this server adds itself to the endpoints of the kubernetes Service
+    #[arg(long, value_name = "TYPE", default_value = "lease", value_parser = ["lease", "none"])]
+    pub(crate) endpoint_reconciler_type: String,
 
     /// Issuer of service account tokens; the first issues, all are accepted
     #[arg(long, value_name = "URL", required = true)]
@@ -89,14 +124,14 @@ pub(crate) struct Apiserver {
     pub(crate) service_account_key_file: Vec<PathBuf>,
 
     /// Client certificate for kubelets; required for logs, exec, attach and port-forward
-    #[arg(long, value_name = "FILE", requires_all = ["kubelet_client_key", "kubelet_certificate_authority"])]
+    #[arg(long, value_name = "FILE", requires = "kubelet_client_key")]
     pub(crate) kubelet_client_certificate: Option<PathBuf>,
 
     /// Key of the client certificate for kubelets
     #[arg(long, value_name = "FILE", requires = "kubelet_client_certificate")]
     pub(crate) kubelet_client_key: Option<PathBuf>,
 
-    /// Certificate authority of kubelets
+    /// Certificate authority of kubelets; without it they are not verified, as in kube-apiserver
     #[arg(long, value_name = "FILE", requires = "kubelet_client_certificate")]
     pub(crate) kubelet_certificate_authority: Option<PathBuf>,
 
@@ -115,10 +150,57 @@ pub(crate) struct Apiserver {
     #[command(flatten)]
     pub(crate) authorization: super::authorization::AuthorizationFlags,
 
-    /// Admission plugins to enable in addition to the defaults: OwnerReferencesPermissionEnforcement
+    /// Admission plugins to enable in addition to the defaults: AlwaysPullImages, DenyServiceExternalIPs,
+    /// EventRateLimit, OwnerReferencesPermissionEnforcement
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     pub(crate) enable_admission_plugins: Vec<String>,
 
+    /// Default admission plugins to disable
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
+    pub(crate) disable_admission_plugins: Vec<String>,
+
+    /// AdmissionConfiguration for PodSecurity, EventRateLimit, ResourceQuota and webhook credentials
+    #[arg(long, value_name = "FILE")]
+    pub(crate) admission_control_config_file: Option<PathBuf>,
+
+    /// Allow privileged containers; kube-apiserver's default is false
+    #[arg(long, go_bool = true)]
+    pub(crate) allow_privileged: bool,
+
+    /// EgressSelectorConfiguration; only Direct connections are supported
+    #[arg(long, value_name = "FILE")]
+    pub(crate) egress_selector_config_file: Option<PathBuf>,
+
     #[command(flatten)]
     pub(crate) audit_log: AuditLogFlags,
+
+    /// Log level: 0 warnings, 1 information, 3 requests, 6 everything
+    #[arg(long = "v", value_name = "LEVEL")]
+    klog_level: Option<u32>,
+
+    #[command(flatten)]
+    pub(crate) unhonoured: Unhonoured,
+}
+
+impl Apiserver {
+    /// The log level that `--v` selects.
+    pub(super) fn log_level(&self) -> Option<&'static str> {
+        self.klog_level.map(|level| match level {
+            0 => "warn",
+            1..3 => "info",
+            3..6 => "debug",
+            _ => "trace",
+        })
+    }
+
+    /// The host and port in URLs that point to this server.
+    pub(crate) fn external_address(&self) -> String {
+        let advertised = self.advertise_address.unwrap_or(self.bind_address).to_string();
+        let host = self.external_hostname.clone().filter(|host| !host.is_empty()).unwrap_or(advertised);
+        match host.parse() {
+            Ok(address) => std::net::SocketAddr::new(address, self.secure_port).to_string(),
+            Err(_) if host.contains(':') => host,
+            Err(_) => format!("{host}:{}", self.secure_port),
+        }
+    }
 }

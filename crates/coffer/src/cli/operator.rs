@@ -268,6 +268,7 @@ impl super::Command {
     /// The value of `--loglevel`, for the commands that have it.
     pub(crate) fn log_level(&self) -> Option<&'static str> {
         match self {
+            Self::Apiserver(flags) => flags.log_level(),
             Self::Operator(flags) => flags.process.loglevel,
             Self::Webhook(flags) => flags.process.loglevel,
             Self::Certcontroller(flags) => flags.process.loglevel,

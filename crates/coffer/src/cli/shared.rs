@@ -54,6 +54,7 @@ const MEANINGS: &[(&[&str], &str, &str)] = &[
 pub(crate) fn parse() -> Cli {
     let mut command = parser();
     let arguments = super::go_flags::translate(std::env::args_os().collect());
+    let arguments = super::kube_flags::translate(arguments);
     let matches = command.try_get_matches_from_mut(arguments).unwrap_or_else(|error| error.exit());
     refuse_idle(&command, &matches)
         .and_then(|()| Cli::from_arg_matches(&matches))

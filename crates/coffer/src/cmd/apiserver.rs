@@ -8,6 +8,8 @@ use coffer_config::encryption::Reload;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use coffer_server::admission::Enabled;
+use coffer_server::endpoints::is_publishable;
+use coffer_server::flags::Review;
 use coffer_server::kubelet::Kubelets;
 use coffer_server::security::{SecurityConfig, SecurityError};
 use coffer_types::SecretBytes;
@@ -15,6 +17,7 @@ use coffer_types::random::Random;
 use coffer_types::time::Clock;
 
 use crate::cli::Apiserver;
+use crate::control_plane::customization::Customization;
 use crate::control_plane::encryption::{Configured, FeatureGates};
 use crate::control_plane::listen::bind;
 use crate::control_plane::{ControlPlane, ServerOptions, StartError, access, audit_log, certificate, store};
@@ -27,6 +30,9 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     let mut signals = Signals::listen()?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
+    let mut review = flags.unhonoured.review.clone();
+    let gates = review.feature_gates(&flags.feature_gates);
+    let mut customization = Customization::load(flags, &mut review)?;
     if flags.etcd.etcd_servers.is_empty() && flags.data_dir.is_none() {
         return Err(Failure::usage("--etcd-servers must be specified")
             .next("or set --data-dir to use the embedded store"));
@@ -51,7 +57,7 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     let _reloading =
         certificate::follow(&certificate, &flags.tls_cert_file, &flags.tls_private_key_file, &clock);
     let audit_log = audit_log::open(&flags.audit_log)?;
-    let gates = FeatureGates::parse(&flags.feature_gates)?;
+    let gates = FeatureGates::parse(&gates)?;
     let reload =
         if flags.encryption_provider_config_automatic_reload { Reload::Automatic } else { Reload::Never };
     let encryption = match &flags.encryption_provider_config {
@@ -68,7 +74,8 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     let address = SocketAddr::new(flags.bind_address, flags.secure_port);
     let listener = bind(address, "--bind-address and --secure-port").await?;
     let address = listener.local_addr().map_err(Failure::problem)?;
-    let control_plane = ControlPlane::start(ServerOptions {
+    customization.endpoint = endpoint(flags, address, &mut review);
+    let options = ServerOptions {
         clusters,
         prefix: flags.etcd.etcd_prefix.clone(),
         encryption,
@@ -79,12 +86,15 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
         settings: store::Settings::from(&flags.storage),
         kubelets: kubelets(flags)?,
         audit_log,
-    })
-    .map_err(|error| refused(flags, &error))?;
+    };
+    let mut control_plane =
+        ControlPlane::start_with(options, customization).map_err(|error| refused(flags, &error))?;
+    review.ignored.iter().for_each(|message| say(&format!("coffer: {message}")));
     let server = control_plane.server.clone();
     let serving = tokio::spawn(async move { server.serve(listener, certificate).await });
     let ready = async {
         control_plane.wait_ready().await?;
+        control_plane.publish_endpoint();
         say(&format!("coffer: https://{address} is ready"));
         std::future::pending::<Result<(), Failure>>().await
     };
@@ -102,6 +112,21 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
         Ok(Err(error)) => Err(Failure::problem(error)),
         Err(_) => Err(Failure::problem("the server stopped")),
     }
+}
+
+/// Returns the address to publish in the kubernetes Service.
+fn endpoint(flags: &Apiserver, bound: SocketAddr, review: &mut Review) -> Option<SocketAddr> {
+    if flags.endpoint_reconciler_type == "none" {
+        return None;
+    }
+    let address = flags.advertise_address.filter(|address| !address.is_unspecified()).unwrap_or(bound.ip());
+    if is_publishable(address) {
+        return Some(SocketAddr::new(address, bound.port()));
+    }
+    review.ignored.push(format!(
+        "{address} cannot be an endpoint of the kubernetes Service; set --advertise-address to an address that pods can reach"
+    ));
+    None
 }
 
 /// A new, empty store beside that of `coffer up` would look as if everything was lost.
@@ -149,19 +174,23 @@ fn refused(flags: &Apiserver, error: &StartError) -> Failure {
 
 /// Who asks kubelets for logs, if that is wanted.
 fn kubelets(flags: &Apiserver) -> Result<Option<Kubelets>, Failure> {
-    let Some(certificate) = &flags.kubelet_client_certificate else { return Ok(None) };
-    // The two that go with it are required with it.
-    let (Some(key), Some(authority)) = (&flags.kubelet_client_key, &flags.kubelet_certificate_authority)
+    let (Some(certificate), Some(key)) = (&flags.kubelet_client_certificate, &flags.kubelet_client_key)
     else {
         return Ok(None);
     };
-    let read = |flag: &str, file: &Path| store::read(flag, file);
-    let made = Kubelets::new(
-        &read("--kubelet-client-certificate", certificate)?,
-        &read("--kubelet-client-key", key)?,
-        &read("--kubelet-certificate-authority", authority)?,
-        flags.kubelet_preferred_address_types.clone(),
-    );
+    let certificate = store::read("--kubelet-client-certificate", certificate)?;
+    let key = SecretBytes::new(store::read("--kubelet-client-key", key)?);
+    let address_types = flags.kubelet_preferred_address_types.clone();
+    let made = match &flags.kubelet_certificate_authority {
+        Some(file) => {
+            let authority = store::read("--kubelet-certificate-authority", file)?;
+            Kubelets::new(&certificate, key.expose(), &authority, address_types)
+        }
+        None => {
+            say("coffer: kubelet certificates are not verified; set --kubelet-certificate-authority");
+            Kubelets::unverified(&certificate, key.expose(), address_types)
+        }
+    };
     made.map(Some).map_err(|error| {
         Failure::problem(error).next("the three files of --kubelet-client-certificate, --kubelet-client-key and --kubelet-certificate-authority must contain PEM")
     })
@@ -204,17 +233,8 @@ fn security(flags: &Apiserver) -> Result<SecurityConfig, Failure> {
         extend_expiration: flags.authentication.service_accounts.service_account_extend_token_expiration,
         // `Access` has the authorizers.
         modes: Vec::new(),
-        admission: Enabled::parse(flags.enable_admission_plugins.iter().map(String::as_str)).map_err(
-            |error| {
-                Failure::usage(error)
-                    .next("write it as: --enable-admission-plugins OwnerReferencesPermissionEnforcement")
-            },
-        )?,
-        external_address: SocketAddr::new(
-            flags.advertise_address.unwrap_or(flags.bind_address),
-            flags.secure_port,
-        )
-        .to_string(),
+        admission: Enabled::default(),
+        external_address: flags.external_address(),
         root_ca: String::from_utf8_lossy(&root_ca).into_owned(),
         bind_pods: false,
         service_range: flags.service_cluster_ip_range,

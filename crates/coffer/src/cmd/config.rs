@@ -1,46 +1,41 @@
 //! `coffer config check FILE…`.
 
-use std::path::Path;
 use std::sync::Arc;
 
-use coffer_config::audit::Policy;
-use coffer_config::encryption::{Reload, Transformers, parse};
+use coffer_config::check::Checker;
 use coffer_runtime::random::SystemRandom;
 use coffer_types::SecretBytes;
-use coffer_types::codec::yaml;
-use coffer_types::meta::Meta as _;
 
 use crate::cli::ConfigSubcommand;
+use crate::config_files::{read, stat};
+use crate::control_plane::encryption::FeatureGates;
 use crate::exit::{Exit, Failure};
 use crate::{put, say};
 
-/// Checks each file and says what is wrong with it; 1 when one is, 3 when one cannot be read.
+/// Prints the findings about each file. Exits with 1 if one is invalid, and with 3 if one is unreadable.
 pub(crate) fn run(command: &ConfigSubcommand) -> Result<Exit, Failure> {
-    let ConfigSubcommand::Check { files } = command;
+    let ConfigSubcommand::Check { files, feature_gates, warnings_as_errors } = command;
+    let kms_v1 = FeatureGates::parse(feature_gates)?.kms_v1;
+    let checker = Checker { read: &read, stat: &stat, random: Arc::new(SystemRandom::new()), kms_v1 };
     let mut exit = Exit::Done;
     for file in files {
-        match check(file) {
-            Ok(()) => put(&format!("{}: ok\n", file.display()))?,
-            Err(failure) => {
-                say(&format!("{}: {failure}", file.display()));
-                if exit != Exit::Unreachable {
-                    exit = failure.exit;
-                }
+        let findings = match read(file) {
+            Ok(bytes) => checker.check(file, SecretBytes::new(bytes).expose()),
+            Err(error) => {
+                say(&format!(
+                    "{}: cannot read it: {error}\n  check the name and its permissions",
+                    file.display()
+                ));
+                exit = Exit::Unreachable;
+                continue;
             }
+        };
+        findings.iter().for_each(|finding| say(&finding.to_string()));
+        if !findings.iter().any(|finding| finding.is_error || *warnings_as_errors) {
+            put(&format!("{}: ok\n", file.display()))?;
+        } else if exit == Exit::Done {
+            exit = Exit::Problem;
         }
     }
     Ok(exit)
-}
-
-fn check(file: &Path) -> Result<(), Failure> {
-    let text = std::fs::read(file).map_err(|error| {
-        Failure::unreachable(format!("cannot read it: {error}")).next("check the name and its permissions")
-    })?;
-    let (name, text) = (file.display().to_string(), SecretBytes::new(text));
-    if yaml::decode_untyped(text.expose()).is_ok_and(|tree| tree.object.kind() == "Policy") {
-        return Policy::parse(text.expose()).map(drop).map_err(Failure::problem);
-    }
-    let config = parse(&name, text.expose(), Reload::Never).map_err(Failure::problem)?;
-    // Some rules only show when the parts are put together.
-    Transformers::build(&name, &config, Arc::new(SystemRandom::new())).map(drop).map_err(Failure::problem)
 }

@@ -20,6 +20,7 @@ use super::store;
 use crate::cli::Apiserver;
 use crate::cli::authentication::{AuthenticationFlags, Oidc, RequestHeaders};
 use crate::cli::authorization::AuthorizationFlags;
+use crate::config_files::stat;
 use crate::environment;
 use crate::exit::Failure;
 use crate::watched_file::WatchedFile;
@@ -213,12 +214,4 @@ fn text(flag: &str, path: &Path) -> Result<String, Failure> {
 fn rejected(file: &LoadedFile, context: &str, error: &Rejected) -> Failure {
     Failure::problem(format!("{context}: {error}"))
         .next(format!("for line numbers, run: coffer config check {}", file.name))
-}
-
-/// Whether `path` is a regular file, with Go's error message.
-fn stat(path: &str) -> Result<bool, String> {
-    std::fs::metadata(path).map(|found| found.is_file()).map_err(|error| {
-        let reason = error.to_string().to_lowercase();
-        format!("stat {path}: {}", reason.split(" (os error").next().unwrap_or_default())
-    })
 }

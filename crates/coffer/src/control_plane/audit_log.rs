@@ -1,11 +1,13 @@
 //! The two files of the audit log.
 
-use std::fs::OpenOptions;
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 
 use coffer_config::audit::Policy;
+use coffer_runtime::clock::SystemClock;
+use coffer_server::audit_file::{AuditFile, Rotation};
 use coffer_server::audit_log::Sink;
 
 use super::store;
@@ -16,6 +18,9 @@ use crate::say;
 /// Reads `--audit-policy-file` and opens `--audit-log-path`, where they are given.
 pub(crate) fn open(flags: &AuditLogFlags) -> Result<Option<(Policy, Sink)>, Failure> {
     let (Some(policy), Some(log)) = (&flags.audit_policy_file, &flags.audit_log_path) else {
+        if flags.audit_log_path.is_some() {
+            say("coffer: --audit-log-path is ignored: no events are recorded without --audit-policy-file");
+        }
         return Ok(None);
     };
     let policy = Policy::parse(&store::read("--audit-policy-file", policy)?).map_err(|why| {
@@ -28,18 +33,36 @@ pub(crate) fn open(flags: &AuditLogFlags) -> Result<Option<(Policy, Sink)>, Fail
             "coffer: the audit log contains no bodies: the levels Request and RequestResponse are logged as Metadata",
         );
     }
-    Ok(Some((policy, sink(log)?)))
+    Ok(Some((policy, sink(log, rotation(flags))?)))
 }
 
-fn sink(log: &Path) -> Result<Sink, Failure> {
+/// kube-apiserver's defaults apply only once a rotation flag is set, so that no log is deleted unasked.
+fn rotation(flags: &AuditLogFlags) -> Rotation {
+    match (
+        flags.audit_log_maxsize,
+        flags.audit_log_maxbackup,
+        flags.audit_log_maxage,
+        flags.audit_log_compress,
+    ) {
+        (None, None, None, false) => Rotation::default(),
+        (mebibytes, backups, days, compress) => Rotation {
+            max_bytes: u64::from(mebibytes.unwrap_or(100)) << 20,
+            max_backups: backups.unwrap_or(100) as usize,
+            max_age: Duration::from_hours(24) * days.unwrap_or(366),
+            compress,
+        },
+    }
+}
+
+fn sink(log: &Path, rotation: Rotation) -> Result<Sink, Failure> {
     if log == Path::new("-") {
         return Ok(Box::new(|line| io::stdout().lock().write_all(line)));
     }
-    let file = OpenOptions::new().append(true).create(true).mode(0o600).open(log).map_err(|error| {
+    let file = AuditFile::open(log, rotation, Arc::new(SystemClock::new())).map_err(|error| {
         Failure::unreachable(format!("--audit-log-path {}: {error}", log.display()))
             .next("specify a file in an existing, writable directory")
     })?;
     // A pipe mixes long lines that are written together.
     let file = parking_lot::Mutex::new(file);
-    Ok(Box::new(move |line| file.lock().write_all(line)))
+    Ok(Box::new(move |line| file.lock().write(line)))
 }

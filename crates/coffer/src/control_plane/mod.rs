@@ -6,6 +6,7 @@ pub(crate) mod audit;
 pub(crate) mod audit_log;
 pub(crate) mod backup;
 pub(crate) mod certificate;
+pub(crate) mod customization;
 pub(crate) mod data_dir;
 pub(crate) mod encryption;
 pub(crate) mod in_use;
@@ -23,9 +24,11 @@ use std::time::Duration;
 
 use coffer_runtime::metrics::Registry as MetricsRegistry;
 use coffer_server::access::Access;
+use coffer_server::admission::Dependencies;
 use coffer_server::api::{ApiServer, ApiServerConfig, Foundation};
 use coffer_server::audit_log::{AuditLog, Sink};
 use coffer_server::controllers;
+use coffer_server::endpoints::Reconciler;
 use coffer_server::kubelet::Kubelets;
 use coffer_server::security::{Security, SecurityConfig, SecurityError};
 use coffer_store::clusters::Clusters;
@@ -37,6 +40,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::exit::Failure;
+use customization::Customization;
 use encryption::Configured;
 
 /// How long the server may take until every cache is filled.
@@ -74,6 +78,7 @@ pub(crate) struct ControlPlane {
     pub(crate) metrics: Arc<MetricsRegistry>,
     tasks: JoinSet<()>,
     guard: Arc<key_guard::Guard>,
+    endpoints: Option<Reconciler>,
     stop: CancellationToken,
     /// Set when the policy is known to the authorizer, and when the bootstrap policy is stored.
     policy: [Arc<AtomicBool>; 2],
@@ -83,6 +88,11 @@ pub(crate) struct ControlPlane {
 impl ControlPlane {
     /// Opens the stored resources and starts the controllers. Serves nobody yet.
     pub(crate) fn start(options: ServerOptions) -> Result<Self, StartError> {
+        Self::start_with(options, Customization::default())
+    }
+
+    /// As [`ControlPlane::start`], with other admission and serving settings.
+    pub(crate) fn start_with(options: ServerOptions, custom: Customization) -> Result<Self, StartError> {
         let ServerOptions {
             clusters,
             prefix,
@@ -115,10 +125,18 @@ impl ControlPlane {
         })
         .map_err(|error| StartError::Prefix(error.to_string()))?;
         let objects = foundation.objects();
-        let security = Security::with(security, &access, objects.clone(), clock.clone(), random)
+        let security = Security::with(security, &access, objects.clone(), clock.clone(), random.clone())
             .map_err(StartError::Security)?;
         let mut policy = policy::policy(&security);
         policy.kubelets = kubelets;
+        policy.admission = custom.admission.chain(Dependencies {
+            objects: objects.clone(),
+            clock: clock.clone(),
+            random,
+            rbac: security.rbac.clone(),
+            authorizer: security.authorizer.clone(),
+            enabled: Default::default(),
+        });
         policy.audit_log = audit_log.map(|(rules, sink)| AuditLog::new(rules, sink, clock.clone(), &metrics));
         policy.routes.push(at_rest::route(
             clusters.of(StoredResource::SECRETS).clone(),
@@ -135,7 +153,12 @@ impl ControlPlane {
         }
         policy.health_checks.extend(policy::store_checks(&clusters, &clock, &prefix, settings.timeouts));
         policy.health_checks.extend(encryption.health_checks());
-        let server = foundation.build(policy);
+        let server = foundation.build_with(policy, custom.serving);
+        let leases = clusters.of(StoredResource::of("", "masterleases")).clone();
+        let endpoints = custom
+            .endpoint
+            .map(|address| Reconciler::new(address, leases, &prefix, objects.clone(), clock.clone()));
+        let endpoints = endpoints.transpose().map_err(|error| StartError::Prefix(error.to_string()))?;
 
         let stop = CancellationToken::new();
         let mut tasks = JoinSet::new();
@@ -151,7 +174,16 @@ impl ControlPlane {
             tasks.spawn(controllers::run(controller, objects.clone(), clock.clone()));
         }
         tasks.spawn(storage.maintain(settings.compaction_interval, stop.clone()));
-        Ok(Self { server, metrics, tasks, guard, stop, policy: [policy_fed, security.policy_ready], clock })
+        Ok(Self {
+            server,
+            metrics,
+            tasks,
+            guard,
+            endpoints,
+            stop,
+            policy: [policy_fed, security.policy_ready],
+            clock,
+        })
     }
 
     /// Waits until every cache is filled and the policy is known.
@@ -172,10 +204,20 @@ impl ControlPlane {
         Ok(())
     }
 
+    /// Keeps this server in the endpoints of the kubernetes Service until it stops.
+    pub(crate) fn publish_endpoint(&mut self) {
+        if let Some(endpoints) = self.endpoints.clone() {
+            self.tasks.spawn(endpoints.run());
+        }
+    }
+
     /// Ends controllers, then watches: a controller whose watches end would only start them again.
     pub(crate) async fn stop(mut self) {
         self.stop.cancel();
         self.tasks.shutdown().await;
+        if let Some(endpoints) = &self.endpoints {
+            endpoints.withdraw().await;
+        }
         self.server.shutdown();
     }
 }

@@ -2,12 +2,14 @@
 #![allow(missing_docs, reason = "tests")]
 
 mod apply;
+mod audit_file;
 mod bad_input;
 mod custom_conversion;
 mod custom_life;
 mod custom_scale;
 mod custom_selectors;
 mod discovery;
+mod early_errors;
 mod full_disk;
 mod hook;
 mod kinds;

@@ -1,0 +1,27 @@
+//! File access for `coffer_config`, which has none of its own.
+
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::Path;
+
+/// The largest configuration file.
+const MAX_MIB: u64 = 16;
+
+/// Reads a configuration file.
+pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let (file, limit) = (File::open(path)?, MAX_MIB << 20);
+    // Growing the buffer would leave copies of keys in freed memory.
+    let mut bytes = Vec::with_capacity(file.metadata()?.len().min(limit) as usize + 1);
+    if limit < file.take(limit + 1).read_to_end(&mut bytes)? as u64 {
+        return Err(io::Error::other(format!("the file is larger than {MAX_MIB} MiB")));
+    }
+    Ok(bytes)
+}
+
+/// Returns whether a path is a regular file, or the error in Go's wording.
+pub(crate) fn stat(path: &str) -> Result<bool, String> {
+    std::fs::metadata(path).map(|metadata| metadata.is_file()).map_err(|error| {
+        let message = error.to_string().to_lowercase();
+        format!("stat {path}: {}", message.split(" (os error").next().unwrap_or_default())
+    })
+}

@@ -1,0 +1,81 @@
+//! Turns the admission and serving flags of `coffer apiserver` into settings.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use coffer_config::admission::AdmissionConfiguration;
+use coffer_server::admission::Plugins;
+use coffer_server::admission::selection::Selection;
+use coffer_server::flags::Review;
+use coffer_server::serve::options::Options;
+
+use super::store;
+use crate::cli::Apiserver;
+use crate::exit::Failure;
+use crate::{config_files, environment};
+
+/// The settings that only `coffer apiserver` changes.
+#[derive(Default)]
+pub(crate) struct Customization {
+    pub(crate) admission: Plugins,
+    pub(crate) serving: Options,
+    /// The address to publish in the kubernetes Service.
+    pub(crate) endpoint: Option<SocketAddr>,
+}
+
+impl Customization {
+    /// Completes `review`, and fails with all rejected flags at once.
+    pub(crate) fn load(flags: &Apiserver, review: &mut Review) -> Result<Self, Failure> {
+        let serving = flags.serving.options().map_err(|error| review.rejected.push(error));
+        let selection = Selection::parse(&flags.enable_admission_plugins, &flags.disable_admission_plugins)
+            .map_err(|errors| review.rejected.extend(errors));
+        let files = check_unused_files(flags, review);
+        let (Ok(serving), Ok(selection), []) = (serving, selection, review.rejected.as_slice()) else {
+            return Err(Failure::usage(review.rejected.join("\ncoffer: "))
+                .next("remove or correct these flags; docs/reference/apiserver-flags.md lists all flags"));
+        };
+        files?;
+        let missing = selection.missing().join(", ");
+        if !missing.is_empty() {
+            review.ignored.push(format!("these admission plugins are not implemented: {missing}"));
+        }
+        let mut admission = plugins(flags, selection)?;
+        admission.deny_privileged = !flags.allow_privileged;
+        Ok(Self { admission, serving, endpoint: None })
+    }
+}
+
+fn plugins(flags: &Apiserver, selection: Selection) -> Result<Plugins, Failure> {
+    const FLAG: &str = "--admission-control-config-file";
+    let config = match &flags.admission_control_config_file {
+        None => AdmissionConfiguration::default(),
+        Some(file) => {
+            let bytes = store::read(FLAG, file)?;
+            AdmissionConfiguration::load(file, &bytes, &config_files::read, &|name| selection.contains(name))
+                .map_err(|error| invalid(file, error))?
+        }
+    };
+    Plugins::new(selection, config, &environment::variables())
+        .map_err(|error| Failure::problem(error).next(format!("configure the plugin in {FLAG}")))
+}
+
+/// Validates the tracing and egress files, which change nothing.
+fn check_unused_files(flags: &Apiserver, review: &mut Review) -> Result<(), Failure> {
+    const EGRESS: &str = "--egress-selector-config-file";
+    if let Some(file) = &flags.egress_selector_config_file
+        && coffer_config::egress::uses_proxy(&store::read(EGRESS, file)?, &config_files::stat).map_err(
+            |error| invalid(file, format!("failed to validate egress selector configuration: {error}")),
+        )?
+    {
+        review
+            .rejected
+            .push(format!("{EGRESS}: connections would bypass the proxy; only Direct is supported"));
+    }
+    let Some(file) = &flags.unhonoured.tracing_config_file else { return Ok(()) };
+    coffer_config::tracing::validate(&store::read("--tracing-config-file", file)?)
+        .map_err(|error| invalid(file, format!("failed to validate tracing configuration: {error}")))
+}
+
+fn invalid(file: &Path, message: String) -> Failure {
+    Failure::problem(message).next(format!("check it with: coffer config check {}", file.display()))
+}

@@ -2,6 +2,8 @@
 //!
 //! They come from the cache that `cargo xtask peers` fills; a missing one is a failure, never a skip.
 
+mod admission_config;
+mod apiserver_flags;
 mod at_rest;
 mod audit;
 mod audit_log;
@@ -9,6 +11,7 @@ mod bootstrap;
 mod canary;
 mod client_certificates;
 mod clients;
+mod config_errors;
 mod custom_resources;
 mod differential;
 mod dr;
@@ -16,6 +19,7 @@ mod eso_chart;
 mod helm;
 mod interchange;
 mod kms;
+mod kubeadm;
 mod kubectl;
 mod manual;
 mod masks;

@@ -116,7 +116,7 @@ fn merge(into: &mut Value, more: &Value) {
 }
 
 /// The cases of a file, by name.
-fn cases(yaml: &str) -> serde_json::Map<String, Value> {
+pub(crate) fn cases(yaml: &str) -> serde_json::Map<String, Value> {
     let mut json = Vec::new();
     let tree = coffer_types::codec::yaml::decode_untyped(yaml.as_bytes()).expect("YAML");
     coffer_types::codec::json::encode_untyped(&tree.object, &mut json);

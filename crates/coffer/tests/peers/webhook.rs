@@ -37,7 +37,7 @@ pub(crate) enum Reply {
 
 /// A webhook; it serves as long as the process lives.
 pub(crate) struct Webhook {
-    pki: Pki,
+    pub(crate) pki: Pki,
     _directory: TempDir,
     port: u16,
 }
@@ -48,17 +48,21 @@ impl Webhook {
         Self::start(move |_, review| Reply::Json(conversion(&review, convert)))
     }
 
-    /// One that answers in any way.
+    /// One that answers in any way. At the path `/caller`, the review's member `caller` has the client's credentials.
     pub(crate) fn start(answer: impl Fn(&str, Value) -> Reply + Send + Sync + 'static) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let pki = Pki::create(directory.path());
         let chain = CertificateDer::from_pem_file(pki.path("apiserver.crt")).expect("a certificate");
         let key = PrivateKeyDer::from_pem_file(pki.path("apiserver.key")).expect("a key");
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_file(pki.path("ca.crt")).expect("a certificate")).expect("a root");
+        let clients =
+            rustls::server::WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
         let config = rustls::ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("versions")
-            .with_no_client_auth()
+            .with_client_cert_verifier(clients.allow_unauthenticated().build().expect("a verifier"))
             .with_single_cert(vec![chain], key)
             .expect("a configuration");
         let config = Arc::new(config);
@@ -117,7 +121,14 @@ fn serve(stream: TcpStream, config: Arc<rustls::ServerConfig>, answer: &Answer) 
         let path = head[0].split_ascii_whitespace().nth(1).unwrap_or_default();
         let path = path.split('?').next().unwrap_or_default();
         // A redirect is followed without the body.
-        let body = serde_json::from_slice(&body).unwrap_or_default();
+        let mut body: Value = serde_json::from_slice(&body).unwrap_or_default();
+        if path == "/caller" {
+            let mut headers = head.iter().filter_map(|line| line.split_once(": "));
+            let header =
+                headers.find(|(name, _)| name.eq_ignore_ascii_case("authorization")).map(|(_, value)| value);
+            body["caller"] =
+                json!({"header": header, "certificate": reader.get_ref().conn.peer_certificates().is_some()});
+        }
         if send(reader.get_mut(), answer(path, body)).is_none() {
             return;
         }

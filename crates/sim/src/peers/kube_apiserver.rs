@@ -65,13 +65,14 @@ impl KubeApiserver {
         let port = free_port();
         let url = format!("https://127.0.0.1:{port}");
         let mut command = Command::new(program("kube-apiserver"));
-        command.args(options.flags(etcd, &pki, port)).args([
+        command.args([
             "--advertise-address=127.0.0.1",
             "--endpoint-reconciler-type=none",
             "--service-cluster-ip-range=10.96.0.0/16",
             // No controller-manager runs: pods would wait for their service account for ever.
             "--disable-admission-plugins=ServiceAccount",
         ]);
+        command.args(options.flags(etcd, &pki, port));
         // A copy of its own: whoever uses the same certificates for another server writes over the file.
         let kubeconfig = directory.path().join("kubeconfig");
         std::fs::copy(pki.kubeconfig("admin", &url), &kubeconfig).expect("copied");

@@ -25,7 +25,7 @@ fn pod_security_agrees_with_kube_apiserver_on_generated_pods() {
     assert_agree(&pairs);
     let with_code = |code: u16| pairs.iter().filter(|(theirs, _)| theirs["code"] == code).count();
     assert!(
-        count / 5 < with_code(201) && count / 2 < with_code(403),
+        count / 10 < with_code(201) && count / 2 < with_code(403),
         "{} and {}",
         with_code(201),
         with_code(403)

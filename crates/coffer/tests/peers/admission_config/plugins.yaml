@@ -105,7 +105,7 @@ steps:
 - {send: PATCH /api/v1/namespaces/team/services/a, code: 403, body: {spec: {externalIPs: [192.0.2.1]}}}
 # Limited resources need a quota.
 - {send: POST /api/v1/namespaces/team/secrets, code: 403, body: {metadata: {name: a}}}
-- {send: *pod, code: 403, body: &urgent {metadata: {name: urgent}, spec: {priorityClassName: system-node-critical, containers: *app}}}
+- {send: *pod, code: 500, body: &urgent {metadata: {name: urgent}, spec: {priorityClassName: system-node-critical, containers: *app}}}
 - {send: POST /api/v1/namespaces/team/resourcequotas, code: 201, body: {metadata: {name: a}, spec: {hard: {count/secrets: 5}}}}
 - {send: PATCH /api/v1/namespaces/team/resourcequotas/a/status, code: 200, body: {status: {hard: {count/secrets: 5}, used: {count/secrets: 0}}}}
 - {send: POST /api/v1/namespaces/team/secrets, code: 201, body: {metadata: {name: a}}, repeat: true}

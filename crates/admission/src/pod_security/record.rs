@@ -25,9 +25,9 @@ impl Metrics {
                 "Evaluations of a Pod Security Standard.",
                 &[
                     "decision",
+                    "mode",
                     "policy_level",
                     "policy_version",
-                    "mode",
                     "request_operation",
                     "resource",
                     "subresource",
@@ -66,7 +66,7 @@ impl Record<'_> {
             version if version <= CURRENT => version.to_string(),
             _ => "future".to_owned(),
         };
-        self.count(|metrics| &metrics.evaluations, &[decision, standard.level.as_str(), &version, mode]);
+        self.count(|metrics| &metrics.evaluations, &[decision, mode, standard.level.as_str(), &version]);
     }
 
     pub(super) fn exemption(&self, reason: &str) {

@@ -182,7 +182,7 @@ fn report_plugin(report: &mut Report<'_>, base: &str, tree: &Value, result: Resu
 fn kind<'t>(bytes: &[u8], tree: &'t Value) -> &'t str {
     match tree.kind() {
         _ if tree.get("resources").is_some() => ENCRYPTION,
-        "" if tree.is_null() => {
+        "" if tree.as_object().is_none() => {
             let source = crate::text::utf8(bytes).unwrap_or_default();
             let source = String::from_utf8_lossy(source.expose());
             let mut kinds = KINDS.into_iter().chain(CONFIGURABLE.map(|(_, kind)| kind));
@@ -191,7 +191,6 @@ fn kind<'t>(bytes: &[u8], tree: &'t Value) -> &'t str {
             kinds.find(is_named).unwrap_or(ENCRYPTION)
         }
         "EncryptionConfig" => ENCRYPTION,
-        "" if tree.as_object().is_none() => ENCRYPTION,
         kind => kind,
     }
 }

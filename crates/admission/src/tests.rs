@@ -362,8 +362,8 @@ fn the_chain_is_in_order() {
         authorizer: rbac,
         enabled: Enabled::default(),
     });
-    assert_eq!(chain.len(), 16);
-    // The missing namespace is seen before the missing account.
+    assert_eq!(chain.len(), 17);
+    // The missing namespace is seen before the missing account, and before PodSecurity fails to read it.
     let case =
         Case { operation: Operation::Create, resource: "pods", kind: "Pod", namespace: "gone", name: "p" };
     let refusals: Vec<u16> = chain
@@ -372,7 +372,7 @@ fn the_chain_is_in_order() {
         .map(|status| status.code)
         .collect();
     // Of policies and webhooks nothing is known before the server is put together.
-    assert_eq!(refusals, [404, 403, 403, 403, 403, 403]);
+    assert_eq!(refusals, [404, 403, 500, 403, 403, 403, 403]);
     assert_eq!(pod(&[]).name(), "p");
 }
 
@@ -390,4 +390,21 @@ fn a_quota_whose_use_is_not_known_lets_nothing_in() {
     assert_eq!((refused.code, refused.message.as_str()), (403, expected));
     // What the quota is not about.
     create("secrets", "Secret").expect("let in");
+}
+
+#[test]
+fn plugins_that_cannot_work_as_requested_are_errors() {
+    let names = ["EventRateLimit".to_owned()];
+    let overlap = "[EventRateLimit] in enable-admission-plugins and disable-admission-plugins overlapped";
+    assert_eq!(selection::Selection::parse(&names, &names), Err(vec![overlap.to_owned()]));
+    for (manifests, expected) in [
+        (vec![], "\"EventRateLimit\": limits: Invalid value: null: must not be empty"),
+        (vec!["ValidatingAdmissionPolicy"], "staticManifestsDir is not supported"),
+    ] {
+        let mut config = coffer_config::admission::AdmissionConfiguration::default();
+        config.static_manifests = manifests;
+        let selection = selection::Selection::parse(&names, &[]).expect("a selection");
+        let error = Plugins::new(selection, config, &Default::default()).err().expect("an error");
+        assert!(error.contains(expected), "{error}");
+    }
 }

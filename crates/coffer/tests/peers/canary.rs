@@ -37,7 +37,10 @@ impl Api {
         let (admin, anonymous) = runtime.block_on(async {
             let kubeconfig = Kubeconfig::read_from(kubeconfig).expect("a kubeconfig");
             let options = KubeConfigOptions::default();
-            let config = kube::Config::from_custom_kubeconfig(kubeconfig, &options).await.expect("a config");
+            let mut config =
+                kube::Config::from_custom_kubeconfig(kubeconfig, &options).await.expect("a config");
+            // Retrying a 504 would wait for minutes, and hide the response that is checked.
+            config.default_retry = false;
             let mut anonymous = config.clone();
             anonymous.auth_info = Default::default();
             let client = |config| kube::Client::try_from(config).expect("a client");

@@ -7,7 +7,7 @@ use std::time::Duration;
 use coffer_store::kv::{KeyValue, Revision};
 use serde::Serialize;
 
-use super::checkpoint::{Checkpoint, require_data};
+use super::checkpoint::{Checkpoint, require_active, require_data};
 use super::diff::{Diff, Entry};
 use super::gate::Gate;
 use super::pair::Problem;
@@ -74,9 +74,10 @@ pub struct Differences {
 /// The target is compared with the source at the target's checkpoint, so concurrent writes are no difference.
 ///
 /// # Errors
-/// A store cannot be read, or the source is empty.
+/// A store cannot be read, or the source is empty or a Standby.
 pub async fn check(link: &Link, rules: &Rules, wait: Duration) -> Result<Differences, Error> {
     require_data(link).await?;
+    require_active(link).await?;
     let deadline = link.clock.monotonic().saturating_add(wait);
     loop {
         let differences = compare(link, rules).await?;

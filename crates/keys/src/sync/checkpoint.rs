@@ -76,13 +76,14 @@ pub(super) async fn require_data(link: &Link) -> Result<(), Error> {
     )))
 }
 
-/// The error for a source that has the marker. Replicating from it could form a loop.
-pub(super) fn source_is_standby() -> Error {
-    Error::Misconfigured(
-        "the source is a Standby: it has the ConfigMap kube-public/etcd-sync; check the direction, \
-         or promote the source first"
-            .to_owned(),
-    )
+/// Rejects a source that has the marker. Replicating from it could form a loop.
+pub(super) async fn require_active(link: &Link) -> Result<(), Error> {
+    if !has_marker(link, Side::Source).await? {
+        return Ok(());
+    }
+    let message = "the source is a Standby: it has the ConfigMap kube-public/etcd-sync; check the direction, \
+                   or promote the source first";
+    Err(Error::Misconfigured(message.to_owned()))
 }
 
 /// Every write compares this key's revision, so requests of an earlier claim fail even if they arrive late.
@@ -92,6 +93,7 @@ pub(super) fn owner_key(link: &Link) -> Bytes {
 
 /// Takes the target over, and returns the revision of the claim.
 pub(super) async fn claim(link: &Link, identity: &str) -> Result<Revision, Error> {
+    require_active(link).await?;
     let value = Bytes::from(identity.to_owned());
     let put = Op::Put { key: owner_key(link), value: SharedValue(value.clone()), lease: 0 };
     let claimed =

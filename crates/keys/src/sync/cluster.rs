@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::checkpoint::cluster_id;
 use super::pair::{self, MarkerStatus, StandbyReport};
-use super::{Error, Replicator, Rules, Side, load_rules};
+use super::{Error, Link, Replicator, Rules, Side, load_rules};
 
 const MANAGER: &str = "coffer-sync";
 /// An unchanged report is renewed this often, so that the Active can tell that it is current.
@@ -37,7 +37,7 @@ impl Standby<'_> {
     pub async fn run(&self, stop: CancellationToken) -> Result<(), Error> {
         let replicator = self.replicator;
         let base = replicator.rules();
-        self.verify(&self.api, Side::Target, "--kubeconfig and --target-etcd-servers").await?;
+        verify_target(&replicator.link, &self.api).await?;
         replicator.set_rules(load_rules(&self.api, Rules::clone(&base)).await?);
         let (lease_duration, renew_deadline, retry_period) = DEFAULT_TIMES;
         let (lease, identity) =
@@ -56,21 +56,6 @@ impl Standby<'_> {
             (_, Ended::Shutdown) => Ok(()),
             _ => Err(Error::Displaced),
         }
-    }
-
-    /// A marker on the wrong cluster would demote the Active.
-    async fn verify(&self, api: &Api, side: Side, flags: &str) -> Result<(), Error> {
-        let link = &self.replicator.link;
-        let namespace: Json =
-            api.get(&NAMESPACES, &ObjectKey::new("", "kube-system")).await?.unwrap_or_default();
-        let stored = link.get(side, link.key(super::rules::IDENTITY)).await?;
-        // The revision is known even if namespaces are encrypted.
-        let revision = stored.map(|stored| stored.mod_revision.to_string()).unwrap_or_default();
-        let (uid, metadata) = (cluster_id(link, side).await?, &namespace["metadata"]);
-        if metadata["uid"] == uid || (uid.is_empty() && metadata["resourceVersion"] == revision) {
-            return Ok(());
-        }
-        Err(Error::Misconfigured(format!("{flags} select different clusters, or --etcd-prefix is wrong")))
     }
 
     async fn lead(&self) -> Result<Infallible, Error> {
@@ -130,7 +115,13 @@ impl Standby<'_> {
             Some((last, at)) if *last == report && clock.monotonic() < *at + HEARTBEAT => return Ok(()),
             Some(_) => {}
             None => {
-                self.verify(active, Side::Source, "--source-kubeconfig and --source-etcd-servers").await?
+                verify(
+                    &self.replicator.link,
+                    active,
+                    Side::Source,
+                    "--source-kubeconfig and --source-etcd-servers",
+                )
+                .await?
             }
         }
         let dated = StandbyReport { observed_at: rfc3339(clock.now()), ..report.clone() };
@@ -138,6 +129,26 @@ impl Standby<'_> {
         *sent = Some((report, clock.monotonic()));
         Ok(())
     }
+}
+
+/// Checks that `api` serves the target. A marker on the wrong cluster would demote the Active.
+///
+/// # Errors
+/// It serves another store, or a request failed.
+pub async fn verify_target(link: &Link, api: &Api) -> Result<(), Error> {
+    verify(link, api, Side::Target, "--kubeconfig and --target-etcd-servers").await
+}
+
+async fn verify(link: &Link, api: &Api, side: Side, flags: &str) -> Result<(), Error> {
+    let namespace: Json = api.get(&NAMESPACES, &ObjectKey::new("", "kube-system")).await?.unwrap_or_default();
+    let stored = link.get(side, link.key(super::rules::IDENTITY)).await?;
+    // The revision is known even if namespaces are encrypted.
+    let revision = stored.map(|stored| stored.mod_revision.to_string()).unwrap_or_default();
+    let (uid, metadata) = (cluster_id(link, side).await?, &namespace["metadata"]);
+    if metadata["uid"] == uid || (uid.is_empty() && metadata["resourceVersion"] == revision) {
+        return Ok(());
+    }
+    Err(Error::Misconfigured(format!("{flags} select different clusters, or --etcd-prefix is wrong")))
 }
 
 /// Creates the ConfigMap if it is absent, and stores `status` in it if that is known and has changed.

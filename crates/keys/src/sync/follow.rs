@@ -16,6 +16,9 @@ use super::writer::Writer;
 /// Events are read ahead up to this size while earlier ones are written.
 const READ_AHEAD: usize = 4 << 20;
 
+/// A small batch waits this long for more events, because each transaction costs the target a disk sync.
+const LINGER: Duration = Duration::from_millis(10);
+
 /// Events that have been received but not written.
 #[derive(Default)]
 struct Backlog {
@@ -98,14 +101,18 @@ async fn apply(writer: &Writer<'_>, backlog: &Backlog, checkpoint: &mut Checkpoi
 impl Follower<'_> {
     /// Takes the events that have arrived, waiting at most one poll interval for the first.
     async fn next(&mut self) -> Backlog {
+        let replicator = self.writer.replicator;
         if self.backlog.revision == 0 && self.has_room() {
-            let replicator = self.writer.replicator;
             tokio::select! {
                 () = self.receive() => {}
                 () = replicator.pause() => {}
             }
         }
         self.read_ahead().now_or_never();
+        if self.has_room() && (1..replicator.options.max_txn_ops).contains(&self.backlog.changes.len()) {
+            replicator.link.clock.sleep(LINGER).await;
+            self.read_ahead().now_or_never();
+        }
         std::mem::take(&mut self.backlog)
     }
 

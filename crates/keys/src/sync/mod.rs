@@ -28,7 +28,7 @@ use coffer_store::kv::{KeyValue, Kv, KvError, RangeRequest, RangeResponse, Revis
 use coffer_types::time::Clock;
 
 pub use check::{Differences, Finding, check};
-pub use cluster::Standby;
+pub use cluster::{Standby, verify_target};
 pub use gate::KeyProof;
 pub use monitor::Monitor;
 pub use replicator::{Options, Replicator};

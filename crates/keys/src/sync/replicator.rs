@@ -119,6 +119,10 @@ impl Replicator {
     /// Checks that the stores form a pair, claims the target, and returns the starting point.
     pub(super) async fn prepare(&self) -> Result<Checkpoint, Error> {
         checkpoint::require_data(&self.link).await?;
+        // A rejected start must not displace a replicator that works.
+        if !self.options.accept_new_source {
+            self.stored_checkpoint().await?;
+        }
         self.claim().await?;
         let stored = match self.stored_checkpoint().await {
             Err(Error::NewSource(cause)) if self.options.accept_new_source => {
@@ -136,9 +140,6 @@ impl Replicator {
     }
 
     async fn claim(&self) -> Result<Revision, Error> {
-        if checkpoint::has_marker(&self.link, Side::Source).await? {
-            return Err(checkpoint::source_is_standby());
-        }
         checkpoint::claim(&self.link, &self.options.identity).await
     }
 

@@ -189,11 +189,13 @@ impl Rules {
         for (number, line) in (1..).zip(lines).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
         {
             let origin = format!("{provider}/{file}:{number}");
-            let invalid = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '*' | ',');
+            let invalid = |c: char| {
+                c.is_whitespace() || c.is_control() || matches!(c, '*' | ',' | char::REPLACEMENT_CHARACTER)
+            };
             let Some(path) = line.strip_prefix(&self.root).filter(|path| !path.contains(invalid)) else {
                 let root = &self.root;
                 return Err(Error::Rules(format!(
-                    "{origin}: a rule starts with {root} and contains no space, comma or wildcard"
+                    "{origin}: a rule starts with {root}, is in UTF-8, and contains no space, comma or wildcard"
                 )));
             };
             let stored = stored_spelling(path).map(|path| format!("{}{path}", self.root));

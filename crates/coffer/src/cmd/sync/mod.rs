@@ -86,8 +86,13 @@ fn options(flags: &Run) -> Result<Options, Failure> {
 }
 
 async fn check(global: &Global, flags: &Check) -> Result<Exit, Failure> {
-    let rules = setup::all_rules(global, &flags.link.rules).await?;
-    let found = sync::check(&setup::link(&flags.link).await?, &rules, flags.wait).await?;
+    let api = setup::api(global, &flags.link.rules).await?;
+    let rules = setup::all_rules(api.as_ref(), &flags.link.rules).await?;
+    let link = setup::link(&flags.link).await?;
+    if let Some(api) = &api {
+        sync::verify_target(&link, api).await?;
+    }
+    let found = sync::check(&link, &rules, flags.wait).await?;
     put(&match global.output {
         Output::Table => found.to_string(),
         Output::Name => lines(found.findings().iter().flat_map(|(_, finding)| &finding.keys)),
@@ -97,7 +102,7 @@ async fn check(global: &Global, flags: &Check) -> Result<Exit, Failure> {
 }
 
 async fn explain(global: &Global, flags: &Explain) -> Result<Exit, Failure> {
-    let rules = setup::all_rules(global, &flags.rules).await?;
+    let rules = setup::all_rules(setup::api(global, &flags.rules).await?.as_ref(), &flags.rules).await?;
     for conflict in rules.conflicts() {
         say(&format!("coffer: {conflict}"));
     }

@@ -111,18 +111,18 @@ pub(super) fn local_rules(flags: &RuleFlags) -> Result<Rules, Failure> {
     // A mounted ConfigMap has hidden entries.
     for name in names.iter().map(|name| name.to_string_lossy()).filter(|name| !name.starts_with('.')) {
         let path = directory.join(&*name);
-        let text = String::from_utf8(read("--rules-dir", &path)?)
-            .map_err(|_| Failure::usage(format!("{} is not UTF-8; save it as UTF-8", path.display())))?;
-        rules = rules.with(&directory.to_string_lossy(), &name, &text)?;
+        let text = coffer_config::text::utf8(&read("--rules-dir", &path)?)
+            .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?;
+        rules = rules.with(&directory.to_string_lossy(), &name, &String::from_utf8_lossy(text.expose()))?;
     }
     Ok(rules)
 }
 
 /// The local rules and those of the ConfigMaps.
-pub(super) async fn all_rules(global: &Global, flags: &RuleFlags) -> Result<Rules, Failure> {
+pub(super) async fn all_rules(api: Option<&Api>, flags: &RuleFlags) -> Result<Rules, Failure> {
     let rules = local_rules(flags)?;
-    match api(global, flags).await? {
-        Some(api) => Ok(load_rules(&api, rules).await?),
+    match api {
+        Some(api) => Ok(load_rules(api, rules).await?),
         None => Ok(rules),
     }
 }

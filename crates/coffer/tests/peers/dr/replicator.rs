@@ -25,8 +25,10 @@ fn replicas_take_turns_and_follow_rule_configmaps() {
             .arg(&standby.file);
         command
     };
-    let wrong = run(&mut command("run", &active));
-    assert!(wrong.code == 2 && wrong.stderr.contains("select different clusters"), "{}", wrong.stderr);
+    for verb in ["run", "check"] {
+        let wrong = run(&mut command(verb, &active));
+        assert!(wrong.code == 2 && wrong.stderr.contains("select different clusters"), "{}", wrong.stderr);
+    }
 
     let page = std::fs::read_to_string(coffer_sim::pages::path("docs/sync.md")).expect("the page");
     let rules = page.split("```").find_map(|block| block.strip_prefix("yaml\n")).expect("the example");

@@ -135,6 +135,7 @@ fn a_missing_bundle_and_a_different_group_or_root_are_reported_before_ciphertext
             "{KUBECTL} delete secret {ROOT} && coffer keys root create --kubeconfig $STANDBY --root-file {file}"
         )
     };
+    book.ok("head -c 32 /dev/urandom > another.key");
     book.ok(&install("another.key"));
     book.ok("coffer keys init --kubeconfig $STANDBY --group $GROUP");
     book.ok("kubectl --kubeconfig $STANDBY wait --for=create eksb/rev-2 --timeout=5m");

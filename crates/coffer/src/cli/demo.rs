@@ -11,6 +11,10 @@ pub(crate) struct Demo {
     #[arg(long)]
     pub(crate) once: bool,
 
+    /// Show disaster recovery instead: two sites, a key rotation and a failover
+    #[arg(long, conflicts_with = "vault_addr")]
+    pub(crate) dr: bool,
+
     /// Data directory, which must be empty or absent; defaults to a temporary one
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,

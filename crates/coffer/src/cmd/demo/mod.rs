@@ -1,5 +1,7 @@
 //! `coffer demo`: the main job, shown step by step.
 
+mod dr;
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -42,15 +44,13 @@ pub(crate) async fn run(global: &Global, flags: &Demo) -> Result<Exit, Failure> 
     let clock = SystemClock::new();
     let started = clock.monotonic();
     let mut show = Show { paint: Paint::new(global.color), step: 0 };
+    if flags.dr {
+        let outcome = Box::pin(dr::run(&mut show, &fresh.path, flags.once, &mut signals)).await;
+        fresh.remove();
+        return outcome.map(|()| Exit::Done);
+    }
     show.step("Everything starts in one process: API server, operator, node, keys")?;
-    let options = ChainOptions {
-        audit_log: Default::default(),
-        data_dir: fresh.path.clone(),
-        listen: "127.0.0.1:0".parse().map_err(Failure::problem)?,
-        etcd: EtcdFlags { etcd_prefix: "/registry".to_owned(), ..EtcdFlags::default() },
-        node_name: NODE.to_owned(),
-    };
-    let interrupted = || Failure::problem("interrupted before the demo finished");
+    let options = chain_options(&fresh.path);
     let chain = match Chain::start_unless_asked_to_end(options, &mut signals).await {
         Ok(Some(chain)) => chain,
         ended => {
@@ -79,6 +79,20 @@ pub(crate) async fn run(global: &Global, flags: &Demo) -> Result<Exit, Failure> 
         signals::ended();
     }
     Ok(Exit::Done)
+}
+
+fn chain_options(directory: &Path) -> ChainOptions {
+    ChainOptions {
+        audit_log: Default::default(),
+        data_dir: directory.to_owned(),
+        listen: ([127, 0, 0, 1], 0).into(),
+        etcd: EtcdFlags { etcd_prefix: "/registry".to_owned(), ..EtcdFlags::default() },
+        node_name: NODE.to_owned(),
+    }
+}
+
+fn interrupted() -> Failure {
+    Failure::problem("interrupted before the demo finished")
 }
 
 /// The steps. Each ends with something that was seen, not assumed.

@@ -75,7 +75,7 @@ async fn run(sources: &Sources, work: Work, stop: &CancellationToken) -> usize {
             }
         }
         round += 1;
-        if stop.run_until_cancelled(tokio::time::sleep(Duration::from_millis(200))).await.is_none() {
+        if stop.run_until_cancelled(tokio::time::sleep(Duration::from_millis(400))).await.is_none() {
             return round;
         }
     }

@@ -15,9 +15,9 @@ use super::site::Site;
 /// Flags that shorten the waits of a command.
 const FASTER: [(&str, &str); 4] = [
     ("coffer keys init", "--prune-delay 0s --rate 1000"),
-    ("coffer keys run", "--poll-interval 300ms --role-flip-delay 1s"),
-    ("coffer keys agent", "--poll-interval 300ms"),
-    ("coffer sync run", "--poll-interval 300ms"),
+    ("coffer keys run", "--poll-interval 1s --role-flip-delay 1s"),
+    ("coffer keys agent", "--poll-interval 3s"),
+    ("coffer sync run", "--poll-interval 500ms"),
 ];
 const ROLE_CHANGED: i32 = 3;
 const TIMEOUT: Duration = Duration::from_secs(660);

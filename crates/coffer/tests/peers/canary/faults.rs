@@ -208,9 +208,10 @@ fn damaged_values_and_wrong_keys_tell_no_marked_value() {
         }
     };
     bad(&["flipped", "cut", "plain", "text", "json"]);
-    // Another key of the same name opens nothing.
+    // Another key of the same name decrypts nothing. As the write key, it would keep the server from being ready.
     coffer.end();
-    std::fs::write(&config, key(2)).expect("written");
+    let first = format!("keys: [{{name: key2, secret: {}}}, ", STANDARD.encode([3; 32]));
+    std::fs::write(&config, key(2).replace("keys: [", &first)).expect("written");
     coffer.restart();
     let api = Api::new(coffer.kubeconfig());
     api.refused(&mark, "GET", &format!("{SECRETS}/kept"), JSON, "");

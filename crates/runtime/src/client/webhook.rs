@@ -57,7 +57,9 @@ impl Endpoint {
         let sources = Sources { kubeconfig: Some(path.to_owned()), variables, ..Sources::default() };
         let mut config = sources.load().map_err(|error| error.to_string())?;
         let limit = duration::format(timeout.as_nanos().try_into().unwrap_or(i64::MAX));
-        let path_and_query = format!("{}?timeout={}", config.server.path(), limit.replace('µ', "u"));
+        // client-go drops a trailing slash.
+        let path_and_query =
+            format!("/{}?timeout={}", config.server.path().trim_matches('/'), limit.replace('µ', "u"));
         config.server.set_path("");
         let origin = config.url();
         let transport =

@@ -71,7 +71,8 @@ impl WebhookAuthorizer {
     }
 
     fn store(&self, key: Option<[u8; 32]>, outcome: &Outcome) {
-        let allowed = matches!(outcome.0, Decision::Allow(_));
+        // As upstream, `allowed` selects the TTL even if `denied` contradicts it.
+        let allowed = matches!(outcome, (Decision::Allow(_), _) | (_, Some(_)));
         let ttl = if allowed { self.config.authorized_ttl } else { self.config.unauthorized_ttl };
         if let Some(key) = key.filter(|_| !ttl.is_zero()) {
             self.cache.lock().put(key, (self.clock.monotonic() + ttl, outcome.clone()));

@@ -31,8 +31,10 @@ impl ApiserverOptions<'_> {
             format!("--etcd-prefix={}", self.prefix.unwrap_or("/registry")),
             format!("--secure-port={port}"),
             "--bind-address=127.0.0.1".to_owned(),
-            "--authorization-mode=Node,RBAC".to_owned(),
         ];
+        if !self.more.iter().any(|flag| flag.starts_with("--authorization-")) {
+            flags.push("--authorization-mode=Node,RBAC".to_owned());
+        }
         flags.extend(pki.server_flags());
         flags.extend(self.feature_gates.map(|gates| format!("--feature-gates={gates}")));
         flags.extend(self.encryption.map(|path| format!("--encryption-provider-config={}", path.display())));

@@ -1,0 +1,150 @@
+//! Files that change while the server runs.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use coffer_sim::mocks::{Fault, Response};
+use coffer_sim::peers::{Pki, until};
+use serde_json::{Value, json};
+
+use super::authorizers::{Hook, SECRETS};
+use super::issuers::MockIssuer;
+use super::server::{Client, Files, Server, read};
+use super::{Side, document, merged};
+
+const CLIENTS: usize = 4;
+
+#[test]
+fn no_request_is_dropped_or_decided_by_two_files() {
+    swap_under_load(10, 300);
+}
+
+#[test]
+fn fifty_swaps_under_ten_thousand_requests() {
+    swap_under_load(50, 10_000);
+}
+
+/// Each good file has two webhooks that are named after its number, and a 403 quotes both names.
+/// The first webhook is called for every request, so that swaps happen in the middle of decisions.
+fn swap_under_load(swaps: usize, requests: usize) {
+    let files = Files::new();
+    let hook = Hook::http(|_| Some(Response::json(200, &json!({"status": {"reason": "no"}}))));
+    let chain = |number: usize, rest: &[&str]| {
+        let first = files.webhook(
+            &format!("first-{number}"),
+            &hook,
+            &json!({"cacheUnauthorizedRequests": false, "timeout": "30s"}),
+        );
+        let second = files.webhook(&format!("second-{number}"), &hook, &json!({"timeout": "30s"}));
+        let rest = rest.iter().map(|name| json!({"type": name, "name": name.to_lowercase()}));
+        let authorizers = Value::from_iter([first, second].into_iter().chain(rest));
+        document("AuthorizationConfiguration", &json!({"authorizers": authorizers})).to_string()
+    };
+    let mut server =
+        Server::start(Side::Coffer, &files, &[files.flag("authorization-config", chain(0, &["RBAC"]))]);
+    let (client, sent) = (server.user("ann"), AtomicUsize::new(0));
+    for number in 1..=swaps {
+        let content = match number % 10 {
+            1 => chain(number, &["RBAC"])[..200].to_owned(),
+            3 => chain(number, &["AlwaysAllow"]),
+            5 => chain(number, &["RBAC", "Node"]),
+            7 => chain(number, &["RBAC"]).replace(&format!("/second-{number}"), "/token-auth-file"),
+            9 => String::new(),
+            _ => chain(number, &["RBAC"]),
+        };
+        let (before, after, swapped) = ((number - 1) / 2 * 2, number / 2 * 2, AtomicBool::new(false));
+        let load = || {
+            let mut last = before;
+            while sent.load(Ordering::Relaxed) < number * requests / swaps || !swapped.load(Ordering::Relaxed)
+            {
+                let file = deciding_file(&client);
+                assert!(file == last || file == after, "file {file} decided after file {last}");
+                assert!(sent.fetch_add(1, Ordering::Relaxed) < requests + 100_000, "the reload never ended");
+                last = file;
+            }
+        };
+        std::thread::scope(|scope| {
+            for _ in 0..CLIENTS {
+                scope.spawn(load);
+            }
+            files.write("authorization-config", content);
+            wait_for_reloads(&server, "authorization", [number / 2, number.div_ceil(2)]);
+            swapped.store(true, Ordering::Relaxed);
+        });
+        assert_eq!(deciding_file(&client), after);
+    }
+    let log = server.coffer().expect("Coffer").log();
+    assert!(log.contains("missing required types: [RBAC]"));
+    assert!(
+        log.contains("authorizer type Node is not allowed if it was not enabled at initial server startup")
+    );
+}
+
+#[test]
+fn issuers_change_only_when_the_new_file_works() {
+    let (files, issuer) = (Files::new(), MockIssuer::start());
+    let config = |name: &str, changes: Value| {
+        let jwt = json!({"issuer": merged(issuer.config(name), &changes), "claimMappings": {"username": {"claim": "sub", "prefix": ""}}});
+        document("AuthenticationConfiguration", &json!({"jwt": [jwt]}))
+    };
+    let mut server =
+        Server::start(Side::Coffer, &files, &[files.flag("authentication-config", config("old", json!({})))]);
+    // A new token each time, because accepted ones are cached.
+    let accepted = |server: &Server, id: &str| {
+        ["old", "new"].map(|name| server.user(&issuer.token(name, &json!({"jti": id}))).whoami() != 401)
+    };
+    let bad_files = [
+        (
+            merged(config("new", json!({})), &json!({"anonymous": {}})),
+            "anonymous: Forbidden: changed from initial configuration file",
+        ),
+        (config("new", json!({"egressSelectorType": "cluster"})), "remove egressSelectorType"),
+        (
+            config("new", json!({"discoveryURL": issuer.url("other/moved")})),
+            "the discovery document names the issuer",
+        ),
+        (config("new", json!({})), "status code 503"),
+    ];
+    for (index, (content, error)) in bad_files.iter().enumerate() {
+        issuer.0.inject(error.contains("503").then(|| Fault::Respond(Response::new(503, ""))));
+        files.write("authentication-config", content);
+        wait_for_reloads(&server, "authentication", [0, index + 1]);
+        assert_eq!(accepted(&server, error), [true, false]);
+        assert!(server.coffer().expect("Coffer").log().contains(error), "{error}");
+    }
+    issuer.0.inject(None);
+    wait_for_reloads(&server, "authentication", [1, bad_files.len()]);
+    assert_eq!(accepted(&server, "last"), [false, true]);
+}
+
+#[test]
+fn a_replaced_client_ca_applies_to_open_connections() {
+    let files = Files::new();
+    let mut server = Server::start(Side::Coffer, &files, &[]);
+    let next = Pki::create(&files.0.path().join("next"));
+    let clients = [server.holder(server.pki(), "old"), server.holder(&next, "new")];
+    let codes = || clients.each_ref().map(|client| client.get("/version").0);
+    files.write("pki/ca.crt", "damaged");
+    until("the error", || server.coffer()?.log().find("cannot reload the file"));
+    assert_eq!(codes(), [200, 401]);
+    files.write("pki/ca.crt", read(&next, "ca.crt"));
+    until("the new CA", || (codes() == [401, 200]).then_some(()));
+}
+
+fn deciding_file(client: &Client) -> usize {
+    let (code, status) = client.get(SECRETS);
+    assert_eq!(code, 403, "{status}");
+    let number =
+        |name| status["message"].as_str()?.split_once(name)?.1.split_once(':')?.0.parse::<usize>().ok();
+    assert_eq!(number("first-"), number("second-"), "{status}");
+    number("first-").expect("the reasons of both webhooks")
+}
+
+fn wait_for_reloads(server: &Server, kind: &str, successes_and_failures: [usize; 2]) {
+    until("the reload", || {
+        let lines = server.metrics(&format!("apiserver_{kind}_config_controller_automatic_reloads_total"));
+        let count =
+            |status| lines.iter().find(|line| line.contains(status))?.rsplit(' ').next()?.parse().ok();
+        (["success", "failure"].map(|status| count(status).unwrap_or(0_usize)) == successes_and_failures)
+            .then_some(())
+    });
+}

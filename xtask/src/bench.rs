@@ -49,6 +49,15 @@ pub(crate) fn admission() -> anyhow::Result<()> {
     measure("admission")
 }
 
+/// A tenant's reads under many bindings and a cached webhook, compared with kube-apiserver.
+pub(crate) fn authorization(bindings: &str) -> anyhow::Result<()> {
+    bindings
+        .parse::<std::num::NonZeroU32>()
+        .with_context(|| format!("{bindings:?} is not a number of bindings"))?;
+    install(&["etcd", "kube-apiserver", "kubectl", "load"])?;
+    measure_with("authorization", &[bindings])
+}
+
 /// Values on their way to and from storage beside the code of kube-apiserver, against their targets.
 pub(crate) fn transform() -> anyhow::Result<()> {
     install(&["kms", "transform"])?;

@@ -82,6 +82,8 @@ Benchmarks:
   bench store            Compare writes, reads, memory and start-up time with kube-apiserver
   bench sync [KEYS ...]  Compare replication with etcdctl make-mirror (default: 20000 200000)
   bench clients          Measure 1,000 watchers, server-side apply and memory per watch
+  bench authorization [BINDINGS]
+                         Compare a tenant's reads under 10,000 bindings and a cached webhook
   bench transform        Compare encryption and decryption with kube-apiserver's code
   bench template         Compare a whole template render with External Secrets' engine
   bench cel              Compare CEL compilation and evaluation with upstream; measure hostile rules
@@ -159,6 +161,8 @@ fn main() -> ExitCode {
         ["bench", "store"] => bench::store(),
         ["bench", "sync", sizes @ ..] => bench::sync(sizes),
         ["bench", "clients"] => bench::clients(),
+        ["bench", "authorization"] => bench::authorization("10000"),
+        ["bench", "authorization", bindings] => bench::authorization(bindings),
         ["bench", "transform"] => bench::transform(),
         ["bench", "admission"] => bench::admission(),
         ["bench", "template"] => templates::bench(),

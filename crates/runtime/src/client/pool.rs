@@ -60,15 +60,28 @@ impl Pool {
             return Ok(client.clone());
         }
         // The connection's window covers all streams, so an unread watch stalls no other request.
-        let mut builder = coffer_http::client_builder(self.tls.clone(), self.proxies.clone())
+        let builder = self
+            .builder(self.tls.clone())
             .http2_initial_stream_window_size(STREAM_WINDOW)
             .http2_initial_connection_window_size(STREAM_WINDOW * STREAMS as u32);
-        if let Some(dial) = &self.dial {
-            builder = builder.dns_resolver(dial.clone());
-        }
         let client = Arc::new(builder.build()?);
         clients.push(client.clone());
         Ok(client)
+    }
+
+    /// Returns a client for one WebSocket, which needs an HTTP/1.1 connection of its own.
+    pub(super) fn upgrading_client(&self) -> Result<Arc<reqwest::Client>, HttpsError> {
+        let mut tls = self.tls.clone();
+        tls.alpn_protocols = vec![b"http/1.1".to_vec()];
+        Ok(Arc::new(self.builder(tls).http1_only().build()?))
+    }
+
+    fn builder(&self, tls: rustls::ClientConfig) -> reqwest::ClientBuilder {
+        let builder = coffer_http::client_builder(tls, self.proxies.clone());
+        match &self.dial {
+            Some(dial) => builder.dns_resolver(dial.clone()),
+            None => builder,
+        }
     }
 }
 

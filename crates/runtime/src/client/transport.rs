@@ -9,7 +9,7 @@ use coffer_http::HttpsError;
 use coffer_types::time::Clock;
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use http::header::{AUTHORIZATION, RETRY_AFTER};
+use http::header::{AUTHORIZATION, RETRY_AFTER, UPGRADE};
 use http::{HeaderMap, Request, Response, StatusCode};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
@@ -128,11 +128,17 @@ impl Transport {
         let mut headers = request.headers().clone();
         headers.extend(self.impersonation.clone());
         headers.extend(login.credentials.authorization.clone().map(|value| (AUTHORIZATION, value)));
-        let client = login.pool.client()?;
+        let client = if headers.contains_key(UPGRADE) {
+            login.pool.upgrading_client()?
+        } else {
+            login.pool.client()?
+        };
         let sent =
             client.request(request.method().clone(), url).headers(headers).body(request.body().clone());
         let mut received = self.within_deadline(sent.send(), false).await?;
         let (status, headers) = (received.status(), std::mem::take(received.headers_mut()));
+        // They carry the connection of an upgrade.
+        let extensions = std::mem::take(received.extensions_mut());
         if status.is_redirection() {
             return Err(HttpsError::Redirect(status.as_u16()).into());
         }
@@ -147,6 +153,7 @@ impl Transport {
         );
         let mut response = Response::new(StreamBody::new(chunks.boxed()));
         (*response.status_mut(), *response.headers_mut()) = (status, headers);
+        *response.extensions_mut() = extensions;
         Ok(response)
     }
 

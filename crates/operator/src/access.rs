@@ -35,11 +35,17 @@ pub(crate) struct Credentials {
     api: Api,
     secrets: Arc<Informer<SecretMeta>>,
     cache: Mutex<HashMap<ObjectKey, (String, Arc<SecretMap>)>>,
+    pod_token: bool,
 }
 
 impl Credentials {
     pub(crate) fn new(api: Api, secrets: Arc<Informer<SecretMeta>>) -> Self {
-        Self { api, secrets, cache: Mutex::default() }
+        Self { api, secrets, cache: Mutex::default(), pod_token: true }
+    }
+
+    /// Allows or denies the token of this process's pod. A tool's pod is not the operator's.
+    pub(crate) fn with_pod_token(self, pod_token: bool) -> Self {
+        Self { pod_token, ..self }
     }
 
     /// The version that the watch knows; "" when there is no such Secret.
@@ -171,6 +177,9 @@ impl Access for Recording {
     }
 
     async fn pod_token(&self) -> Result<SecretBytes, String> {
+        if !self.credentials.pod_token {
+            return Err("only the operator's own pod can log in to this store".to_owned());
+        }
         self.unwatched.store(true, std::sync::atomic::Ordering::Relaxed);
         let read = tokio::fs::read_to_string(POD_TOKEN).await;
         let text = read.map_err(|error| format!("cannot read {POD_TOKEN}: {error}"))?;

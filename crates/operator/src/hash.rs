@@ -14,7 +14,7 @@ use sha3::{Digest, Sha3_224};
 
 /// The largest field manager.
 const MANAGER_LIMIT: usize = 63;
-const MANAGER_PREFIX: &str = "externalsecrets.external-secrets.io/";
+pub(crate) const MANAGER_PREFIX: &str = "externalsecrets.external-secrets.io/";
 
 /// The data-hash annotation's value for the complete data of a Secret.
 pub(crate) fn data_hash(data: &SecretMap) -> String {

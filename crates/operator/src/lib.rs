@@ -11,10 +11,12 @@
 mod access;
 pub mod certs;
 mod cluster;
+pub mod compare;
 pub mod crd;
 mod external_secret;
 mod generator;
 mod hash;
+pub mod key_changes;
 mod metrics;
 mod object;
 mod options;
@@ -50,7 +52,7 @@ use access::Credentials;
 pub use external_secret::offline::render_external_secret;
 pub use external_secret::sources::TemplateSources;
 pub use external_secret::validate::validate_external_secret;
-pub use options::Options;
+pub use options::{LeaderTask, Options};
 use shared::{Caches, Settings, Shared};
 use store::manager::Manager;
 use watches::Watches;
@@ -164,6 +166,7 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
 
     let reconcile = |stop: CancellationToken| {
         let shared = shared.clone();
+        let extra = shared.options.leader_task.as_ref().map(|task| task(stop.clone()));
         let mut controllers = vec![
             stores_queue.run(stop.clone(), move |work| stores.clone().reconcile(work)).boxed(),
             secrets_queue.run(stop.clone(), move |work| secrets.clone().reconcile(work)).boxed(),
@@ -173,6 +176,7 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
         ];
         controllers.extend(pushes.map(|controller| controller.run(stop.clone()).boxed()));
         controllers.extend(parents.into_iter().map(|controller| controller.run(stop.clone()).boxed()));
+        controllers.extend(extra);
         join_all(controllers).map(drop)
     };
     let synced = tokio::select! {
@@ -203,7 +207,8 @@ fn share(config: &OperatorConfig, options: Options, api: Api, recorder: events::
     let metrics = Arc::new(metrics::Metrics::new(&config.metrics));
     let reads = Arc::new(reads::Reads::new(config.clock.clone()));
     let caches = Caches::default();
-    let credentials = Arc::new(Credentials::new(api.clone(), caches.secrets.clone()));
+    let credentials =
+        Arc::new(Credentials::new(api.clone(), caches.secrets.clone()).with_pod_token(options.pod_token));
     let manager = Manager::new(
         config.providers.clone(),
         credentials,

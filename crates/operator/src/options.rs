@@ -5,6 +5,11 @@ use std::time::Duration;
 
 use coffer_providers::contract::{Ambient, Generator};
 use coffer_providers::registry;
+use futures::future::BoxFuture;
+use tokio_util::sync::CancellationToken;
+
+/// Starts work that ends when the token is cancelled.
+pub type LeaderTask = Arc<dyn Fn(CancellationToken) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// Further settings for [`crate::run_with`]. Start from [`Options::default`], which has ESO's defaults.
 #[derive(Clone)]
@@ -31,6 +36,12 @@ pub struct Options {
     pub template_left_delimiter: String,
     /// `--template-right-delimiter`.
     pub template_right_delimiter: String,
+    /// Whether updates of a Secret record when each key changed; see [`crate::key_changes`].
+    pub record_key_changes: bool,
+    /// A further controller, which runs while this operator is the leader.
+    pub leader_task: Option<LeaderTask>,
+    /// Whether a store may log in with the token of the pod that this process runs in.
+    pub(crate) pod_token: bool,
 }
 
 impl Default for Options {
@@ -46,6 +57,9 @@ impl Default for Options {
             generator_gc_grace_period: Duration::from_secs(120),
             template_left_delimiter: "{{".to_owned(),
             template_right_delimiter: "}}".to_owned(),
+            record_key_changes: false,
+            leader_task: None,
+            pod_token: true,
         }
     }
 }

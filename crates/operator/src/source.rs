@@ -4,18 +4,14 @@
 //! store's credentials, so that nobody learns what they could not read themselves.
 //! Absent: values. Only versions leave this file.
 
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use coffer_providers::contract::{
-    Access, Ambient, Calls, Context, ProviderContext, ProviderError, Scope, SecretMap, SecretsClient,
-    ServiceAccount,
+    Ambient, Calls, Context, ProviderContext, ProviderError, Scope, SecretsClient,
 };
 use coffer_runtime::api::Api;
-use coffer_types::SecretBytes;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
 use serde_json::Value as Json;
@@ -68,9 +64,9 @@ impl StoreReader {
         let provider = coffer_providers::registry::store(&key);
         let provider = provider.ok_or_else(|| config(format!("there is no provider {key:?}")))?;
         let scope = Scope { cluster, store: store.key.name, namespace: namespace.to_owned() };
-        let credentials = Arc::new(Credentials::new(Api::new(client), Arc::default()));
+        let credentials = Arc::new(Credentials::new(Api::new(client), Arc::default()).with_pod_token(false));
         let context = Context {
-            access: Arc::new(Caller(Recording::new(credentials))),
+            access: Arc::new(Recording::new(credentials)),
             clock: clock.clone(),
             random,
             calls: Arc::new(Uncounted),
@@ -116,43 +112,6 @@ struct Uncounted;
 
 impl Calls for Uncounted {
     fn observe(&self, _: &'static str, _: &'static str, _: bool) {}
-}
-
-/// The cluster as the caller may read it.
-struct Caller(Recording);
-
-#[async_trait]
-impl Access for Caller {
-    async fn secret(&self, namespace: &str, name: &str) -> Result<Arc<SecretMap>, String> {
-        self.0.secret(namespace, name).await
-    }
-
-    async fn config_map(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, String> {
-        self.0.config_map(namespace, name).await
-    }
-
-    async fn service_account_token(
-        &self,
-        namespace: &str,
-        name: &str,
-        audiences: &[String],
-        seconds: i64,
-    ) -> Result<SecretBytes, String> {
-        self.0.service_account_token(namespace, name, audiences, seconds).await
-    }
-
-    async fn secret_labels(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, String> {
-        self.0.secret_labels(namespace, name).await
-    }
-
-    async fn service_account(&self, namespace: &str, name: &str) -> Result<ServiceAccount, String> {
-        self.0.service_account(namespace, name).await
-    }
-
-    /// The pod that the caller happens to run in is not the operator's.
-    async fn pod_token(&self) -> Result<SecretBytes, String> {
-        Err("only the operator's own pod can log in to this store".to_owned())
-    }
 }
 
 #[cfg(test)]

@@ -30,6 +30,8 @@ pub(crate) struct Failure {
 pub(crate) struct Assembled {
     pub(crate) data: SecretMap,
     pub(crate) skipped: Vec<String>,
+    /// The paths of the skipped entries.
+    pub(crate) absent: Vec<String>,
     pub(crate) versions: SourceVersions,
 }
 
@@ -88,7 +90,8 @@ pub(crate) async fn assemble(
         data.append(&mut map);
     }
     let skipped = absent.0.iter().map(Place::skipped).collect();
-    Ok(Assembled { data, skipped, versions: reader.versions.into_inner() })
+    let absent = absent.0.iter().map(Place::name).collect();
+    Ok(Assembled { data, skipped, absent, versions: reader.versions.into_inner() })
 }
 
 /// An entry of the spec, for messages.

@@ -163,7 +163,7 @@ impl Controller {
     }
 
     async fn deliver(&self, object: &ExternalSecret, spec: &Spec, assembled: Assembled) -> End {
-        let Assembled { data, skipped, versions } = assembled;
+        let Assembled { data, skipped, versions, .. } = assembled;
         for skipped in &skipped {
             self.event(object, Severity::Normal, "MissingProviderSecret", skipped);
         }

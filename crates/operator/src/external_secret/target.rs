@@ -101,6 +101,14 @@ pub(crate) fn field_manager(owner: &ExternalSecret, existing: Option<&Secret>) -
     if has(&unhashed) && !has(&current) { unhashed } else { current }
 }
 
+/// The keys of `secret` that a sync of `owner` replaces or removes.
+pub(crate) fn own_keys(owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> BTreeSet<String> {
+    match spec.target.creation.keeps_foreign_keys() {
+        true => Owned::of(secret, &field_manager(owner, Some(secret))).data,
+        false => secret.data.keys().cloned().collect(),
+    }
+}
+
 /// The Secret as it shall be.
 pub(crate) struct Wanted {
     pub(crate) secret: Secret,

@@ -11,7 +11,7 @@ use super::target::{self, Refusal, Wanted};
 use super::template::Rendered;
 use super::triggers::Link;
 use crate::secret::Secret;
-use crate::{hash, wire};
+use crate::{hash, key_changes, wire};
 
 impl Controller {
     /// Whether the Secret still is what was written. Reads it unless the watch shows the version that was last
@@ -107,13 +107,20 @@ impl Controller {
         if current.is_none() && !create {
             return Err(Ending::MergeTargetMissing.into());
         }
-        let wanted = self.build(object, spec, content, current.as_ref())?;
+        let mut wanted = self.build(object, spec, content, current.as_ref())?;
+        let recorded = current.as_ref().filter(|_| self.shared.options.record_key_changes);
+        if let Some(current) = recorded {
+            key_changes::keep(current, &mut wanted.secret);
+        }
         let own = self.remember(object, |memory| memory.own.clone());
         if let Some(current) = &current
             && target::differs_for_others_only(current, &wanted, spec.target.creation, own.as_ref())
         {
             self.remember(object, |memory| memory.saw(&key, current.resource_version(), true, fingerprint));
             return Ok(());
+        }
+        if let Some(current) = recorded.filter(|current| !target::same(current, &wanted.secret)) {
+            key_changes::record(current, &mut wanted.secret, self.shared.clock.now());
         }
         // The watch often tells of a write before it is answered.
         let mut writing = self.writing(object);

@@ -8,7 +8,8 @@ use crate::external_secret::target::{HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL
 use crate::external_secret::versions;
 
 /// Metadata that only the operator reads.
-const BOOKKEEPING: [&str; 4] = [HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL, versions::ANNOTATION];
+const BOOKKEEPING: [&str; 5] =
+    [HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL, versions::ANNOTATION, crate::key_changes::ANNOTATION];
 
 /// Every field that was added, changed or removed.
 pub(super) fn between(old: &Json, new: &Json) -> BTreeSet<String> {

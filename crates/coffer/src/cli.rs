@@ -126,7 +126,9 @@ pub(crate) enum Command {
     /// Run the node agent, with the kubelet's flags
     Node(Node),
     /// Trace a Secret from its source to its consumers and report problems
-    Trace(Trace),
+    Trace(Box<Trace>),
+    /// Restart the workloads that hold an old value of a Secret
+    Restart(Restart),
     /// Rotate, derive and recover the keys that encrypt stored objects
     Keys(KeysCommand),
     /// Replicate etcd to a disaster-recovery Standby, and compare the two sites

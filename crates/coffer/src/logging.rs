@@ -53,11 +53,11 @@ fn silent_bodies(most: Option<LevelFilter>) -> FilterFn<impl Fn(&Metadata<'_>) -
 /// silent at every level, whatever `COFFER_LOG` says: a body may be a Secret.
 fn prints_bodies(target: &str) -> bool {
     // The HTTP client of Kubernetes prints a whole answer that it cannot decode as a warning.
-    target.starts_with("kube_client")
+    target.starts_with("kube_client") || target.contains("tungstenite")
 }
 
 fn own_crates(level: &str) -> String {
-    ["", "_server", "_store", "_operator", "_providers", "_node", "_runtime", "_config", "_keys"]
+    ["", "_server", "_store", "_operator", "_trace", "_providers", "_node", "_runtime", "_config", "_keys"]
         .map(|name| format!("coffer{name}={level}"))
         .join(",")
 }

@@ -1,71 +1,197 @@
-//! Reads a Secret's life over the Kubernetes API. The Secret's values are not kept.
+//! Gathers the evidence about named Secrets.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use coffer_http::Proxies;
-use coffer_node::report::{ANNOTATION, ConsumerKind, ConsumerState, Report};
-use k8s_openapi::api::core::v1::{Node, Pod, Secret};
-use kube::api::ListParams;
-use kube::{Api, Client, Error};
+use coffer_runtime::api::{ApiError, ObjectKey, percent_encode};
+use coffer_runtime::clock::SystemClock;
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _};
+use kube::{Client, Error};
 use serde::Deserialize;
 
-use super::{AtRest, Consumer, Life, SecretFacts, State, judge, source};
+use crate::cluster::{Inventory, kinds, list};
+use crate::consumers::Evaluator;
+use crate::judge::Judge;
+use crate::secret::{Secret, Timeline};
+use crate::{AtRest, Evidence, Life, Options, ValueCopy, Verdict, copies, restart, source};
 
-/// Whom to ask beside the API server.
+/// The number of other Secrets with the same remote key that are compared, unless copies are followed.
+const MAX_SIBLINGS: usize = 20;
+/// Those that are checked at once.
+const CONCURRENT: usize = 4;
+
+/// Whether [`life`] reads external stores.
 #[derive(Debug, Clone)]
 pub enum Ask {
-    /// The external store, for the version that it holds now.
+    /// It does, through these proxies.
     Source(Box<Proxies>),
-    /// Nobody.
+    /// It does not.
     Nobody,
 }
 
-/// Everything that can be learned.
+/// [`trace`] with the default options and the system clock.
 pub async fn life(client: &Client, namespace: &str, name: &str, ask: Ask) -> Result<Life, Error> {
-    let secrets: Api<Secret> = Api::namespaced(client.clone(), namespace);
-    let mut unreadable = false;
-    let secret = match secrets.get_opt(name).await {
-        Ok(secret) => secret,
-        // The stored copy cannot be decrypted or decoded: the rest of its life can still be told.
-        Err(Error::Api(status)) if status.code == 500 => {
-            unreadable = true;
-            None
-        }
-        Err(error) => return Err(error),
-    };
-    let owner = secret.as_ref().and_then(source::owner);
-    let mut source = source::find(client, namespace, name, owner.as_deref()).await?;
-    if let (Some(source), Ask::Source(proxies)) = (&mut source, ask) {
-        source::ask(client, namespace, source, &proxies).await;
+    let mut options = Options::new(Arc::new(SystemClock::new()));
+    if let Ask::Source(proxies) = ask {
+        options = options.with_source(*proxies);
     }
-    let at_rest = match &secret {
-        _ if unreadable => at_rest(client, namespace, name).await,
-        Some(_) => at_rest(client, namespace, name).await,
-        None => AtRest::Unknown { why: "there is no stored copy".to_owned() },
-    };
-    let facts = secret.map(facts);
-    let version = facts.as_ref().map(|facts| facts.resource_version.clone()).unwrap_or_default();
-    let consumers = consumers(client, namespace, name, &version).await?;
-    let mut life = Life {
-        namespace: namespace.to_owned(),
-        name: name.to_owned(),
-        secret: facts,
-        source,
-        at_rest,
-        consumers,
-        broken: Vec::new(),
-    };
-    life.broken = judge::broken(&life);
-    Ok(life)
+    trace(client, namespace, name, &options).await
 }
 
-fn facts(secret: Secret) -> SecretFacts {
-    SecretFacts {
-        secret_type: secret.type_.unwrap_or_default(),
-        resource_version: secret.metadata.resource_version.unwrap_or_default(),
-        keys: secret.data.unwrap_or_default().into_keys().collect(),
-        immutable: secret.immutable.unwrap_or_default(),
-        deleting: secret.metadata.deletion_timestamp.is_some(),
+/// Traces one Secret, which need not exist.
+///
+/// # Errors
+/// If the request for the Secret fails. All other failures are part of the report.
+pub async fn trace(client: &Client, namespace: &str, name: &str, options: &Options) -> Result<Life, Error> {
+    Ok(trace_each(client, namespace, &[name.to_owned()], options).await?.remove(0))
+}
+
+/// Like [`trace`] for several Secrets, which share the lists of other objects.
+pub fn trace_each<'a>(
+    client: &'a Client,
+    namespace: &'a str,
+    names: &'a [String],
+    options: &'a Options,
+) -> BoxFuture<'a, Result<Vec<Life>, Error>> {
+    // Boxed, so that it is compiled here and not again in every caller.
+    Box::pin(async move {
+        let mut subjects = Vec::new();
+        for name in names {
+            subjects.push(Subject::read(client, ObjectKey::new(namespace, name)).await?);
+        }
+        let mut inventory = Inventory::read(client, &*options.clock, namespace, &kinds::all()).await;
+        let mut lives = Vec::new();
+        for subject in &subjects {
+            subject.add_owner(client, &mut inventory).await;
+            lives.push(Tracer { client, options, inventory: &inventory }.trace(subject).boxed().await);
+        }
+        Ok(lives)
+    })
+}
+
+/// The Secret that is traced.
+pub(crate) struct Subject {
+    pub(crate) key: ObjectKey,
+    pub(crate) secret: Option<Secret>,
+    pub(crate) timeline: Option<Timeline>,
+    /// Whether the server failed to decrypt or decode it.
+    pub(crate) unreadable: bool,
+}
+
+impl Subject {
+    pub(crate) async fn read(client: &Client, key: ObjectKey) -> Result<Self, Error> {
+        let (secret, unreadable) = match Secret::get(client, &key).await {
+            Err(Error::Api(status)) if status.code == 500 => (None, true),
+            other => (other?, false),
+        };
+        let timeline = match &secret {
+            Some(secret) => Some(Timeline::new(secret, &secret.history(client).await)),
+            None => None,
+        };
+        Ok(Self { key, secret, timeline, unreadable })
+    }
+
+    /// Reads the owning ExternalSecret for a caller who may get it but not list it.
+    async fn add_owner(&self, client: &Client, inventory: &mut Inventory) {
+        let (owner, _) = self.secret.as_ref().and_then(Secret::owner).unwrap_or_default();
+        if inventory.writers(&self.key).is_empty()
+            && inventory.failure(&kinds::EXTERNAL_SECRETS).is_some()
+            && let Some(name) = owner.strip_prefix("ExternalSecret/")
+            && let Ok(object) =
+                list::get(client, &kinds::EXTERNAL_SECRETS.path(&self.key.namespace, name, "")).await
+        {
+            inventory.add(&kinds::EXTERNAL_SECRETS, &object);
+        }
+    }
+}
+
+struct Tracer<'a> {
+    client: &'a Client,
+    options: &'a Options,
+    inventory: &'a Inventory,
+}
+
+impl Tracer<'_> {
+    async fn trace(&self, subject: &Subject) -> Life {
+        let Self { client, options, inventory } = *self;
+        let (key, secret) = (&subject.key, subject.secret.as_ref());
+        let mut life = self.delivery(subject, inventory).await;
+        if secret.is_some() || subject.unreadable {
+            life.at_rest = match options.at_rest.get(&key.name) {
+                Some(known) => known.clone(),
+                None => at_rest(client, key).await,
+            };
+        }
+        let siblings = copies::siblings(inventory, key);
+        let checked =
+            futures::stream::iter(0..siblings.len()).map(|index| self.sibling(&siblings[index], index));
+        life.copies = checked.buffered(CONCURRENT).collect().await;
+        life.copies.extend(secret.and_then(|secret| copies::last_applied(secret, options)));
+        let (releases, search) = copies::helm(client, options, key, secret).await;
+        life.copies.extend(releases);
+        life.searched.push(search);
+        Judge { subject, inventory, options }.conclude(life)
+    }
+
+    /// The source, and the consumers and references that `local` has.
+    async fn delivery(&self, subject: &Subject, local: &Inventory) -> Life {
+        let (key, secret, timeline) = (&subject.key, subject.secret.as_ref(), subject.timeline.as_ref());
+        let mut sources =
+            source::check(self.client, self.options, self.inventory, key, secret).await.into_iter();
+        let mut life = Life {
+            namespace: key.namespace.clone(),
+            name: key.name.clone(),
+            secret: secret.zip(timeline).map(|(secret, timeline)| secret.facts(timeline)),
+            owner: secret.and_then(Secret::owner).unwrap_or_default().0,
+            source: sources.next(),
+            other_sources: sources.collect(),
+            references: local.references(key, timeline),
+            searched: local.searched.clone(),
+            ..Life::default()
+        };
+        let evaluator = Evaluator::new(local, self.options, key, timeline);
+        life.consumers = evaluator.all(self.client, secret).await;
+        let mut uses = evaluator.uses.iter().zip(&life.consumers);
+        if uses.any(|((_, usage), it)| {
+            usage.imports_all_keys() && !matches!(it.evidence, Evidence::NodeReport | Evidence::Pod)
+        }) {
+            life.not_checked.push("envFrom variables of keys removed earlier".to_owned());
+        }
+        life.workloads = restart::workloads(local, self.options, &life);
+        life
+    }
+
+    async fn sibling(&self, (key, remote): &(ObjectKey, String), index: usize) -> ValueCopy {
+        let mut copy = copies::located(copies::SAME_REMOTE_KEY, key);
+        copy.fix = self.options.command("coffer trace", &key.namespace, &[&format!("secret/{}", key.name)]);
+        let detail = if MAX_SIBLINGS <= index && !self.options.follow_copies {
+            format!("only the first {MAX_SIBLINGS} copies are compared")
+        } else {
+            match self.trace_sibling(key).await {
+                Err(error) => ApiError::from(error).message,
+                Ok(life) => {
+                    let compared = self.options.source.is_some() || self.options.follow_copies;
+                    copy.verdict = if compared { life.verdict } else { life.verdict.max(Verdict::Unknown) };
+                    copy.keys = life.sources().flat_map(|source| source.differing_keys.clone()).collect();
+                    let findings = life.broken.into_iter().chain(life.undetermined);
+                    findings.chain(life.source.map(|source| source.evidence)).next().unwrap_or_default()
+                }
+            }
+        };
+        ValueCopy { message: format!("also reads {remote}: {detail}"), ..copy }
+    }
+
+    async fn trace_sibling(&self, key: &ObjectKey) -> Result<Life, Error> {
+        let Self { client, options, .. } = *self;
+        let subject = Subject::read(client, key.clone()).await?;
+        let mut local = Inventory::default();
+        if options.follow_copies {
+            let resources = [kinds::WORKLOADS, kinds::HEALTH].concat();
+            local = Inventory::read(client, &*options.clock, &key.namespace, &resources).await;
+        }
+        let life = self.delivery(&subject, &local).await;
+        Ok(Judge { subject: &subject, inventory: &local, options }.conclude(life))
     }
 }
 
@@ -73,7 +199,6 @@ fn facts(secret: Secret) -> SecretFacts {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct StoredCopy {
-    #[serde(default)]
     provider: String,
     #[serde(default)]
     key: String,
@@ -81,131 +206,30 @@ struct StoredCopy {
     stale: bool,
     #[serde(default)]
     readable: bool,
+    #[serde(default)]
+    only_in_memory: bool,
 }
 
-async fn at_rest(client: &Client, namespace: &str, name: &str) -> AtRest {
-    let path = format!("/coffer/v1/at-rest?resource=secrets&namespace={namespace}&name={name}");
-    let Ok(request) = http::Request::get(path).body(Vec::new()) else {
-        return AtRest::Unknown { why: "the name is invalid".to_owned() };
-    };
-    match client.request::<StoredCopy>(request).await {
+async fn at_rest(client: &Client, key: &ObjectKey) -> AtRest {
+    let mut path = "/coffer/v1/at-rest?resource=secrets&namespace=".to_owned();
+    percent_encode(&key.namespace, &mut path);
+    path.push_str("&name=");
+    percent_encode(&key.name, &mut path);
+    match list::get::<StoredCopy>(client, &path).await {
         Ok(copy) if copy.provider == "identity" => AtRest::Plaintext,
         Ok(copy) => AtRest::Encrypted {
             provider: copy.provider,
             key: copy.key,
             stale: copy.stale,
             readable: copy.readable,
+            only_in_memory: copy.only_in_memory,
         },
         Err(Error::Api(status)) if status.code == 403 => {
             AtRest::Unknown { why: "you may not get /coffer/v1/at-rest".to_owned() }
         }
-        Err(Error::Api(status)) if status.code == 404 => {
-            AtRest::Unknown { why: "only Coffer's API server reports this".to_owned() }
-        }
-        Err(Error::Api(status)) => {
-            AtRest::Unknown { why: format!("the API server returned an error: {}", status.message) }
-        }
-        Err(_) => AtRest::Unknown { why: "the API server's response could not be decoded".to_owned() },
-    }
-}
-
-async fn consumers(
-    client: &Client,
-    namespace: &str,
-    name: &str,
-    version: &str,
-) -> Result<Vec<Consumer>, Error> {
-    let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
-    let list = pods.list(&ListParams::default()).await?;
-    let mut consumers = Vec::new();
-    let mut silent = BTreeMap::new();
-    for pod in list.items {
-        if !coffer_node::references::secret_names(&pod).contains(name) {
-            continue;
-        }
-        let pod_name = pod.metadata.name.clone().unwrap_or_default();
-        let node = pod.spec.as_ref().and_then(|spec| spec.node_name.clone()).unwrap_or_default();
-        if !silent.contains_key(&node) {
-            silent.insert(node.clone(), silence(client, &node).await);
-        }
-        let silence = silent.get(&node).cloned().flatten();
-        let report: Option<Report> = pod
-            .metadata
-            .annotations
-            .as_ref()
-            .and_then(|annotations| serde_json::from_str(annotations.get(ANNOTATION)?).ok());
-        let Some(report) = report else {
-            consumers.push(unreported(pod_name, node, silence));
-            continue;
-        };
-        for found in report.consumers.into_iter().filter(|consumer| consumer.secret == name) {
-            let kind = match found.kind {
-                ConsumerKind::Volume => "file",
-                ConsumerKind::SubPath => "subPath",
-                ConsumerKind::Environment => "environment",
-                ConsumerKind::PullCredential => "pull credential",
-            };
-            let behind = found.resource_version != version;
-            let place = match found.kind {
-                ConsumerKind::SubPath => format!("{} {}/{}", found.place, found.volume, found.sub_path),
-                _ => found.place,
-            };
-            consumers.push(Consumer {
-                pod: pod_name.clone(),
-                node: node.clone(),
-                kind: kind.to_owned(),
-                place,
-                path: found.path,
-                state: match found.state {
-                    ConsumerState::Missing => State::Missing,
-                    ConsumerState::Stale => State::Stale,
-                    // The node has not seen the newest version yet.
-                    ConsumerState::Current if behind => State::Stale,
-                    ConsumerState::Current if silence.is_some() => State::Silent,
-                    ConsumerState::Current => State::Current,
-                },
-                resource_version: found.resource_version,
-                message: silence.clone().unwrap_or(found.message),
-            });
-        }
-    }
-    Ok(consumers)
-}
-
-/// Why nothing new is heard of a node; `None` when it is ready, or may not be looked at.
-async fn silence(client: &Client, name: &str) -> Option<String> {
-    if name.is_empty() {
-        return None;
-    }
-    let nodes: Api<Node> = Api::all(client.clone());
-    let node = match nodes.get_opt(name).await {
-        Ok(Some(node)) => node,
-        Ok(None) => return Some(format!("node {name} does not exist")),
-        Err(_) => return None,
-    };
-    let conditions = node.status.and_then(|status| status.conditions).unwrap_or_default();
-    let ready = conditions.into_iter().find(|condition| condition.type_ == "Ready")?;
-    if ready.status == "True" {
-        return None;
-    }
-    let why: Vec<String> = [ready.reason, ready.message].into_iter().flatten().collect();
-    Some(format!("node {name} no longer reports, its Ready is {} ({})", ready.status, why.join(": ")))
-}
-
-fn unreported(pod: String, node: String, silence: Option<String>) -> Consumer {
-    let state = if silence.is_some() { State::Silent } else { State::Unknown };
-    let message = silence.unwrap_or_else(|| match node.as_str() {
-        "" => "not bound to a node".to_owned(),
-        _ => "its node does not report".to_owned(),
-    });
-    Consumer {
-        pod,
-        node,
-        kind: "pod".to_owned(),
-        place: String::new(),
-        path: String::new(),
-        resource_version: String::new(),
-        state,
-        message,
+        Err(Error::Api(status)) if status.code == 404 => AtRest::Unknown {
+            why: "this API server does not report it; add --etcd-servers or --snapshot".to_owned(),
+        },
+        Err(error) => AtRest::Unknown { why: ApiError::from(error).message },
     }
 }

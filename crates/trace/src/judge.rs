@@ -1,286 +1,320 @@
-//! What is broken in a Secret's life, in the order of the chain.
+//! Turns the evidence into findings, from source to consumer, and into one verdict. Pure.
 
-use super::{AtRest, Life, Source, State};
+use std::collections::BTreeMap;
 
-/// Every broken link with what to do about it, first link first.
-pub(crate) fn broken(life: &Life) -> Vec<String> {
-    let mut found = Vec::new();
-    if let Some(source) = &life.source {
+use crate::cluster::{Inventory, kinds};
+use crate::copies::SAME_REMOTE_KEY;
+use crate::gather::Subject;
+use crate::secret::Secret;
+use crate::text::{self, count};
+use crate::{AtRest, Consumer, Evidence, Life, Options, Search, Source, State, Verdict};
+
+pub(crate) const SOURCE_VALUE: &str = "the source's value";
+pub(crate) const AT_REST: &str = "encryption at rest";
+
+pub(crate) struct Judge<'a> {
+    pub(crate) subject: &'a Subject,
+    pub(crate) inventory: &'a Inventory,
+    pub(crate) options: &'a Options,
+}
+
+#[derive(Default)]
+struct Findings {
+    broken: Vec<String>,
+    undetermined: Vec<String>,
+    warnings: Vec<String>,
+    not_checked: Vec<String>,
+}
+
+impl Findings {
+    fn skipped(&mut self, part: &str) {
+        if !self.not_checked.iter().any(|known| known == part) {
+            self.not_checked.push(part.to_owned());
+        }
+    }
+}
+
+impl Judge<'_> {
+    pub(crate) fn conclude(&self, life: Life) -> Life {
+        let mut found = Findings::default();
+        life.sources().for_each(|source| self.source(source, &mut found));
+        if life.source.is_none() {
+            self.other_owner(&life, &mut found);
+        }
+        self.secret(&life, &mut found);
+        self.at_rest(&life.at_rest, &mut found);
+        self.consumers(&life, &mut found);
+        self.elsewhere(&life, &mut found);
+        let Findings { broken, undetermined, warnings, mut not_checked } = found;
+        not_checked.extend(life.not_checked.iter().cloned().chain(unsearched(&life.searched)));
+        let (verdict, result) = match (broken.len(), undetermined.len()) {
+            (0, 0) if not_checked.is_empty() && warnings.is_empty() => {
+                (Verdict::Current, "Everything that was traced is current".to_owned())
+            }
+            (0, 0) => (Verdict::Current, "No problem was found".to_owned()),
+            (0, open) => (Verdict::Unknown, format!("Unknown: {} gave no result", count(open, "check"))),
+            (problems, _) => (Verdict::Stale, format!("Found {}", count(problems, "problem"))),
+        };
+        Life {
+            verdict,
+            summary: summary(&result, &not_checked),
+            broken,
+            undetermined,
+            warnings,
+            not_checked,
+            ..life
+        }
+    }
+
+    fn command(&self, program: &'static str, arguments: &[&str]) -> String {
+        self.options.command(program, &self.subject.key.namespace, arguments)
+    }
+
+    fn source(&self, source: &Source, found: &mut Findings) {
+        let Source { external_secret: external, evidence, .. } = source;
         if !source.ready {
             let why = if source.message.is_empty() { &source.reason } else { &source.message };
-            let (external, namespace) = (&source.external_secret, &life.namespace);
-            found.push(format!(
-                "{external} is not ready: {why}; see: kubectl describe -n {namespace} {external}"
+            let describe = self.command("kubectl describe", &[external]);
+            found.broken.push(format!("{external} is not ready: {why}; see: {describe}"));
+        } else if source.overdue {
+            let last = &source.last_sync;
+            found.broken.push(format!(
+                "{external} is overdue: its last sync was at {last}; check that the operator is running"
             ));
         } else if source.outdated {
-            found.push(format!("{} was changed after its last sync", source.external_secret));
+            found.broken.push(format!("{external} was changed after its last sync"));
         }
-        found.extend(rotated(&life.namespace, source));
-    }
-    match &life.secret {
-        None if matches!(life.at_rest, AtRest::Encrypted { .. } | AtRest::Plaintext) => {
-            found.push(format!("secret {}/{} is stored but cannot be read", life.namespace, life.name));
-        }
-        None => {
-            let elsewhere = if life.source.is_none() { "; use -n to select another namespace" } else { "" };
-            found.push(format!("secret {}/{} does not exist{elsewhere}", life.namespace, life.name));
-        }
-        Some(secret) if secret.deleting => {
-            found.push(format!("secret {}/{} is being deleted", life.namespace, life.name));
-        }
-        Some(_) => {}
-    }
-    match &life.at_rest {
-        AtRest::Plaintext => {
-            found.push("the stored copy is plaintext: configure encryption, then rewrite it".to_owned())
-        }
-        AtRest::Encrypted { provider, key, readable: false, .. } => found.push(format!(
-            "the stored copy is under {provider} key {key}, and none of the server's keys decrypts it: \
-             put that key back into the encryption configuration and start the server again"
-        )),
-        AtRest::Encrypted { key, stale: true, .. } => {
-            let (namespace, name) = (&life.namespace, &life.name);
-            found.push(format!(
-                "the stored copy is under {key}, which is not the write key; rewrite it: \
-                 kubectl get secret -n {namespace} {name} -o yaml | kubectl replace -f -"
-            ));
-        }
-        AtRest::Encrypted { .. } | AtRest::Unknown { .. } => {}
-    }
-    for consumer in &life.consumers {
-        let who = match (consumer.kind.as_str(), consumer.place.as_str()) {
-            ("pod", _) => format!("pod {}", consumer.pod),
-            (kind, "") => format!("pod {} ({kind})", consumer.pod),
-            (kind, place) => format!("pod {} ({kind} {place})", consumer.pod),
-        };
-        match consumer.state {
-            State::Current | State::Unknown => {}
-            State::Silent => found.push(format!("{who}: {}", consumer.message)),
-            State::Stale if matches!(consumer.kind.as_str(), "environment" | "subPath") => {
-                found.push(format!("{who} holds an older value: restart it"));
+        let annotate = self
+            .command("kubectl annotate externalsecret", &[external.trim_start_matches("ExternalSecret/")]);
+        let refresh = format!("to refresh now: {annotate} force-sync=$(date +%s) --overwrite");
+        match source.verdict {
+            Verdict::Stale | Verdict::Unknown if source.edited => {
+                found
+                    .broken
+                    .push(format!("the Secret was edited after {external} wrote it: {evidence}; {refresh}"));
             }
-            State::Stale => found.push(format!("{who} holds an older value{}", because(&consumer.message))),
-            State::Missing => found.push(format!("{who} holds nothing{}", because(&consumer.message))),
+            Verdict::Stale if source.entries.iter().any(|entry| entry.gone) => {
+                found.broken.push(format!("{external}: {evidence}"));
+            }
+            Verdict::Stale if self.subject.secret.is_some() => {
+                found.broken.push(format!("{external} is not refreshed yet: {evidence}; {refresh}"));
+            }
+            Verdict::Unknown if self.options.source.is_some() => {
+                found.undetermined.push(format!("{external}: {evidence}"))
+            }
+            Verdict::Current if source.edited => {
+                found.broken.push(format!("the Secret was edited after {external} wrote it"))
+            }
+            _ => {}
+        }
+        if source.verdict == Verdict::Unknown {
+            found.skipped(SOURCE_VALUE);
+        }
+        if source.entries.iter().any(|entry| entry.generated) {
+            found.skipped("generated values");
         }
     }
-    found
-}
 
-/// What the external store holds and the Secret does not, each remote value once.
-fn rotated(namespace: &str, source: &Source) -> Vec<String> {
-    let mut found: Vec<String> = Vec::new();
-    for entry in &source.entries {
-        let external = &source.external_secret;
-        let remote = entry.remote.split('#').next().unwrap_or_default();
-        let line = if entry.gone {
-            format!("{external}: {remote} does not exist at {} any more", entry.store)
-        } else if !entry.current.is_empty() && !entry.version.is_empty() && entry.current != entry.version {
-            let name = external.trim_start_matches("ExternalSecret/");
-            format!(
-                "{external}: {remote} was rotated, not refreshed yet: {} holds version {}, the last sync took {}; \
-                 to refresh now: kubectl annotate externalsecret -n {namespace} {name} \
-                 force-sync=$(date +%s) --overwrite",
-                entry.store, entry.current, entry.version
-            )
-        } else {
-            continue;
+    /// A Secret without a visible ExternalSecret can still have a source.
+    fn other_owner(&self, life: &Life, found: &mut Findings) {
+        let Some(secret) = &self.subject.secret else { return };
+        let csi = life
+            .references
+            .iter()
+            .map(|it| it.object.clone())
+            .find(|it| it.starts_with("SecretProviderClass/"));
+        let owner = secret.owner().filter(|(_, has_source)| *has_source).map(|(owner, _)| owner).or(csi);
+        let synced = secret.is_edited().is_some() || life.owner.starts_with("ExternalSecret/");
+        let finding = match (owner, self.inventory.failure(&kinds::EXTERNAL_SECRETS)) {
+            (owner, Some(error)) if synced => {
+                format!(
+                    "{} writes the Secret and cannot be read: {error}",
+                    owner.as_deref().unwrap_or("an ExternalSecret")
+                )
+            }
+            (owner, None) if synced => {
+                format!(
+                    "{} wrote the Secret and no longer does",
+                    owner.as_deref().unwrap_or("an ExternalSecret")
+                )
+            }
+            (Some(owner), _) => format!("{owner} manages the Secret, and trace cannot read its source"),
+            (None, _) => return,
         };
-        if !found.contains(&line) {
-            found.push(line);
+        found.skipped(SOURCE_VALUE);
+        if self.options.source.is_some() {
+            found.undetermined.push(format!("{finding}; use --skip-source to check only the cluster"));
         }
     }
-    found
+
+    fn secret(&self, life: &Life, found: &mut Findings) {
+        let key = &self.subject.key;
+        found.broken.extend(match &life.secret {
+            None if self.subject.unreadable => Some(format!("secret {key} is stored but cannot be read")),
+            None if life.source.is_none() && life.consumers.is_empty() && life.references.is_empty() => {
+                Some(format!("secret {key} does not exist; use -n to select another namespace"))
+            }
+            None => Some(format!("secret {key} does not exist")),
+            Some(secret) => secret.deleting.then(|| format!("secret {key} is being deleted")),
+        });
+        let expiry = self.subject.secret.as_ref().and_then(Secret::certificate_expiry);
+        match expiry.and_then(|expiry| certificate(expiry, self.inventory, self.options)) {
+            Some((Verdict::Stale, finding)) => found.broken.push(finding),
+            Some((_, finding)) => found.warnings.push(finding),
+            None => {}
+        }
+    }
+
+    fn at_rest(&self, at_rest: &AtRest, found: &mut Findings) {
+        match at_rest {
+            AtRest::Plaintext => {
+                found
+                    .broken
+                    .push("the stored copy is plaintext: configure encryption, then rewrite it".to_owned());
+            }
+            AtRest::Encrypted { provider, key, readable: false, .. } => found.broken.push(format!(
+                "the stored copy is under {provider} key {key}, and none of the server's keys decrypts it: \
+                 put that key back into the encryption configuration and start the server again"
+            )),
+            AtRest::Encrypted { key, only_in_memory: true, .. } => found.broken.push(format!(
+                "the stored copy is under {key}, which is only in the server's memory: \
+                 do not restart the server; see: coffer audit --api-server"
+            )),
+            AtRest::Encrypted { key, stale: true, .. } => found.broken.push(format!(
+                "the stored copy is under {key}, which is not the write key; rewrite it: {} | {}",
+                self.command("kubectl get secret", &[&self.subject.key.name, "-o", "yaml"]),
+                self.command("kubectl replace", &["-f", "-"]),
+            )),
+            AtRest::Encrypted { .. } => {}
+            AtRest::Unverified { .. } => found.skipped("whether the stored copy decrypts"),
+            AtRest::Unknown { .. } => found.skipped(AT_REST),
+        }
+    }
+
+    fn consumers(&self, life: &Life, found: &mut Findings) {
+        if let Some(error) = self.inventory.failure(&kinds::PODS) {
+            found.undetermined.push(format!("the consumers are unknown: {error}"));
+        }
+        let fixes: BTreeMap<_, _> = life.workloads.iter().map(|it| (&it.name, it.fix.as_str())).collect();
+        for group in life.consumer_groups() {
+            let Consumer { workload, kind, place, message, pod, .. } = group[0];
+            let usage = format!("{kind} {place}");
+            let who = match workload.starts_with("Pod/") {
+                true => format!("pod {pod} ({})", usage.trim_end()),
+                false => format!("{workload} ({}, {})", count(group.len(), "pod"), usage.trim_end()),
+            };
+            match group[0].state {
+                State::Current if group[0].evidence == Evidence::SyncPeriod => {
+                    found.skipped("the content of mounted files")
+                }
+                State::Current => {}
+                State::Unknown => {
+                    found.undetermined.push(format!("{who}: {message}"));
+                    found.skipped("the values that some pods hold");
+                }
+                State::Silent | State::Missing => found.broken.push(format!("{who}: {message}")),
+                State::Stale => {
+                    let holds = if group[0].certain { "holds" } else { "may hold" };
+                    found.broken.push(
+                        match fixes.get(workload).filter(|fix| group[0].needs_restart && !fix.is_empty()) {
+                            Some(fix) => format!("{who} {holds} an older value: restart it: {fix}"),
+                            None => format!("{who} {holds} an older value: {message}"),
+                        },
+                    );
+                }
+            }
+        }
+    }
+
+    fn elsewhere(&self, life: &Life, found: &mut Findings) {
+        for reference in life.references.iter().filter(|reference| !reference.missing.is_empty()) {
+            if !life.consumers.iter().any(|it| it.workload == reference.object && it.state == State::Missing)
+            {
+                found.broken.push(format!(
+                    "{} ({}): missing {}",
+                    reference.object, reference.usage, reference.missing
+                ));
+            }
+        }
+        if life.references.iter().any(|reference| reference.object.starts_with("PushSecret/")) {
+            found.skipped("pushed copies");
+        }
+        if life.references.iter().any(|reference| reference.usage == "TLS certificate") {
+            found.skipped("the certificate that is served");
+        }
+        for copy in &life.copies {
+            let is_sibling = copy.kind == SAME_REMOTE_KEY;
+            let line = format!("{} in {}: {}", copy.object, copy.namespace, copy.message);
+            match (copy.verdict, is_sibling && self.options.follow_copies) {
+                (Verdict::Current, _) => {}
+                (Verdict::Stale, true) => found.broken.push(line),
+                (Verdict::Unknown, true) => found.undetermined.push(line),
+                (Verdict::Stale, false) if is_sibling || copy.fix.is_empty() => found.warnings.push(line),
+                (Verdict::Stale, false) => found.warnings.push(format!("{line}; to remove it: {}", copy.fix)),
+                (Verdict::Unknown, false) => found.skipped("some copies"),
+            }
+            if is_sibling && !self.options.follow_copies {
+                found.skipped("consumers of other Secrets with the same remote key");
+            }
+        }
+    }
 }
 
-fn because(message: &str) -> String {
-    if message.is_empty() { String::new() } else { format!(": {message}") }
+impl Life {
+    /// The consumers, grouped where pods of one workload have the same use and result. No group is empty.
+    pub fn consumer_groups(&self) -> Vec<Vec<&Consumer>> {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for it in &self.consumers {
+            groups
+                .entry((&it.workload, &it.kind, &it.place, it.state as u8, it.certain))
+                .or_default()
+                .push(it);
+        }
+        groups.into_values().collect()
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::super::{Consumer, Entry, SecretFacts};
-    use super::*;
-
-    fn life() -> Life {
-        Life {
-            namespace: "ns".into(),
-            name: "db".into(),
-            secret: Some(SecretFacts {
-                secret_type: "Opaque".into(),
-                resource_version: "5".into(),
-                keys: vec!["password".into()],
-                immutable: false,
-                deleting: false,
-            }),
-            source: Some(Source {
-                external_secret: "ExternalSecret/db".into(),
-                store: "SecretStore/vault".into(),
-                provider: "vault".into(),
-                entries: vec![],
-                ready: true,
-                reason: "SecretSynced".into(),
-                message: "secret synced".into(),
-                last_sync: "2026-01-01T00:00:00Z".into(),
-                outdated: false,
-                refresh_interval: "1h".into(),
-                not_asked: String::new(),
-            }),
-            at_rest: AtRest::Encrypted {
-                provider: "aesgcm".into(),
-                key: "key1".into(),
-                stale: false,
-                readable: true,
-            },
-            consumers: vec![],
-            broken: vec![],
-        }
+/// The finding on a certificate that has expired or expires soon.
+pub(crate) fn certificate(
+    expiry: i64,
+    inventory: &Inventory,
+    options: &Options,
+) -> Option<(Verdict, String)> {
+    match expiry - inventory.now.as_second() {
+        left @ ..0 => Some((Verdict::Stale, format!("the certificate expired {} ago", text::span(-left)))),
+        left => (left.unsigned_abs() < options.expiry_warning.as_secs())
+            .then(|| (Verdict::Current, format!("the certificate expires in {}", text::span(left)))),
     }
+}
 
-    fn consumer(kind: &str, state: State, message: &str) -> Consumer {
-        Consumer {
-            pod: "web".into(),
-            node: "n".into(),
-            kind: kind.into(),
-            place: "p".into(),
-            path: String::new(),
-            resource_version: "4".into(),
-            state,
-            message: message.into(),
-        }
-    }
+/// The resources whose lists are incomplete.
+pub(crate) fn unsearched(searched: &[Search]) -> Vec<String> {
+    let resources = searched.chunk_by(|one, other| one.resource == other.resource);
+    let incomplete =
+        resources.filter(|attempts| attempts[0].is_incomplete()).map(|attempts| match attempts {
+            [_, local] if !local.is_incomplete() => format!("{} in other namespaces", local.resource),
+            _ => attempts[0].resource.to_owned(),
+        });
+    incomplete.collect()
+}
 
-    fn entry(version: &str, current: &str, gone: bool) -> Entry {
-        Entry {
-            key: "k".into(),
-            remote: "app/db#password".into(),
-            version: version.into(),
-            current: current.into(),
-            gone,
-            store: "SecretStore/vault".into(),
-            asked_for: "app/db".into(),
-        }
-    }
+/// The result of several reports in one line.
+pub fn summarize(lives: &[Life]) -> String {
+    let mut all = Findings::default();
+    lives.iter().flat_map(|life| &life.not_checked).for_each(|part| all.skipped(part));
+    tally(&lives.iter().map(|life| life.verdict).collect::<Vec<_>>(), &all.not_checked)
+}
 
-    /// A source that holds `entries`, asked or not.
-    fn check_source(entries: Vec<Entry>, not_asked: &str, expected: &[&str]) {
-        let change = |life: &mut Life| {
-            let source = life.source.as_mut().expect("a source");
-            (source.entries, source.not_asked) = (entries, not_asked.into());
-        };
-        check(change, expected);
-    }
+pub(crate) fn tally(verdicts: &[Verdict], not_checked: &[String]) -> String {
+    let [stale, unknown, current] = [Verdict::Stale, Verdict::Unknown, Verdict::Current]
+        .map(|wanted| verdicts.iter().filter(|verdict| **verdict == wanted).count());
+    let secrets = count(verdicts.len(), "Secret");
+    summary(&format!("{secrets}: {stale} stale or broken, {unknown} unknown, {current} current"), not_checked)
+}
 
-    #[test]
-    fn a_rotation_that_is_not_refreshed_is_told_once() {
-        let told = "ExternalSecret/db: app/db was rotated, not refreshed yet: SecretStore/vault holds version 4, \
-                    the last sync took 3; to refresh now: kubectl annotate externalsecret -n ns db \
-                    force-sync=$(date +%s) --overwrite";
-        check_source(vec![entry("3", "3", false)], "", &[]);
-        check_source(vec![entry("3", "4", false), entry("3", "4", false)], "", &[told]);
-        // Nothing is known of one side.
-        check_source(vec![entry("", "4", false)], "", &[]);
-        check_source(vec![entry("3", "", false)], "SecretStore/vault: forbidden", &[]);
-        let gone = "ExternalSecret/db: app/db does not exist at SecretStore/vault any more";
-        check_source(vec![entry("3", "", true)], "", &[gone]);
-    }
-
-    #[test]
-    fn a_node_that_stopped_is_named() {
-        let why = "node n no longer reports, its Ready is Unknown (NodeStatusUnknown: stopped)";
-        check(
-            |life| life.consumers = vec![consumer("file", State::Silent, why)],
-            &[&format!("pod web (file p): {why}")],
-        );
-        check(|life| life.consumers = vec![consumer("pod", State::Unknown, "its node does not report")], &[]);
-    }
-
-    fn check(change: impl FnOnce(&mut Life), expected: &[&str]) {
-        let mut life = life();
-        change(&mut life);
-        assert_eq!(broken(&life), expected);
-    }
-
-    #[test]
-    fn each_link_can_break() {
-        check(|_| {}, &[]);
-        check(|life| life.source = None, &[]);
-        check(
-            |life| {
-                let source = life.source.as_mut().expect("a source");
-                (source.ready, source.message) = (false, "could not get secret data from provider".into());
-            },
-            &[
-                "ExternalSecret/db is not ready: could not get secret data from provider; see: kubectl describe -n ns ExternalSecret/db",
-            ],
-        );
-        check(
-            |life| life.source.as_mut().expect("a source").outdated = true,
-            &["ExternalSecret/db was changed after its last sync"],
-        );
-        check(
-            |life| {
-                life.secret = None;
-                life.at_rest = AtRest::Unknown { why: "there is no stored copy".into() };
-            },
-            &["secret ns/db does not exist"],
-        );
-        check(
-            |life| life.secret.as_mut().expect("a secret").deleting = true,
-            &["secret ns/db is being deleted"],
-        );
-        check(
-            |life| life.at_rest = AtRest::Plaintext,
-            &["the stored copy is plaintext: configure encryption, then rewrite it"],
-        );
-        check(
-            |life| {
-                life.at_rest = AtRest::Encrypted {
-                    provider: "aesgcm".into(),
-                    key: "old".into(),
-                    stale: true,
-                    readable: true,
-                };
-            },
-            &["the stored copy is under old, which is not the write key; rewrite it: \
-               kubectl get secret -n ns db -o yaml | kubectl replace -f -"],
-        );
-        check(
-            |life| {
-                let (provider, key) = ("aesgcm".into(), "gone".into());
-                life.secret = None;
-                life.at_rest = AtRest::Encrypted { provider, key, stale: true, readable: false };
-            },
-            &[
-                "secret ns/db is stored but cannot be read",
-                "the stored copy is under aesgcm key gone, and none of the server's keys decrypts it: \
-                 put that key back into the encryption configuration and start the server again",
-            ],
-        );
-        check(|life| life.at_rest = AtRest::Unknown { why: "x".into() }, &[]);
-        check(|life| life.consumers = vec![consumer("file", State::Current, "")], &[]);
-        check(|life| life.consumers = vec![consumer("file", State::Unknown, "")], &[]);
-        check(
-            |life| life.consumers = vec![consumer("environment", State::Stale, "")],
-            &["pod web (environment p) holds an older value: restart it"],
-        );
-        check(
-            |life| life.consumers = vec![consumer("subPath", State::Stale, "")],
-            &["pod web (subPath p) holds an older value: restart it"],
-        );
-        check(
-            |life| life.consumers = vec![consumer("file", State::Stale, "no space")],
-            &["pod web (file p) holds an older value: no space"],
-        );
-        check(
-            |life| life.consumers = vec![consumer("file", State::Missing, "secret \"db\" not found")],
-            &["pod web (file p) holds nothing: secret \"db\" not found"],
-        );
-        // Of what belongs to the whole pod only the kind is told.
-        let mut pull = consumer("pull credential", State::Missing, "secret \"db\" not found");
-        pull.place.clear();
-        check(
-            |life| life.consumers = vec![pull],
-            &["pod web (pull credential) holds nothing: secret \"db\" not found"],
-        );
+fn summary(result: &str, not_checked: &[String]) -> String {
+    match not_checked {
+        [] => format!("{result}."),
+        parts => format!("{result}. Not checked: {}.", parts.join(", ")),
     }
 }

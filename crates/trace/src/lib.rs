@@ -1,242 +1,98 @@
-//! Traces one Secret from its external source to its consumers.
+//! Traces Secrets from their external source to their consumers, and restarts the stale consumers.
 //!
-//! [`gather`] reads the Kubernetes API, `source` queries the external store, and `judge` is the pure
-//! evaluation. This crate prints nothing.
+//! [`gather::trace`] reports on one Secret and [`overview`] on all. `cluster` lists the objects, `secret` dates
+//! each key, `consumers` and `source` give their verdicts, and `judge` concludes. Values are compared in memory:
+//! no report has a value or a digest. This crate prints nothing.
 
+mod cluster;
+mod consumers;
+mod copies;
 pub mod gather;
 mod judge;
+mod overview;
+mod report;
+pub mod restart;
+mod secret;
 mod source;
+pub mod target;
+pub mod text;
 
-use serde::Serialize;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
-/// Everything that is known of one Secret. No value, and no digest of one.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Life {
-    /// The Secret's namespace.
-    pub namespace: String,
-    /// The Secret's name.
-    pub name: String,
-    /// `None` when it does not exist.
-    pub secret: Option<SecretFacts>,
-    /// `None` when nothing outside owns the value.
-    pub source: Option<Source>,
-    /// Encryption of the stored copy.
-    pub at_rest: AtRest,
-    /// Each use by a pod.
-    pub consumers: Vec<Consumer>,
-    /// What is broken, first link first.
-    pub broken: Vec<String>,
+use coffer_http::{Proxies, SystemNetwork};
+use coffer_providers::contract::{Ambient, StaticEnvironment};
+use coffer_types::time::Clock;
+
+pub use judge::summarize;
+pub use overview::overview;
+pub use report::{
+    AtRest, Consumer, Entry, Evidence, Life, Overview, Reference, Row, Search, SearchResult, SecretFacts,
+    Source, State, ValueCopy, Verdict, Workload,
+};
+
+/// Keeps stores from using the cloud identity of the caller's machine. The hosts are not valid in a URL.
+const NO_METADATA_SERVICE: [(&str, &str); 3] = [
+    ("AWS_EC2_METADATA_DISABLED", "true"),
+    ("GCE_METADATA_HOST", "[needs --ambient-credentials]"),
+    ("AZURE_POD_IDENTITY_AUTHORITY_HOST", "[needs --ambient-credentials]"),
+];
+
+/// The settings of a trace.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Options {
+    /// For timeouts. The current time is taken from the API server where possible.
+    pub clock: Arc<dyn Clock>,
+    /// The network and environment for reading external stores. With `None`, the source is not checked.
+    pub source: Option<Ambient>,
+    /// Whether to read variables and files in the containers, through exec.
+    pub verify: bool,
+    /// Whether other Secrets with the same remote key, and their consumers, count towards the verdict.
+    pub follow_copies: bool,
+    /// Whether processes are assumed to read mounted files only when they start.
+    pub files_read_once: bool,
+    /// The kubelets' `syncFrequency`. Files are presumed current after twice this time.
+    pub kubelet_sync_period: Duration,
+    /// A certificate that expires within this time is reported.
+    pub expiry_warning: Duration,
+    /// Stored copies that the caller read from etcd, by Secret name. For others, the API server is queried.
+    pub at_rest: BTreeMap<String, AtRest>,
+    /// Flags that suggested commands need to reach the same cluster, such as `--context`.
+    pub connection_flags: Vec<String>,
 }
 
-/// The Secret's metadata.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct SecretFacts {
-    /// Its `type`.
-    pub secret_type: String,
-    /// Its current resource version.
-    pub resource_version: String,
-    /// The names of its data keys.
-    pub keys: Vec<String>,
-    /// Whether it is immutable.
-    pub immutable: bool,
-    /// Whether it has a deletion timestamp.
-    pub deleting: bool,
-}
-
-/// Where the value comes from.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Source {
-    /// The ExternalSecret's name.
-    pub external_secret: String,
-    /// `SecretStore/NAME` or `ClusterSecretStore/NAME`.
-    pub store: String,
-    /// Provider and address.
-    pub provider: String,
-    /// The remote values that it reads.
-    pub entries: Vec<Entry>,
-    /// Whether its Ready condition is true.
-    pub ready: bool,
-    /// The reason of that condition.
-    pub reason: String,
-    /// The message of that condition.
-    pub message: String,
-    /// RFC 3339, or "" when never.
-    pub last_sync: String,
-    /// Whether the ExternalSecret was changed after its last sync.
-    pub outdated: bool,
-    /// How often it is refreshed, as the ExternalSecret says it.
-    pub refresh_interval: String,
-    /// Why the external store was not asked which versions it holds now, or "" when it was.
-    pub not_asked: String,
-}
-
-/// One remote value.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Entry {
-    /// Key of the Secret, or "*" when the remote side decides.
-    pub key: String,
-    /// `path` or `path#property`.
-    pub remote: String,
-    /// Version at the last sync, or "".
-    pub version: String,
-    /// Version that the store holds now, or "" when it was not asked or tells none.
-    pub current: String,
-    /// Whether the store holds nothing there any more.
-    pub gone: bool,
-    /// `KIND/NAME` of the store that it comes from.
-    pub store: String,
-    /// What the store is asked for, or "" when the version is pinned or found.
-    #[serde(skip)]
-    pub asked_for: String,
-}
-
-/// How the stored copy is encrypted.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase", tag = "state")]
-pub enum AtRest {
-    /// By a provider with a key.
-    Encrypted {
-        /// The encryption provider.
-        provider: String,
-        /// The key's name.
-        key: String,
-        /// Whether a write would use another one now.
-        stale: bool,
-        /// Whether the server holds a key that opens it.
-        readable: bool,
-    },
-    /// Not at all.
-    Plaintext,
-    /// The server does not say; why.
-    Unknown {
-        /// The reason.
-        why: String,
-    },
-}
-
-/// Who uses it.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Consumer {
-    /// The pod's name.
-    pub pod: String,
-    /// The pod's node.
-    pub node: String,
-    /// `file`, `subPath`, `environment`, `pull credential`, or `pod` when its node does not report.
-    pub kind: String,
-    /// The volume or variable.
-    pub place: String,
-    /// Where the files are.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub path: String,
-    /// The resource version that it holds.
-    pub resource_version: String,
-    /// Whether that version is current.
-    pub state: State,
-    /// Details of the state.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub message: String,
-}
-
-/// What a consumer holds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub enum State {
-    /// The current value.
-    Current,
-    /// An older value.
-    Stale,
-    /// No value.
-    Missing,
-    /// The pod's node reports no more: the message says why.
-    Silent,
-    /// The pod's node does not report.
-    Unknown,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn keys(value: &serde_json::Value, into: &mut std::collections::BTreeSet<String>) {
-        match value {
-            serde_json::Value::Object(object) => {
-                for (key, below) in object {
-                    into.insert(key.clone());
-                    keys(below, into);
-                }
-            }
-            serde_json::Value::Array(items) => items.iter().for_each(|item| keys(item, into)),
-            _ => {}
+impl Options {
+    /// The defaults, which contact only the API server.
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
+        Self {
+            clock,
+            source: None,
+            verify: false,
+            follow_copies: false,
+            files_read_once: false,
+            kubelet_sync_period: Duration::from_secs(60),
+            expiry_warning: Duration::from_secs(30 * 86_400),
+            at_rest: BTreeMap::new(),
+            connection_flags: Vec::new(),
         }
     }
 
-    /// What programs read is an interface: each field is documented, and nothing is documented that is not there.
-    #[test]
-    fn every_field_of_the_json_output_is_documented() {
-        let text = || "text".to_owned();
-        let life = |at_rest| Life {
-            namespace: text(),
-            name: text(),
-            secret: Some(SecretFacts {
-                secret_type: text(),
-                resource_version: text(),
-                keys: vec![text()],
-                immutable: false,
-                deleting: false,
-            }),
-            source: Some(Source {
-                external_secret: text(),
-                store: text(),
-                provider: text(),
-                entries: vec![Entry {
-                    key: text(),
-                    remote: text(),
-                    version: text(),
-                    current: text(),
-                    gone: false,
-                    store: text(),
-                    asked_for: text(),
-                }],
-                ready: true,
-                reason: text(),
-                message: text(),
-                last_sync: text(),
-                outdated: false,
-                refresh_interval: text(),
-                not_asked: text(),
-            }),
-            at_rest,
-            consumers: vec![Consumer {
-                pod: text(),
-                node: text(),
-                kind: text(),
-                place: text(),
-                path: text(),
-                resource_version: text(),
-                state: State::Current,
-                message: text(),
-            }],
-            broken: vec![text()],
-        };
-        let mut found = std::collections::BTreeSet::new();
-        for at_rest in [
-            AtRest::Encrypted { provider: text(), key: text(), stale: false, readable: true },
-            AtRest::Unknown { why: text() },
-        ] {
-            keys(&serde_json::to_value(life(at_rest)).expect("JSON"), &mut found);
-        }
-        let document = include_str!("../../../docs/reference/trace.md");
-        let documented = document
-            .lines()
-            .filter_map(|line| line.strip_prefix("| `"))
-            .filter_map(|line| line.split('`').next())
-            .map(|path| path.rsplit(['.', ']']).next().unwrap_or_default().to_owned())
-            .collect();
-        assert_eq!(found, documented);
+    /// Also reads external stores. They get no variables or files: a store that somebody else wrote must not
+    /// receive the caller's cloud credentials.
+    pub fn with_source(self, proxies: Proxies) -> Self {
+        let variables = NO_METADATA_SERVICE.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let environment = Arc::new(StaticEnvironment { variables, ..StaticEnvironment::default() });
+        let network = Arc::new(SystemNetwork::new(proxies, self.clock.clone()));
+        Self { source: Some(Ambient { network, environment }), ..self }
+    }
+
+    /// A command line in which everything but `program` is quoted for a shell.
+    pub(crate) fn command(&self, program: &'static str, namespace: &str, arguments: &[&str]) -> String {
+        let words = self.connection_flags.iter().map(String::as_str).chain(["-n", namespace]);
+        words
+            .chain(arguments.iter().copied())
+            .fold(program.to_owned(), |line, word| line + " " + &text::quote(word))
     }
 }

@@ -1,296 +1,247 @@
-//! Where a Secret's value comes from: what the ExternalSecret says, and what the external store says now.
-//! No value is kept, only versions.
+//! The ExternalSecrets that write a Secret, and the comparison with their stores.
 
-use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
-use coffer_http::{Proxies, SystemNetwork, redact_url};
-use coffer_operator::source::StoreReader;
-use coffer_providers::contract::{Ambient, ProviderError};
-use coffer_runtime::clock::SystemClock;
+use coffer_http::redact_url;
+use coffer_operator::OperatorConfig;
+use coffer_operator::compare::{self, Comparison};
+use coffer_runtime::api::ObjectKey;
 use coffer_runtime::random::SystemRandom;
-use k8s_openapi::api::core::v1::Secret;
-use kube::api::{DynamicObject, ListParams};
-use kube::core::{ApiResource, GroupVersionKind};
-use kube::{Api, Client, Error};
-use serde_json::Value;
+use coffer_types::time::Timestamp;
+use kube::Client;
+use serde_json::{Value as Json, json};
 
-use super::{Entry, Source};
+use crate::cluster::Inventory;
+use crate::cluster::object::{Object, filled, items, members, string};
+use crate::secret::Secret;
+use crate::{Entry, Options, Source, Verdict, text};
 
-const GROUP: &str = "external-secrets.io";
-/// Annotation of an ExternalSecret that the operator writes: the version of each remote key at the last sync, as
-/// JSON.
+/// The annotation in which Coffer's operator records the version of each remote key at the last sync.
 const SOURCE_VERSIONS: &str = "coffer.dev/source-versions";
-/// Until [`ask`] was called.
-const NOT_ASKED: &str = "not requested";
 
-/// The ExternalSecret that owns a Secret.
-pub(crate) fn owner(secret: &Secret) -> Option<String> {
-    let owners = secret.metadata.owner_references.as_deref().unwrap_or_default();
-    let owner =
-        owners.iter().find(|owner| owner.kind == "ExternalSecret" && owner.api_version.starts_with(GROUP))?;
-    Some(owner.name.clone())
+/// An ExternalSecret.
+pub(crate) struct External {
+    /// The report before any comparison.
+    pub(crate) source: Source,
+    /// Whether others may write keys of the same Secret.
+    merges: bool,
+    /// Its name and spec as JSON, which is much smaller than the parsed form.
+    manifest: String,
 }
 
-fn api(client: &Client, namespace: &str, kind: &str, plural: &str) -> Api<DynamicObject> {
-    let kind = GroupVersionKind::gvk(GROUP, "v1", kind);
-    let resource = ApiResource::from_gvk_with_plural(&kind, plural);
-    if namespace.is_empty() {
-        Api::all_with(client.clone(), &resource)
-    } else {
-        Api::namespaced_with(client.clone(), namespace, &resource)
-    }
+/// A SecretStore or ClusterSecretStore.
+pub(crate) struct Store {
+    /// The provider and its address.
+    description: String,
+    /// Equal for stores that differ only in their credentials. It never leaves the process.
+    pub(crate) backend: u64,
 }
 
-/// The ExternalSecret that makes the Secret, as the API server tells of it.
-pub(crate) async fn find(
-    client: &Client,
-    namespace: &str,
-    name: &str,
-    owner: Option<&str>,
-) -> Result<Option<Source>, Error> {
-    let externals = api(client, namespace, "ExternalSecret", "externalsecrets");
-    let found = match owner {
-        Some(owner) => externals.get_opt(owner).await,
-        None => externals
-            .list(&ListParams::default())
-            .await
-            .map(|list| list.items.into_iter().find(|external| target_name(external) == name)),
-    };
-    let external = match found {
-        Ok(Some(external)) => external,
-        Ok(None) => return Ok(None),
-        // The kind is not installed, or may not be read.
-        Err(Error::Api(status)) if matches!(status.code, 403 | 404) => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    let text =
-        |pointer: &str| external.data.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned();
-    let default_store = store_name(&external.data["spec"]["secretStoreRef"]).unwrap_or_default();
-    let ready = condition(&external.data, "Ready");
-    let annotations = external.metadata.annotations.clone().unwrap_or_default();
-    let versions: serde_json::Map<String, Value> =
-        annotations.get(SOURCE_VERSIONS).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-    let synced = text("/status/syncedResourceVersion");
-    let generation = external.metadata.generation.unwrap_or_default();
-    Ok(Some(Source {
-        external_secret: format!("ExternalSecret/{}", external.metadata.name.clone().unwrap_or_default()),
-        provider: provider(store(client, namespace, &default_store).await.ok().flatten().as_ref()),
-        entries: entries(&external.data, &versions, &default_store),
-        store: default_store,
-        refresh_interval: text("/spec/refreshInterval"),
-        not_asked: NOT_ASKED.to_owned(),
-        ready: ready.status == "True",
-        reason: if ready.reason.is_empty() { "never synced".to_owned() } else { ready.reason },
-        message: ready.message,
-        last_sync: text("/status/refreshTime"),
-        // `GENERATION-HASH`: another generation means that the spec has changed since.
-        outdated: !synced.is_empty()
-            && synced.split('-').next().and_then(|text| text.parse::<i64>().ok()) != Some(generation),
-    }))
-}
-
-fn target_name(external: &DynamicObject) -> &str {
-    match external.data.pointer("/spec/target/name").and_then(Value::as_str) {
-        Some(name) if !name.is_empty() => name,
-        _ => external.metadata.name.as_deref().unwrap_or_default(),
-    }
-}
-
-#[derive(Default)]
-struct Condition {
-    status: String,
-    reason: String,
-    message: String,
-}
-
-fn condition(data: &Value, wanted: &str) -> Condition {
-    let conditions =
-        data.pointer("/status/conditions").and_then(Value::as_array).cloned().unwrap_or_default();
-    let Some(found) = conditions.iter().find(|condition| condition["type"] == wanted) else {
-        return Condition::default();
-    };
-    let text = |field: &str| found[field].as_str().unwrap_or_default().to_owned();
-    Condition { status: text("status"), reason: text("reason"), message: text("message") }
-}
-
-fn entries(data: &Value, versions: &serde_json::Map<String, Value>, default_store: &str) -> Vec<Entry> {
-    let array = |pointer: &str| data.pointer(pointer).and_then(Value::as_array).cloned().unwrap_or_default();
-    let entry = |key: &str, remote: &Value, item: &Value| {
-        let text = |field: &str| remote[field].as_str().unwrap_or_default();
-        let path = text("key");
-        let property = text("property");
-        let version = match text("version") {
-            "" => versions.get(path).and_then(Value::as_str).unwrap_or_default().to_owned(),
-            pinned => pinned.to_owned(),
+impl Store {
+    pub(crate) fn new(object: &Object) -> Self {
+        let first = members(&object.spec["provider"]).next();
+        let (provider, settings) =
+            first.map_or(("no provider", &Json::Null), |(name, it)| (name.as_str(), it));
+        let address = filled(&settings["server"]).or(filled(&settings["server"]["url"])).unwrap_or_default();
+        let is_access = |name: &str| {
+            name.starts_with("auth") || matches!(name, "caBundle" | "caProvider" | "serviceAccountRef")
         };
+        let location: Vec<_> = members(settings).filter(|(name, _)| !is_access(name)).collect();
+        // Without any address, the credential selects the backend.
+        let own = location.is_empty().then_some(&object.metadata.uid);
+        Self {
+            description: format!("{provider} {}", redact_url(address)).trim_end().to_owned(),
+            backend: BuildHasherDefault::<DefaultHasher>::default().hash_one((provider, location, own)),
+        }
+    }
+}
+
+/// The inventory's key for the store `KIND/NAME` as seen from `namespace`.
+pub(crate) fn store_key(namespace: &str, store: &str) -> ObjectKey {
+    ObjectKey::new(if store.starts_with("ClusterSecretStore/") { "" } else { namespace }, store)
+}
+
+pub(crate) fn target_name(external: &Object) -> &str {
+    filled(&external.spec["target"]["name"]).unwrap_or(&external.metadata.name)
+}
+
+impl External {
+    /// The ExternalSecret and its target. `None` if it writes no Secret.
+    pub(crate) fn new(object: &Object, now: Timestamp) -> Option<(ObjectKey, Self)> {
+        let Object { metadata, spec, status, .. } = object;
+        let policy = string(&spec["target"]["creationPolicy"]);
+        if policy == "None" || !matches!(string(&spec["target"]["manifest"]["kind"]), "" | "Secret") {
+            return None;
+        }
+        let manifest = json!({"metadata": {"name": metadata.name, "namespace": metadata.namespace}, "spec": spec,
+            "status": {"refreshTime": status["refreshTime"]}});
+        let versions =
+            serde_json::from_str(string(&metadata.annotations[SOURCE_VERSIONS])).unwrap_or_default();
+        let (ready, store) =
+            (object.condition("Ready"), store_name(&spec["secretStoreRef"]).unwrap_or_default());
+        // It has the form GENERATION-HASH.
+        let synced = filled(&status["syncedResourceVersion"]).and_then(|text| text.split('-').next());
+        let source = Source {
+            external_secret: format!("ExternalSecret/{}", metadata.name),
+            entries: entries(spec, &versions, &store),
+            store,
+            ready: ready["status"] == "True",
+            reason: filled(&ready["reason"]).unwrap_or("never synced").to_owned(),
+            message: string(&ready["message"]).to_owned(),
+            last_sync: string(&status["refreshTime"]).to_owned(),
+            outdated: synced.is_some_and(|generation| generation.parse() != Ok(metadata.generation)),
+            refresh_interval: string(&spec["refreshInterval"]).to_owned(),
+            overdue: compare::is_overdue(&manifest, now),
+            ..Source::default()
+        };
+        let external = Self { source, merges: policy.ends_with("Merge"), manifest: manifest.to_string() };
+        Some((ObjectKey::new(&metadata.namespace, target_name(object)), external))
+    }
+
+    pub(crate) fn was_edited(&self, secret: Option<&Secret>) -> bool {
+        !self.merges && secret.and_then(Secret::is_edited) == Some(true)
+    }
+}
+
+/// Reports on each ExternalSecret that writes the Secret `key`, its owner first.
+pub(crate) async fn check(
+    client: &Client,
+    options: &Options,
+    inventory: &Inventory,
+    key: &ObjectKey,
+    secret: Option<&Secret>,
+) -> Vec<Source> {
+    let mut sources = Vec::new();
+    for external in inventory.writers(key) {
+        let mut source = Source { edited: external.was_edited(secret), ..external.source.clone() };
+        source.provider = match inventory.stores.get(&store_key(&key.namespace, &source.store)) {
+            Some(store) => store.description.clone(),
+            None if source.store.is_empty() => String::new(),
+            None => "not found".to_owned(),
+        };
+        match query(client, options, external, secret.unwrap_or(&Secret::default())).await {
+            Ok(comparison) => apply(&mut source, comparison),
+            Err(why) => {
+                source.not_asked = why.split_whitespace().collect::<Vec<_>>().join(" ");
+                source.evidence = format!("the store was not read: {}", source.not_asked);
+            }
+        }
+        sources.push(source);
+    }
+    let owner = secret.and_then(Secret::owner).unwrap_or_default().0;
+    sources.sort_by_key(|source| source.external_secret != owner);
+    sources
+}
+
+async fn query(
+    client: &Client,
+    options: &Options,
+    external: &External,
+    secret: &Secret,
+) -> Result<Comparison, String> {
+    let ambient = options.source.clone().ok_or("not requested")?;
+    let manifest: Json = serde_json::from_str(&external.manifest).unwrap_or_default();
+    let config = OperatorConfig::new(client.clone(), options.clock.clone(), Arc::new(SystemRandom::new()));
+    compare::run(config, ambient, &manifest, (&secret.metadata, &secret.data)).await
+}
+
+fn apply(source: &mut Source, comparison: Comparison) {
+    for entry in &mut source.entries {
+        entry.gone = comparison.absent.iter().any(|field| field.starts_with(&entry.field));
+        entry.current =
+            comparison.versions.get(&entry.path).filter(|_| !entry.pinned).cloned().unwrap_or_default();
+    }
+    source.differing_keys = comparison.differing.into_iter().collect();
+    let incomparable = Vec::from_iter(comparison.incomparable);
+    (source.verdict, source.evidence) = if comparison.blocked {
+        let gone: Vec<&str> =
+            source.entries.iter().filter(|it| it.gone).map(|it| it.remote.as_str()).collect();
+        (Verdict::Stale, format!("the store does not have {}", gone.join(", ")))
+    } else if !source.differing_keys.is_empty() {
+        (
+            Verdict::Stale,
+            format!("the Secret differs from the store in {}", text::keys(&source.differing_keys)),
+        )
+    } else if 0 < comparison.added {
+        (Verdict::Stale, format!("the Secret lacks {} of the store", text::count(comparison.added, "key")))
+    } else if !incomparable.is_empty() {
+        (
+            Verdict::Unknown,
+            format!("the template of {} gives another result each time", text::keys(&incomparable)),
+        )
+    } else if !source.entries.is_empty() && source.entries.iter().all(|entry| entry.generated) {
+        (Verdict::Current, "all values are generated, so no store has a newer one".to_owned())
+    } else {
+        (Verdict::Current, "the Secret has the store's values".to_owned())
+    };
+}
+
+fn entries(spec: &Json, versions: &Json, default_store: &str) -> Vec<Entry> {
+    let entry = |field: String, item: &Json, remote: &Json| {
+        let (path, pinned) = (string(&remote["key"]), filled(&remote["version"]));
+        let generator = store_name(&item["sourceRef"]["generatorRef"]);
         Entry {
-            key: key.to_owned(),
-            remote: if property.is_empty() { path.to_owned() } else { format!("{path}#{property}") },
-            version,
-            current: String::new(),
-            gone: false,
-            store: store_name(&item["sourceRef"]["storeRef"]).unwrap_or_else(|| default_store.to_owned()),
-            asked_for: if text("version").is_empty() { path.to_owned() } else { String::new() },
+            key: filled(&item["secretKey"]).unwrap_or("*").to_owned(),
+            remote: match (&generator, filled(&remote["property"])) {
+                (Some(generator), _) => format!("generated by {generator}"),
+                _ if item["find"].is_object() => "found by name or tags".to_owned(),
+                (_, Some(property)) => format!("{path}#{property}"),
+                _ => path.to_owned(),
+            },
+            version: pinned.unwrap_or(string(&versions[path])).to_owned(),
+            generated: generator.is_some(),
+            store: generator
+                .or(store_name(&item["sourceRef"]["storeRef"]))
+                .unwrap_or_else(|| default_store.to_owned()),
+            path: path.to_owned(),
+            pinned: pinned.is_some(),
+            field,
+            ..Entry::default()
         }
     };
-    let mut entries: Vec<Entry> = array("/spec/data")
-        .iter()
-        .map(|item| entry(item["secretKey"].as_str().unwrap_or_default(), &item["remoteRef"], item))
-        .collect();
-    for item in array("/spec/dataFrom") {
-        if item["extract"].is_object() {
-            entries.push(entry("*", &item["extract"], &item));
-        } else if item["find"].is_object() {
-            let found = entry("*", &Value::Null, &item);
-            entries.push(Entry { remote: "found by name or tags".to_owned(), ..found });
-        }
+    let mut entries = Vec::new();
+    for (list, remote) in [("data", "remoteRef"), ("dataFrom", "extract")] {
+        let listed = items(&spec[list]).iter().enumerate();
+        entries
+            .extend(listed.map(|(index, item)| entry(format!("spec.{list}[{index}]"), item, &item[remote])));
     }
     entries
 }
 
-/// `KIND/NAME` of a reference to a store.
-fn store_name(reference: &Value) -> Option<String> {
-    let name = reference["name"].as_str().filter(|name| !name.is_empty())?;
-    let kind = reference["kind"].as_str().filter(|kind| !kind.is_empty()).unwrap_or("SecretStore");
-    Some(format!("{kind}/{name}"))
-}
-
-/// The store of that `KIND/NAME`.
-async fn store(client: &Client, namespace: &str, name: &str) -> Result<Option<DynamicObject>, Error> {
-    match name.split_once('/') {
-        Some((kind @ "ClusterSecretStore", name)) => {
-            api(client, "", kind, "clustersecretstores").get_opt(name).await
-        }
-        Some((kind, name)) => api(client, namespace, kind, "secretstores").get_opt(name).await,
-        None => Ok(None),
-    }
-}
-
-/// Kind of a store's provider, and its address.
-fn provider(store: Option<&DynamicObject>) -> String {
-    let Some(store) = store else { return "not found".to_owned() };
-    let Some(providers) = store.data.pointer("/spec/provider").and_then(Value::as_object) else {
-        return "unknown provider".to_owned();
-    };
-    let Some((provider, settings)) = providers.iter().next() else { return "no provider".to_owned() };
-    let address =
-        settings["server"].as_str().or_else(|| settings["server"]["url"].as_str()).unwrap_or_default();
-    format!("{provider} {}", redact_url(address)).trim_end().to_owned()
-}
-
-/// Asks each store which version it holds now. That it may not or cannot be asked is told, and no failure.
-pub(crate) async fn ask(client: &Client, namespace: &str, source: &mut Source, proxies: &Proxies) {
-    let mut readers = BTreeMap::new();
-    source.not_asked.clear();
-    for entry in source.entries.iter_mut().filter(|entry| !entry.asked_for.is_empty()) {
-        if !readers.contains_key(&entry.store) {
-            readers.insert(entry.store.clone(), connect(client, namespace, &entry.store, proxies).await);
-        }
-        let answer = match readers.get(&entry.store) {
-            Some(Ok(reader)) => reader.current_version(&entry.asked_for).await.map_err(|error| match error {
-                ProviderError::NotFound => None,
-                other => Some(other.to_string()),
-            }),
-            Some(Err(why)) => Err(Some(why.clone())),
-            None => Err(None),
-        };
-        match answer {
-            Ok(version) => entry.current = version.unwrap_or_default(),
-            Err(None) => entry.gone = true,
-            Err(Some(why)) if source.not_asked.is_empty() => {
-                source.not_asked = format!("{}: {why}", entry.store)
-            }
-            Err(Some(_)) => {}
-        }
-    }
-    for reader in readers.into_values().flatten() {
-        reader.close().await;
-    }
-}
-
-/// A connection with what the caller may read.
-async fn connect(
-    client: &Client,
-    namespace: &str,
-    name: &str,
-    proxies: &Proxies,
-) -> Result<StoreReader, String> {
-    let store = match store(client, namespace, name).await {
-        Ok(Some(store)) => store,
-        Ok(None) => return Err("it does not exist".to_owned()),
-        Err(Error::Api(status)) => return Err(status.message),
-        Err(_) => return Err("the API server's response could not be decoded".to_owned()),
-    };
-    let mut store = serde_json::to_value(&store).map_err(|_| "it cannot be read".to_owned())?;
-    store["kind"] = Value::from(name.split('/').next().unwrap_or_default());
-    let (clock, random) = (Arc::new(SystemClock::new()), Arc::new(SystemRandom::new()));
-    // Proxies only: a store that somebody else wrote must not receive the caller's cloud credentials.
-    let mut ambient = Ambient::direct(clock.clone());
-    ambient.network = Arc::new(SystemNetwork::new(proxies.clone(), clock.clone()));
-    StoreReader::connect_with(client.clone(), clock, random, &store, namespace, ambient)
-        .await
-        .map_err(|error| error.to_string())
+/// `KIND/NAME` of a reference to a store or generator.
+fn store_name(reference: &Json) -> Option<String> {
+    Some(format!("{}/{}", filled(&reference["kind"]).unwrap_or("SecretStore"), filled(&reference["name"])?))
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
-    fn an_entry_is_asked_for_where_it_comes_from_unless_its_version_is_pinned() {
-        let spec = json!({"data": [
-            {"secretKey": "a", "remoteRef": {"key": "one", "property": "p"}},
-            {"secretKey": "b", "remoteRef": {"key": "two", "version": "3"}},
-            {"secretKey": "c", "remoteRef": {"key": "three"},
-             "sourceRef": {"storeRef": {"name": "other", "kind": "ClusterSecretStore"}}},
-        ]});
-        let found: Vec<(String, String)> =
-            entries(&json!({"spec": spec}), &Default::default(), "SecretStore/s")
-                .into_iter()
-                .map(|entry| (entry.store, entry.asked_for))
-                .collect();
-        let expected =
-            [("SecretStore/s", "one"), ("SecretStore/s", ""), ("ClusterSecretStore/other", "three")];
-        assert_eq!(found, expected.map(|(store, key)| (store.to_owned(), key.to_owned())));
-    }
-
-    #[test]
-    fn entries_have_the_version_of_the_last_sync() {
-        let versions = json!({"app/db": "7", "app/all": "3"});
-        let cases = [
-            (json!({"data": [{"secretKey": "k", "remoteRef": {"key": "app/db"}}]}), "k=app/db@7"),
-            (
-                json!({"data": [{"secretKey": "k", "remoteRef": {"key": "app/db", "property": "password"}}]}),
-                "k=app/db#password@7",
-            ),
-            (
-                json!({"data": [{"secretKey": "k", "remoteRef": {"key": "app/db", "version": "2"}}]}),
-                "k=app/db@2",
-            ),
-            (json!({"data": [{"secretKey": "k", "remoteRef": {"key": "other"}}]}), "k=other@"),
-            (json!({"dataFrom": [{"extract": {"key": "app/all"}}]}), "*=app/all@3"),
-            (json!({"dataFrom": [{"find": {"name": {"regexp": "^app"}}}]}), "*=found by name or tags@"),
-            (json!({"dataFrom": [{"sourceRef": {"generatorRef": {"name": "g"}}}]}), ""),
-            (
-                json!({
-                    "data": [{"secretKey": "k", "remoteRef": {"key": "app/db"}}],
-                    "dataFrom": [{"extract": {"key": "app/all", "version": "1"}}],
-                }),
-                "k=app/db@7, *=app/all@1",
-            ),
-            (json!({}), ""),
-            (json!({"data": "no list"}), ""),
+    fn entries_have_their_store_and_the_version_of_the_last_sync() {
+        let spec = json!({
+            "data": [
+                {"secretKey": "a", "remoteRef": {"key": "db", "property": "p"}},
+                {"secretKey": "b", "remoteRef": {"key": "db", "version": "2"}},
+                {"secretKey": "c", "remoteRef": {"key": "other"},
+                    "sourceRef": {"storeRef": {"name": "c", "kind": "ClusterSecretStore"}}}],
+            "dataFrom": [
+                {"extract": {"key": "db"}},
+                {"find": {"name": {"regexp": "^app"}}},
+                {"sourceRef": {"generatorRef": {"kind": "Password", "name": "g"}}}]});
+        let found = entries(&spec, &json!({"db": "7"}), "SecretStore/s");
+        let found: Vec<_> =
+            found.iter().map(|it| format!("{}={}@{} {}", it.key, it.remote, it.version, it.store)).collect();
+        let expected = [
+            "a=db#p@7 SecretStore/s",
+            "b=db@2 SecretStore/s",
+            "c=other@ ClusterSecretStore/c",
+            "*=db@7 SecretStore/s",
+            "*=found by name or tags@ SecretStore/s",
+            "*=generated by Password/g@ Password/g",
         ];
-        for (spec, expected) in cases {
-            let found: Vec<String> =
-                entries(&json!({ "spec": spec }), versions.as_object().unwrap(), "SecretStore/s")
-                    .iter()
-                    .map(|entry| format!("{}={}@{}", entry.key, entry.remote, entry.version))
-                    .collect();
-            assert_eq!(found.join(", "), expected, "{spec}");
-        }
+        assert_eq!(found, expected);
+        assert_eq!(entries(&json!({"data": "no list"}), &Json::Null, ""), []);
     }
 }

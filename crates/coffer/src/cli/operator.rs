@@ -87,9 +87,12 @@ pub(crate) struct Operator {
     #[arg(long)]
     pub(crate) refuse_foreign_keys: bool,
 
-    /// Record the version of each remote value in an annotation, for `coffer trace`
+    /// Record remote versions and the time of each key's change in annotations, for `coffer trace`
     #[arg(long, go_bool = true)]
     pub(crate) record_source_versions: bool,
+
+    #[command(flatten)]
+    pub(crate) restarts: super::RestartFlags,
 
     #[command(flatten)]
     pub(crate) election: ElectionFlags,

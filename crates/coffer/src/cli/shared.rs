@@ -41,6 +41,7 @@ const ACTING: &[(&[&str], &[&str])] = &[
     (&["snapshot", "save"], &["kubeconfig", "context", "verbose"]),
     (&["defrag"], &["kubeconfig", "context", "verbose"]),
     (&["inspect"], &["kubeconfig", "context", "output", "color", "verbose"]),
+    (&["restart"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
     (&["trace"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
 ];
 

@@ -1,15 +1,115 @@
-//! The flags of `coffer trace`.
+//! The flags of `coffer trace` and `coffer restart`, and those of the operator's restarts.
+
+use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 
+use super::go_flags::GoBool;
+use super::{StoreFlags, go_duration};
+
 /// `coffer trace`.
 #[derive(Debug, Clone, Args)]
+#[command(group = clap::ArgGroup::new("overview").args(["all", "all_namespaces"]).multiple(true)
+    .conflicts_with_all(["targets", "verify", "skip_source", "ambient_credentials", "store"]))]
+#[command(after_help = "Exit codes: 0 current, 1 stale or broken, 4 undetermined, 124 --wait timed out.")]
 pub(crate) struct Trace {
-    /// The Secret
-    #[arg(value_name = "secret/NAME")]
-    pub(crate) secret: String,
+    /// Secrets, or objects that write or use them, such as es/NAME, pod/NAME or deployment/NAME
+    #[arg(value_name = "secret/NAME", required_unless_present_any = ["all", "all_namespaces"])]
+    pub(crate) targets: Vec<String>,
 
-    /// Its name, when it was typed as kubectl also takes it: secret NAME
-    #[arg(hide = true)]
-    pub(crate) name: Option<String>,
+    /// Print one row for each Secret of the cluster
+    #[arg(short = 'A', long)]
+    pub(crate) all_namespaces: bool,
+
+    /// Print one row for each Secret of the namespace
+    #[arg(long)]
+    pub(crate) all: bool,
+
+    #[command(flatten)]
+    pub(crate) consumers: ConsumerFlags,
+
+    /// Repeat until everything is current, including other Secrets with the same remote key
+    #[arg(long)]
+    pub(crate) wait: bool,
+
+    /// Time limit of --wait
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = go_duration, requires = "wait")]
+    pub(crate) timeout: Duration,
+
+    /// Do not read external stores; their values then do not affect the exit code
+    #[arg(long)]
+    pub(crate) skip_source: bool,
+
+    /// Let stores without credentials of their own use your cloud credentials. Only for stores that you trust
+    #[arg(long, conflicts_with = "skip_source")]
+    pub(crate) ambient_credentials: bool,
+
+    /// Report certificates that expire within this time
+    #[arg(long, value_name = "DURATION", default_value = "720h", value_parser = go_duration)]
+    pub(crate) expires_within: Duration,
+
+    #[command(flatten, next_help_heading = "Encryption at rest")]
+    pub(crate) store: StoreFlags,
+
+    /// EncryptionConfiguration whose keys are used to decrypt the stored copy
+    #[arg(long, value_name = "FILE", requires = "store", conflicts_with = "api_server")]
+    pub(crate) config: Option<PathBuf>,
+}
+
+/// How consumers are evaluated.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ConsumerFlags {
+    /// Read the variables and files in each container through exec, and compare them in memory
+    #[arg(long)]
+    pub(crate) verify: bool,
+
+    /// Assume that programs read mounted files only when they start
+    #[arg(long)]
+    pub(crate) files_read_once: bool,
+
+    /// The kubelets' syncFrequency; mounted files are presumed current after twice this time
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = go_duration)]
+    pub(crate) kubelet_sync_period: Duration,
+}
+
+/// `coffer restart`.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "Exit codes: 0 every stale workload is restarting, 1 one could not be restarted,\n\
+    4 a workload's state is undetermined.")]
+pub(crate) struct Restart {
+    /// Secrets, or the ExternalSecrets that write them
+    #[arg(value_name = "secret/NAME", required = true)]
+    pub(crate) targets: Vec<String>,
+
+    /// Print the decisions without restarting anything
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+
+    #[command(flatten)]
+    pub(crate) consumers: ConsumerFlags,
+}
+
+/// The operator's automatic restarts.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct RestartFlags {
+    /// Restart workloads that have Reloader's annotations and hold a stale key
+    #[arg(long, go_bool = false)]
+    pub(crate) enable_restarts: bool,
+
+    /// Also restart stale workloads without those annotations
+    #[arg(long, go_bool = false, requires = "enable_restarts")]
+    pub(crate) restart_unannotated: bool,
+
+    /// Time for which changes in a namespace are collected before a restart
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = go_duration)]
+    pub(crate) restart_delay: Duration,
+
+    /// Minimum time between any two restarts
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = go_duration)]
+    pub(crate) restart_interval: Duration,
+
+    /// Minimum time between two restarts of one workload
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = go_duration)]
+    pub(crate) restart_cooldown: Duration,
 }

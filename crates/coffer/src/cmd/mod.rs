@@ -11,6 +11,7 @@ mod keys;
 mod kms_plugin;
 mod node;
 mod operator;
+mod restart;
 mod stored;
 mod sync;
 mod template;
@@ -32,6 +33,7 @@ pub(crate) async fn run(cli: Cli) -> Result<Exit, Failure> {
         Command::Certcontroller(flags) => operator::certcontroller::run(&cli.global, &flags).await,
         Command::Node(flags) => node::run(&cli.global, &flags).await,
         Command::Trace(flags) => trace::run(&cli.global, &flags).await,
+        Command::Restart(flags) => restart::run(&cli.global, &flags).await,
         Command::Keys(command) => keys::run(&cli.global, &command.command).await,
         Command::Sync(command) => sync::run(&cli.global, &command).await,
         Command::Audit(flags) => audit::run(&cli.global, &flags).await,

@@ -1,64 +1,196 @@
-//! `coffer trace secret/NAME`.
+//! `coffer trace`.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_keys::inspect::{Explained, Opened};
+use coffer_providers::contract::Ambient;
 use coffer_runtime::clock::SystemClock;
-use coffer_trace::Life;
-use coffer_trace::gather::{self, Ask};
-use coffer_types::time::Clock;
+use coffer_trace::target::{self, Target};
+use coffer_trace::text::printable;
+use coffer_trace::{AtRest, Life, Options, Verdict, gather};
+use serde::Serialize;
 
-use crate::cli::{Global, Output, Trace};
+use crate::cli::{ConsumerFlags, Global, Output, Trace};
+use crate::client::{self, Server};
 use crate::exit::{Exit, Failure};
-use crate::print::{Paint, document};
-use crate::{client, put};
+use crate::print::{Paint, document, trace as print};
+use crate::{environment, put, say};
 
-/// Prints the life; 1 when something is broken or stale.
+/// `--wait` pauses a second longer after each attempt, up to this time.
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+
 pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure> {
-    let argument = match &flags.name {
-        None => flags.secret.clone(),
-        Some(name) => format!("{}/{name}", flags.secret),
-    };
-    let name = secret_name(&argument)?;
+    let targets = target::parse(&flags.targets)
+        .map_err(|why| Failure::usage(why).next("write it as: coffer trace secret/NAME [-n NAMESPACE]"))?;
     let server = client::connect(global).await?;
-    let namespace = server.client.default_namespace();
-    let life =
-        gather::life(&server.client, namespace, name, Ask::Source(crate::environment::proxies().into()))
-            .await
-            .map_err(|error| client::unreachable(&server.url, &error))?;
-    put(&rendered(&life, global)?)?;
-    Ok(if life.broken.is_empty() { Exit::Done } else { Exit::Problem })
+    let names = secret_names(&server, &targets).await?;
+    let mut options = options(global, &flags.consumers);
+    (options.follow_copies, options.expiry_warning) = (flags.wait, flags.expires_within);
+    if flags.ambient_credentials {
+        options.source = Some(Ambient::system(environment::variables(), options.clock.clone()));
+    } else if !flags.skip_source {
+        options = options.with_source(environment::proxies());
+    }
+    let single = matches!(targets.as_slice(), [target] if target.is_one_secret());
+    let request = Request { global, flags, server, names, single, options };
+    if flags.wait {
+        return request.wait().await;
+    }
+    let outcome = request.attempt().await?;
+    put(&outcome.text)?;
+    Ok(exit(outcome.verdict))
 }
 
-fn rendered(life: &Life, global: &Global) -> Result<String, Failure> {
-    match global.output {
-        Output::Table => {
-            Ok(crate::print::trace::render(life, SystemClock::new().now(), Paint::new(global.color)))
-        }
-        Output::Json | Output::Yaml => document(life, global.output),
-        Output::Name => Ok(format!("secret/{}\n", life.name)),
+pub(super) fn options(global: &Global, flags: &ConsumerFlags) -> Options {
+    let mut options = Options::new(Arc::new(SystemClock::new()));
+    options.verify = flags.verify;
+    options.files_read_once = flags.files_read_once;
+    options.kubelet_sync_period = flags.kubelet_sync_period;
+    let kubeconfig = global.kubeconfig.as_ref().map(|path| path.display().to_string());
+    for (flag, value) in [("--kubeconfig", kubeconfig), ("--context", global.context.clone())] {
+        options.connection_flags.extend(value.into_iter().flat_map(|value| [flag.to_owned(), value]));
+    }
+    options
+}
+
+pub(super) async fn secret_names(server: &Server, targets: &[Target]) -> Result<Vec<String>, Failure> {
+    let names = target::secrets(&server.client, server.client.default_namespace(), targets).await;
+    names.map_err(|error| failed(server, &error))
+}
+
+pub(super) fn failed(server: &Server, error: &kube::Error) -> Failure {
+    let failure = client::unreachable(&server.url, error);
+    Failure { message: printable(&failure.message), ..failure }
+}
+
+pub(super) fn exit(verdict: Verdict) -> Exit {
+    match verdict {
+        Verdict::Current => Exit::Done,
+        Verdict::Stale => Exit::Problem,
+        Verdict::Unknown => Exit::Undetermined,
     }
 }
 
-/// `secret/NAME`, `secrets/NAME` or `NAME`; `secret NAME` has come as the first of them.
-fn secret_name(argument: &str) -> Result<&str, Failure> {
-    let (kind, name) = argument.split_once('/').unwrap_or(("secret", argument));
-    if !matches!(kind, "secret" | "secrets") || name.is_empty() || name.contains('/') {
-        return Err(Failure::usage(format!("{argument:?} does not name a Secret"))
-            .next("write it as: coffer trace secret/NAME [-n NAMESPACE]"));
-    }
-    Ok(name)
+struct Request<'a> {
+    global: &'a Global,
+    flags: &'a Trace,
+    server: Server,
+    names: Vec<String>,
+    /// Whether the document is one report rather than a list.
+    single: bool,
+    options: Options,
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+struct Outcome {
+    verdict: Verdict,
+    text: String,
+    /// The first thing that is not current.
+    obstacle: String,
+}
 
-    #[test]
-    fn a_secret_can_be_named_in_three_ways() {
-        for argument in ["db", "secret/db", "secrets/db"] {
-            assert_eq!(secret_name(argument).expect("a name"), "db");
+#[derive(Serialize)]
+struct List<'a> {
+    verdict: Verdict,
+    items: &'a [Life],
+}
+
+impl Request<'_> {
+    /// Only a failure of the first attempt ends the wait. The last report is printed in any case.
+    async fn wait(&self) -> Result<Exit, Failure> {
+        let (clock, mut report) = (&self.options.clock, String::new());
+        let attempts = async {
+            let (mut pause, mut said) = (Duration::ZERO, String::new());
+            loop {
+                let obstacle = match self.attempt().await {
+                    Ok(outcome) => {
+                        report = outcome.text;
+                        if outcome.verdict == Verdict::Current {
+                            return Ok(Exit::Done);
+                        }
+                        outcome.obstacle
+                    }
+                    Err(failure) if pause.is_zero() => return Err(failure),
+                    Err(failure) => failure.message,
+                };
+                if obstacle != said {
+                    say(&format!("coffer: waiting: {}", printable(&obstacle)));
+                    said = obstacle;
+                }
+                pause = LONGEST_PAUSE.min(pause + Duration::from_secs(1));
+                clock.sleep(pause).await;
+            }
+        };
+        let result = tokio::select! {
+            result = attempts => result,
+            () = clock.sleep(self.flags.timeout) => {
+                Err(Failure::timed_out(format!("not everything is current after {:?}", self.flags.timeout))
+                    .next("do not revoke the old value yet"))
+            }
+        };
+        put(&report)?;
+        result
+    }
+
+    async fn attempt(&self) -> Result<Outcome, Failure> {
+        if self.flags.targets.is_empty() {
+            return self.overview().await;
         }
-        for argument in ["pod/db", "secret/", "/db", "secret/a/b", ""] {
-            let failure = secret_name(argument).expect_err(argument);
-            assert_eq!(failure.exit, Exit::Usage);
+        let (client, options) = (&self.server.client, self.with_stored_copies().await?);
+        let lives = gather::trace_each(client, client.default_namespace(), &self.names, &options).await;
+        let lives = lives.map_err(|error| failed(&self.server, &error))?;
+        let verdict = lives.iter().map(|life| life.verdict).max().unwrap_or(Verdict::Current);
+        let text = match self.global.output {
+            Output::Table => print::render_each(&lives, options.clock.now(), Paint::new(self.global.color)),
+            Output::Name => lives.iter().map(|life| format!("secret/{}\n", printable(&life.name))).collect(),
+            format if self.single => document(&lives[0], format)?,
+            format => document(&List { verdict, items: &lives }, format)?,
+        };
+        let mut findings = lives.iter().flat_map(|life| life.broken.iter().chain(&life.undetermined));
+        Ok(Outcome { verdict, text, obstacle: findings.next().cloned().unwrap_or_default() })
+    }
+
+    async fn overview(&self) -> Result<Outcome, Failure> {
+        let client = &self.server.client;
+        let namespace = if self.flags.all_namespaces { "" } else { client.default_namespace() };
+        let overview = coffer_trace::overview(client, namespace, &self.options).await;
+        let overview = overview.map_err(|error| failed(&self.server, &error))?;
+        let text = match self.global.output {
+            Output::Table => print::overview(&overview, Paint::new(self.global.color)),
+            Output::Name => {
+                let affected = overview.secrets.iter().filter(|row| row.verdict != Verdict::Current);
+                affected.map(|row| printable(&format!("{}/{}", row.namespace, row.name)) + "\n").collect()
+            }
+            format => document(&overview, format)?,
+        };
+        Ok(Outcome { verdict: overview.verdict, text, obstacle: overview.summary })
+    }
+
+    /// The options, with the stored copies from the store that the flags name.
+    async fn with_stored_copies(&self) -> Result<Options, Failure> {
+        let (mut options, store) = (self.options.clone(), &self.flags.store);
+        if store.etcd.etcd_servers.is_empty() && store.snapshot.is_none() && store.data_dir.is_none() {
+            return Ok(options);
+        }
+        let global = Global { kubeconfig: None, context: None, ..self.global.clone() };
+        let (namespace, config) = (self.server.client.default_namespace(), self.flags.config.as_deref());
+        for name in &self.names {
+            let explained = super::inspect::secret(&global, store, config, namespace, name).await?;
+            options.at_rest.insert(name.clone(), at_rest(explained));
+        }
+        Ok(options)
+    }
+}
+
+fn at_rest(explained: Explained) -> AtRest {
+    let readable = explained.readable();
+    let Explained { provider, key, opened, .. } = explained;
+    match opened {
+        _ if provider == "identity" => AtRest::Plaintext,
+        None => AtRest::Unverified { provider, key },
+        Some(opened) => {
+            let stale = !matches!(opened, Opened::Readable { stale: false, .. });
+            AtRest::Encrypted { provider, key, stale, readable, only_in_memory: false }
         }
     }
 }

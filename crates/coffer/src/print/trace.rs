@@ -1,147 +1,267 @@
-//! A Secret's life for people.
+//! The reports of `trace` and `restart` as text.
 
-use std::fmt::Write as _;
-
-use coffer_trace::{AtRest, Entry, Life, State};
+use coffer_trace::restart::{Action, Report};
+use coffer_trace::text::{count, printable, span};
+use coffer_trace::{AtRest, Entry, Evidence, Life, Overview, SearchResult, Source, State, Verdict};
+use jiff::Timestamp;
 
 use crate::print::{Paint, columns};
 
-/// The text, line by line.
-pub(crate) fn render(life: &Life, now: jiff::Timestamp, paint: Paint) -> String {
-    let mut out = String::new();
-    let heading = |text: &str| paint.bold(text);
-    let _ = writeln!(out, "{} {}/{}", heading("Secret"), life.namespace, life.name);
-    match &life.secret {
-        Some(secret) => {
-            let _ = writeln!(
-                out,
-                "  {}, {} {}, resourceVersion {}",
-                secret.secret_type,
-                secret.keys.len(),
-                if secret.keys.len() == 1 { "key" } else { "keys" },
-                secret.resource_version,
-            );
-        }
-        None => {
-            let stored = matches!(life.at_rest, AtRest::Encrypted { .. } | AtRest::Plaintext);
-            let what = if stored { "is stored but cannot be read" } else { "does not exist" };
-            let _ = writeln!(out, "  {}", paint.red(what));
+/// The report on one Secret.
+pub(crate) fn render(life: &Life, now: Timestamp, paint: Paint) -> String {
+    let mut page = Page::new(paint);
+    page.secret(life);
+    page.heading("Source");
+    life.sources().for_each(|source| page.source(source, now));
+    match (&life.source, life.owner.as_str()) {
+        (Some(_), _) => {}
+        (None, "") => page.line("  no ExternalSecret was found for it"),
+        (None, owner) => page.line(&format!("  managed by {owner}")),
+    }
+    page.at_rest(&life.at_rest);
+    page.consumers(life);
+    page.elsewhere(life);
+    page.searched(life);
+    page.line("");
+    life.broken.iter().for_each(|line| page.marked(&paint.red("✗"), line));
+    life.undetermined.iter().for_each(|line| page.marked("?", line));
+    life.warnings.iter().for_each(|line| page.marked("!", line));
+    let inferred = life.consumers.iter().any(|it| !it.certain && it.verdict != Verdict::Current);
+    if inferred
+        && !life
+            .consumers
+            .iter()
+            .any(|it| it.evidence == Evidence::Exec || it.message.starts_with("not verified"))
+    {
+        page.line("Add --verify to read the values in the containers.");
+    }
+    page.painted(life.verdict, &life.summary);
+    page.text
+}
+
+/// The reports on several Secrets. The last line covers all of them.
+pub(crate) fn render_each(lives: &[Life], now: Timestamp, paint: Paint) -> String {
+    let mut page = Page::new(paint);
+    page.text = lives.iter().map(|life| render(life, now, paint)).collect::<Vec<_>>().join("\n");
+    match lives {
+        [] => page.line("No Secret is used."),
+        [_] => {}
+        _ => {
+            page.line("");
+            page.line(&coffer_trace::summarize(lives));
         }
     }
-    let _ = writeln!(out, "\n{}", heading("Source"));
-    match &life.source {
-        None => {
-            let _ = writeln!(out, "  no ExternalSecret was found for it");
+    page.text
+}
+
+/// One row for each Secret.
+pub(crate) fn overview(overview: &Overview, paint: Paint) -> String {
+    let mut page = Page::new(paint);
+    let rows = overview.secrets.iter().map(|row| {
+        let (pods, references, findings) =
+            (row.pods.to_string(), row.references.to_string(), row.findings.join("; "));
+        let sync = if row.sync.is_empty() { "-" } else { row.sync };
+        cells(&[&row.namespace, &row.name, row.verdict.label(true), &pods, &references, sync, &findings])
+    });
+    page.table(
+        "",
+        &["NAMESPACE", "NAME", "VERDICT", "PODS", "REFERENCES", "SYNC", "FINDINGS"],
+        rows.collect(),
+    );
+    page.line("");
+    page.painted(overview.verdict, &overview.summary);
+    page.text
+}
+
+/// One row for each workload, and the commands for those that were left stale.
+pub(crate) fn restart(report: &Report, paint: Paint) -> String {
+    let mut page = Page::new(paint);
+    let rows = report.workloads.iter().map(|step| {
+        let action = match step.action {
+            Action::Restarted => "restarted",
+            Action::WouldRestart => "would restart",
+            Action::InProgress => "in progress",
+            Action::NotNeeded => "not needed",
+            Action::Unknown => "unknown",
+            Action::Manual => "manual",
+            Action::Blocked => "blocked",
+            Action::Failed => "failed",
+        };
+        cells(&[&step.name, action, &step.message])
+    });
+    page.table("", &["WORKLOAD", "ACTION", "REASON"], rows.collect());
+    for step in report.workloads.iter().filter(|step| step.action == Action::Manual) {
+        page.marked(&paint.red("✗"), &format!("restart {} yourself: {}", step.name, step.fix));
+    }
+    report.problems.iter().for_each(|line| page.marked(&paint.red("✗"), line));
+    if page.text.is_empty() {
+        page.line("No pod uses the Secret.");
+    }
+    page.text
+}
+
+fn cells(texts: &[&str]) -> Vec<String> {
+    texts.iter().map(|text| printable(text)).collect()
+}
+
+/// Output in which all text from the cluster passes through [`printable`].
+struct Page {
+    text: String,
+    paint: Paint,
+}
+
+impl Page {
+    fn new(paint: Paint) -> Self {
+        Self { text: String::new(), paint }
+    }
+
+    fn line(&mut self, line: &str) {
+        self.painted(Verdict::Unknown, line);
+    }
+
+    fn painted(&mut self, verdict: Verdict, line: &str) {
+        let line = printable(line);
+        self.text += &match verdict {
+            Verdict::Current => self.paint.green(&line),
+            Verdict::Stale => self.paint.red(&line),
+            Verdict::Unknown => line,
+        };
+        self.text.push('\n');
+    }
+
+    fn marked(&mut self, mark: &str, line: &str) {
+        self.text += mark;
+        self.line(&format!(" {line}"));
+    }
+
+    fn heading(&mut self, heading: &'static str) {
+        self.text += &format!("\n{}\n", self.paint.bold(heading));
+    }
+
+    /// `rows` come from [`cells`].
+    fn table(&mut self, indent: &str, header: &[&str], mut rows: Vec<Vec<String>>) {
+        if !rows.is_empty() && !header.is_empty() {
+            rows.insert(0, cells(header));
         }
-        Some(source) => {
-            let state = if source.ready { paint.green(&source.reason) } else { paint.red(&source.reason) };
-            let _ = writeln!(
-                out,
-                "  {}  {state}, last sync {}",
-                source.external_secret,
-                ago(&source.last_sync, now)
+        self.text += &columns(&rows, indent);
+    }
+
+    fn secret(&mut self, life: &Life) {
+        self.marked(&self.paint.bold("Secret"), &format!("{}/{}", life.namespace, life.name));
+        let Some(secret) = &life.secret else {
+            let absent = life.at_rest == AtRest::default();
+            return self.painted(
+                Verdict::Stale,
+                if absent { "  does not exist" } else { "  is stored but cannot be read" },
             );
-            let _ = writeln!(out, "  {}  {}", source.store, source.provider);
-            let rows: Vec<Vec<String>> = source
-                .entries
-                .iter()
-                .map(|entry| vec![entry.key.clone(), "←".to_owned(), entry.remote.clone(), versions(entry)])
-                .collect();
-            out.push_str(&columns(&rows, "  "));
-            if !source.not_asked.is_empty() {
-                let reason = source.not_asked.split_whitespace().collect::<Vec<_>>().join(" ");
-                let _ = writeln!(out, "  the source's current version was not checked: {reason}");
+        };
+        let keys = count(secret.keys.len(), "key");
+        self.line(&format!("  {}, {keys}, resourceVersion {}", secret.secret_type, secret.resource_version));
+        if !secret.certificate_expires.is_empty() {
+            self.line(&format!("  certificate valid until {}", secret.certificate_expires));
+        }
+    }
+
+    fn source(&mut self, source: &Source, now: Timestamp) {
+        let ago = |time: Timestamp| format!("{} ago", span(now.as_second() - time.as_second()));
+        let last = source.last_sync.parse().map_or("never".to_owned(), ago);
+        self.line(&format!("  {}  {}, last sync {last}", source.external_secret, source.reason));
+        if !source.store.is_empty() {
+            self.line(&format!("  {}  {}", source.store, source.provider));
+        }
+        let rows =
+            source.entries.iter().map(|entry| cells(&[&entry.key, "←", &entry.remote, &versions(entry)]));
+        self.table("  ", &[], rows.collect());
+        self.painted(source.verdict, &format!("  {}: {}", source.verdict.label(true), source.evidence));
+    }
+
+    fn at_rest(&mut self, at_rest: &AtRest) {
+        self.heading("At rest");
+        let (verdict, text) = match at_rest {
+            AtRest::Encrypted { provider, key, readable, stale, only_in_memory } => {
+                let (verdict, state) = match (readable, only_in_memory, stale) {
+                    (false, ..) => (Verdict::Stale, "which the server does not hold"),
+                    (_, true, _) => (Verdict::Stale, "which is only in the server's memory"),
+                    (.., true) => (Verdict::Stale, "not the write key"),
+                    _ => (Verdict::Current, "the write key"),
+                };
+                (verdict, format!("{provider}, key {key}, {state}"))
+            }
+            AtRest::Unverified { provider, key } => {
+                (Verdict::Unknown, format!("{provider}, key {key}; add --config to decrypt it"))
+            }
+            AtRest::Plaintext => (Verdict::Stale, "plaintext".to_owned()),
+            AtRest::Unknown { why } => (Verdict::Unknown, format!("not checked: {why}")),
+        };
+        self.painted(verdict, &format!("  {text}"));
+    }
+
+    fn consumers(&mut self, life: &Life) {
+        self.heading("Consumers");
+        let rows = life.consumer_groups().into_iter().map(|group| {
+            let first = group[0];
+            let verdict =
+                if first.state == State::Missing { "missing" } else { first.verdict.label(first.certain) };
+            let keys =
+                if first.keys.len() <= 3 { first.keys.join(",") } else { count(first.keys.len(), "key") };
+            let usage = format!("{} {}", first.kind, first.place);
+            cells(&[&first.workload, &group.len().to_string(), &usage, &keys, verdict, &first.message])
+        });
+        self.table("  ", &["WORKLOAD", "PODS", "USE", "KEYS", "VERDICT", "EVIDENCE"], rows.collect());
+        if life.consumers.is_empty() {
+            self.line("  no pod was found");
+        }
+    }
+
+    fn elsewhere(&mut self, life: &Life) {
+        let located =
+            |object: &str, namespace: &str| match namespace.is_empty() || namespace == life.namespace {
+                true => object.to_owned(),
+                false => format!("{object} in {namespace}"),
+            };
+        let references =
+            life.references.iter().map(|it| cells(&[&located(&it.object, &it.namespace), &it.usage]));
+        let copies = life
+            .copies
+            .iter()
+            .map(|it| cells(&[&located(&it.object, &it.namespace), it.verdict.label(true), &it.message]));
+        for (heading, rows) in [("References", references.collect::<Vec<_>>()), ("Copies", copies.collect())]
+        {
+            if !rows.is_empty() {
+                self.heading(heading);
+                self.table("  ", &[], rows);
             }
         }
     }
-    let _ = writeln!(out, "\n{}", heading("At rest"));
-    let at_rest = match &life.at_rest {
-        AtRest::Encrypted { provider, key, readable: false, .. } => {
-            paint.red(&format!("{provider}, key {key}, which the server does not hold"))
+
+    fn searched(&mut self, life: &Life) {
+        self.heading("Searched");
+        for (result, label) in [(SearchResult::Searched, ""), (SearchResult::Forbidden, "forbidden: ")] {
+            let names: Vec<String> = life
+                .searched
+                .iter()
+                .filter(|it| it.result == result)
+                .map(|it| match it.namespace.is_empty() && it.is_incomplete() {
+                    true => format!("{} (cluster-wide)", it.resource),
+                    false => it.resource.to_owned(),
+                })
+                .collect();
+            let per_line = if label.is_empty() { 7 } else { 3 };
+            names.chunks(per_line).for_each(|names| self.line(&format!("  {label}{}", names.join(", "))));
         }
-        AtRest::Encrypted { provider, key, stale: false, .. } => {
-            paint.green(&format!("{provider}, key {key}, the write key"))
-        }
-        AtRest::Encrypted { provider, key, stale: true, .. } => {
-            paint.red(&format!("{provider}, key {key}, not the write key"))
-        }
-        AtRest::Plaintext => paint.red("plaintext"),
-        AtRest::Unknown { why } => format!("unknown: {why}"),
-    };
-    let _ = writeln!(out, "  {at_rest}");
-    let _ = writeln!(out, "\n{}", heading("Consumers"));
-    if life.consumers.is_empty() {
-        let _ = writeln!(out, "  none");
-    } else {
-        let mut rows = vec![["POD", "NODE", "USE", "PLACE", "HOLDS", "STATE"].map(str::to_owned).to_vec()];
-        for consumer in &life.consumers {
-            let state = match consumer.state {
-                State::Current => "current",
-                State::Stale => "stale",
-                State::Missing => "missing",
-                State::Silent => "silent",
-                State::Unknown => "unknown",
-            };
-            rows.push(vec![
-                consumer.pod.clone(),
-                consumer.node.clone(),
-                consumer.kind.clone(),
-                consumer.place.clone(),
-                consumer.resource_version.clone(),
-                state.to_owned(),
-            ]);
-        }
-        out.push_str(&columns(&rows, "  "));
-    }
-    out.push('\n');
-    if life.broken.is_empty() {
-        let summary = match unchecked(life).as_slice() {
-            [] => paint.green("Everything that was traced is current."),
-            parts => format!("No problem was found. Not checked: {}.", parts.join(", ")),
-        };
-        let _ = writeln!(out, "{summary}");
-    } else {
-        for line in &life.broken {
-            let _ = writeln!(out, "{} {line}", paint.red("✗"));
+        for search in life.searched.iter().filter(|search| search.result == SearchResult::Failed) {
+            self.line(&format!("  failed: {}: {}", search.resource, search.message));
         }
     }
-    out
 }
 
-/// The parts of the report whose state was not established.
-fn unchecked(life: &Life) -> Vec<&'static str> {
-    let mut entries = life.source.iter().flat_map(|source| &source.entries);
-    let source = entries.any(|entry| entry.version.is_empty() || entry.current.is_empty());
-    let pods = life.consumers.iter().any(|consumer| consumer.state == State::Unknown);
-    let at_rest = matches!(life.at_rest, AtRest::Unknown { .. });
-    [(source, "the source's value"), (at_rest, "encryption at rest"), (pods, "the values that pods hold")]
-        .into_iter()
-        .filter_map(|(unknown, part)| unknown.then_some(part))
-        .collect()
-}
-
-/// What the last sync took, and what the source holds now.
+/// The version of the last sync, and the store's.
 fn versions(entry: &Entry) -> String {
     match (entry.version.as_str(), entry.current.as_str()) {
         _ if entry.gone => "deleted at its source".to_owned(),
         ("", "") => String::new(),
-        ("", current) => format!("synced version unknown, the source has version {current}"),
-        (version, "") => format!("version {version}"),
-        (version, current) if version == current => format!("version {version}, the newest"),
+        ("", current) => format!("the source has version {current}"),
+        (version, current) if current.is_empty() || version == current => format!("version {version}"),
         (version, current) => format!("version {version}, the source has {current}"),
-    }
-}
-
-fn ago(time: &str, now: jiff::Timestamp) -> String {
-    if time.is_empty() {
-        return "never".to_owned();
-    }
-    match time.parse::<jiff::Timestamp>() {
-        Ok(time) => match now.as_second() - time.as_second() {
-            seconds if seconds < 120 => format!("{} s ago", seconds.max(0)),
-            seconds if seconds < 2 * 3600 => format!("{} min ago", seconds / 60),
-            seconds => format!("{} h ago", seconds / 3600),
-        },
-        Err(_) => time.to_owned(),
     }
 }

@@ -38,6 +38,7 @@ mod requests;
 mod storage_flags;
 mod stored_forms;
 mod story;
+mod trace;
 mod trip;
 mod upstream;
 mod webhook;

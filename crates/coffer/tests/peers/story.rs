@@ -43,26 +43,26 @@ fn a_rotation_that_is_not_refreshed_yet_is_told() {
     let told = coffer.ask(&["trace", "secret/db"]);
     assert_eq!(told.code, 1, "{}{}", told.stdout, told.stderr);
     assert!(told.stdout.contains("version 1, the source has 2"), "{}", told.stdout);
-    assert!(told.stdout.contains("was rotated, not refreshed yet"), "{}", told.stdout);
+    assert!(told.stdout.contains("is not refreshed yet"), "{}", told.stdout);
     let life = coffer.trace("db");
     assert_eq!(entry(&life), ("1", "2"), "{life}");
     // The advice helps.
     let broken = life["broken"][0].as_str().expect("a broken link").to_owned();
-    assert!(broken.contains("kubectl annotate externalsecret -n default db force-sync="), "{broken}");
+    assert!(
+        broken.contains("kubectl annotate externalsecret --kubeconfig")
+            && broken.contains("-n default db force-sync="),
+        "{broken}"
+    );
     kubectl.ok(&["annotate", "externalsecret", "db", "force-sync=1", "--overwrite"]);
     until("the refresh", || (coffer.ask(&["trace", "secret/db"]).code == 0).then_some(()));
     assert_eq!(entry(&coffer.trace("db")), ("2", "2"));
 
-    // Who may not read the store's credentials asks nobody, and that alone is no failure.
+    // Without the store's credentials, or without the store, the source is unknown.
     not_asked_without_the_right(&coffer, &kubectl);
     bao.kill();
     let told = coffer.ask(&["trace", "secret/db"]);
-    assert_eq!(told.code, 0, "{}{}", told.stdout, told.stderr);
-    assert!(
-        told.stdout.contains("the source's current version was not checked: SecretStore/bao: "),
-        "{}",
-        told.stdout
-    );
+    assert_eq!(told.code, 4, "{}{}", told.stdout, told.stderr);
+    assert!(told.stdout.contains("the store was not read: "), "{}", told.stdout);
 }
 
 fn not_asked_without_the_right(coffer: &Coffer, kubectl: &Kubectl) {
@@ -110,9 +110,9 @@ fn not_asked_without_the_right(coffer: &Coffer, kubectl: &Kubectl) {
                 "-o",
                 format,
             ]));
-            (told.code != 3).then_some(told)
+            (told.code != 3 && told.stdout.contains("SecretSynced")).then_some(told)
         });
-        assert_eq!(told.code, 0, "{}{}", told.stdout, told.stderr);
+        assert_eq!(told.code, 4, "{}{}", told.stdout, told.stderr);
         told.stdout
     };
     let why = "cannot get resource \\\"secrets\\\"";
@@ -121,7 +121,7 @@ fn not_asked_without_the_right(coffer: &Coffer, kubectl: &Kubectl) {
     assert_eq!(entry(&life), ("2", ""), "{life}");
     assert!(json.contains(why), "{json}");
     let table = ask("table");
-    assert!(table.contains("the source's current version was not checked: SecretStore/bao: "), "{table}");
+    assert!(table.contains("the store was not read: "), "{table}");
     assert!(table.contains("cannot get resource \"secrets\""), "{table}");
 }
 
@@ -210,7 +210,7 @@ fn pull_credentials_are_told() {
         until("the node to miss it", || (told().0 == "missing").then_some(()));
         let output = coffer.ask(&["trace", "secret/pull"]);
         assert_eq!(output.code, 1, "{}{}", output.stdout, output.stderr);
-        let line = "pod web (pull credential) holds nothing: secret \"pull\" not found";
+        let line = "pod web (pull credential): missing the Secret";
         assert!(output.stdout.contains(line), "{}", output.stdout);
         assert!(output.stdout.contains("secret default/pull does not exist"), "{}", output.stdout);
     };
@@ -247,4 +247,23 @@ fn pull_credentials_are_told() {
     current();
     kubectl.ok(&["delete", "secret", "pull"]);
     missing();
+}
+
+#[test]
+fn a_label_after_a_restart_leaves_the_environment_current() {
+    let mut coffer = Coffer::up(quiet, &[]);
+    coffer.kubectl().ok(&["create", "secret", "generic", "db", "--from-literal=password=one"]);
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web"},
+        "spec": {"containers": [{"name": "app", "image": "app", "envFrom": [{"secretRef": {"name": "db"}}]}]}});
+    coffer.kubectl().apply(&pod.to_string());
+    let current = |coffer: &Coffer| {
+        let life = coffer.trace("db");
+        (life["consumers"][0]["evidence"] == "nodeReport" && life["verdict"] == "current").then_some(())
+    };
+    until("the node's report", || current(&coffer));
+    coffer.end();
+    coffer.restart();
+    until("the restarted node", || current(&coffer));
+    coffer.kubectl().ok(&["label", "secret", "db", "team=a"]);
+    assert!(current(&coffer).is_some(), "{}", coffer.trace("db"));
 }

@@ -170,7 +170,7 @@ fn stale_environment_is_told(coffer: &Coffer) {
     };
     assert_eq!(state("environment"), "stale", "{life}");
     assert_eq!(state("file"), "current", "{life}");
-    assert_eq!(coffer.ask(&["trace", "pod/web"]).code, 2);
+    assert_eq!(coffer.ask(&["trace", "pod/web"]).code, 1);
     assert_eq!(coffer.ask(&["trace"]).code, 2);
     // Another output format is the same story with the same exit code.
     for format in ["json", "yaml", "name"] {

@@ -81,6 +81,7 @@ fn settings(global: &Global, flags: &Operator, client: Client) -> (OperatorConfi
     config.refuse_foreign_keys = flags.refuse_foreign_keys;
     config.record_source_versions = flags.record_source_versions;
     let mut options = default_options(&config);
+    options.leader_task = super::restart::controller(&flags.restarts, &config);
     options.push_secrets = flags.enable_push_secret_reconciler;
     options.cluster_push_secrets = flags.enable_cluster_push_secret_reconciler;
     options.cluster_external_secrets = flags.enable_cluster_external_secret_reconciler;
@@ -95,6 +96,7 @@ fn settings(global: &Global, flags: &Operator, client: Client) -> (OperatorConfi
 /// The defaults, with this process's proxies and cloud credentials.
 fn default_options(config: &OperatorConfig) -> Options {
     let mut options = Options::default();
+    options.record_key_changes = config.record_source_versions;
     options.ambient = Some(Ambient::system(environment::variables(), config.clock.clone()));
     options
 }

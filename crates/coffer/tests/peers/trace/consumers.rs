@@ -1,0 +1,75 @@
+//! Consumers on upstream's kubelet.
+
+use super::*;
+
+pub(super) fn a_rotation_is_traced_per_key(ns: &Namespace<'_>) {
+    ns.secret("db");
+    ns.deployment("web", json!({}), &variable(&["db"], "a"));
+    ns.pod(json!({"name": "other"}), &variable(&["db"], "b"));
+    let mut finished = variable(&["db"], "a");
+    finished["nodeName"] = "gone".into();
+    ns.pod(json!({"name": "done"}), &finished);
+    ns.status("pod/done", json!({"phase": "Succeeded"}));
+    next_second();
+    ns.kubectl("label secret db team=a --field-manager=kubectl-create");
+    ns.expect("trace Secret/db --wait", 0, &["No problem was found. Not checked: encryption at rest.\n"]);
+
+    ns.pod(json!({"name": "files"}), &mount());
+    next_second();
+    ns.rotate("db");
+    let life = ns.json("trace secret db --kubelet-sync-period 1h", 1);
+    let expected =
+        ["done current pod", "files unknown syncPeriod", "other current history", "web stale history"];
+    assert_eq!(rows(&life["consumers"], &["pod", "verdict", "evidence"]), expected);
+    assert_eq!(life["workloads"][0]["fix"], "kubectl rollout restart -n rotation deployment/web");
+    assert_eq!(rows(&ns.json("trace pod/web secret/absent", 1)["items"], &["name"]), ["absent", "db"]);
+    ns.expect("trace db --wait --timeout 2s", 124, &[]);
+    ns.expect("trace --all", 1, &["possibly stale"]);
+
+    let user = ns.restricted("pods");
+    user.expect(
+        "trace db",
+        1,
+        &["Deployment/web (1 pod, environment c) may hold an older value", "forbidden: deployments"],
+    );
+    user.expect("trace db --verify", 4, &["not verified", "pods/exec"]);
+
+    ns.kubectl(r#"patch secret db -p {"data":{"a":null}}"#);
+    let waiting = json!({"name": "c", "state": {"waiting": {"reason": "CreateContainerConfigError"}}});
+    ns.status("pod/web", json!({"containerStatuses": [waiting]}));
+    let text = ns.expect("trace db", 1, &["missing key a: a start or restart would fail"]);
+    assert!(!text.contains("restart it"), "{text}");
+    ns.kubectl("delete secret db");
+    let text = ns.expect("trace db", 1, &["pod other (environment c): missing the Secret"]);
+    assert!(!text.contains("restart it"), "{text}");
+}
+
+pub(super) fn cluster_text_injects_nothing(ns: &Namespace<'_>) {
+    const SHELL: &str = "x'; echo injected $(echo a) `echo b` \"#";
+    const ESCAPES: &str = "\u{1b}[2J\u{9b}1m\u{202e}\r\nforged";
+    let secret = json!({"apiVersion": "v1", "kind": "Secret", "type": ESCAPES, "stringData": {"a": OLD},
+        "metadata": {"name": "db", "ownerReferences": owned_by("example.com/v1", ESCAPES, ESCAPES)}});
+    // Server-side apply parses YAML, which rejects some of these characters.
+    for object in [secret, sources::external("db", "store", ESCAPES)] {
+        let output =
+            ns.server.kubectl().run_with_input(&["create", "-n", ns.name, "-f-"], &object.to_string());
+        assert_eq!(output.code, 0, "{}", output.stderr);
+    }
+    ns.status(
+        "es/db",
+        json!({"conditions": [{"type": "Ready", "status": "False", "message": "\u{1b}[2J\nforged"}]}),
+    );
+    let owners = owned_by("apps/v1", "StatefulSet", &format!("{SHELL}\u{1b}"));
+    ns.pod(json!({"name": "web", "ownerReferences": owners}), &variable(&["db"], "a"));
+    next_second();
+    ns.rotate("db");
+    for command in ["trace db", "trace --all", "restart db --dry-run"] {
+        for format in ["table", "json", "yaml", "name"] {
+            assert!(!ns.expect(&format!("{command} -o {format}"), 1, &[]).contains("\nforged"));
+        }
+    }
+    let fix = rows(&ns.json("trace db", 1)["workloads"], &["fix"]).remove(0);
+    let script = format!("kubectl() {{ printf '%s|' \"$@\"; }}; {fix}");
+    let words = run(std::process::Command::new("sh").args(["-c", &script])).stdout;
+    assert_eq!(words, format!("rollout|restart|-n|hostile|statefulset/{SHELL} |"));
+}

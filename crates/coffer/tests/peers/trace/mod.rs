@@ -1,0 +1,221 @@
+//! `coffer trace` and `coffer restart` on kube-apiserver. The tests write the pods' status themselves;
+//! `cargo xtask conformance trace` uses a real kubelet.
+
+mod consumers;
+mod references;
+mod restarts;
+mod sources;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use coffer_sim::marks::Mark;
+use coffer_sim::peers::{ApiserverOptions, Etcd, KubeApiserver, Output, Process, run, until};
+use serde_json::{Value, json};
+
+const OLD: &str = "first0marked0value";
+const NEW: &str = "second0marked0value";
+
+type Scenario = fn(&Namespace<'_>);
+
+/// The scenarios share one server and run at once, each in its own namespace.
+#[test]
+fn trace_and_restart_give_true_verdicts_on_kube_apiserver() {
+    let etcd = Etcd::start();
+    // Compaction would remove the history in the middle of a slow run.
+    let more = ["--etcd-compaction-interval=0".to_owned()];
+    let server =
+        KubeApiserver::start(&etcd, &ApiserverOptions { more: &more, ..ApiserverOptions::default() });
+    let shared =
+        Namespace { server: &server, etcd: &etcd, name: "default", kubeconfig: server.kubeconfig().into() };
+    shared.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
+    drop(shared.operator("--install-crds"));
+    let scenarios: [(&str, Scenario); 10] = [
+        ("rotation", consumers::a_rotation_is_traced_per_key),
+        ("hostile", consumers::cluster_text_injects_nothing),
+        ("references", references::every_kind_of_reference_is_found),
+        ("copies", references::old_copies_and_the_stored_copy_are_reported),
+        ("values", sources::values_are_compared_whatever_the_versions_say),
+        ("operator", sources::a_stopped_operator_and_other_owners_are_reported),
+        ("record", sources::the_operator_records_when_each_key_changed),
+        ("siblings", sources::waiting_covers_secrets_with_the_same_remote_key),
+        ("restart", restarts::only_stale_workloads_are_rolled),
+        ("automatic", restarts::the_operator_rolls_annotated_workloads),
+    ];
+    std::thread::scope(|scope| {
+        for (name, scenario) in scenarios {
+            let namespace = Namespace { name, ..shared.clone() };
+            namespace.kubectl(&format!("create namespace {name}"));
+            let thread = std::thread::Builder::new().name(name.to_owned());
+            thread.spawn_scoped(scope, move || scenario(&namespace)).expect("a thread");
+        }
+    });
+    let all = rows(&shared.json("trace -A", 1)["secrets"], &["namespace", "name", "verdict"]);
+    assert!(
+        ["restart db stale", "references db current"].iter().all(|row| all.iter().any(|it| it == row)),
+        "{all:?}"
+    );
+}
+
+#[derive(Clone)]
+struct Namespace<'a> {
+    server: &'a KubeApiserver,
+    etcd: &'a Etcd,
+    name: &'static str,
+    /// Of the user who runs Coffer.
+    kubeconfig: PathBuf,
+}
+
+impl Namespace<'_> {
+    fn kubectl(&self, line: &str) -> String {
+        self.server.kubectl().ok(&["-n", self.name].into_iter().chain(line.split(' ')).collect::<Vec<_>>())
+    }
+
+    fn send(&self, manifest: &str) -> Value {
+        let arguments = ["apply", "--server-side", "--validate=false", "-ojson", "-f-", "-n", self.name];
+        let output = self.server.kubectl().run_with_input(&arguments, manifest);
+        assert_eq!(output.code, 0, "{}", output.stderr);
+        serde_json::from_str(&output.stdout).expect("JSON")
+    }
+
+    fn apply(&self, object: &Value) -> Value {
+        self.send(&object.to_string())
+    }
+
+    /// Creates a Secret with the keys `a` and `b`.
+    fn secret(&self, name: &str) {
+        self.kubectl(&format!("create secret generic {name} --from-literal=a={OLD} --from-literal=b={OLD}"));
+    }
+
+    fn rotate(&self, name: &str) {
+        self.kubectl(&format!("patch secret {name} -p {}", json!({"stringData": {"a": NEW}})));
+    }
+
+    /// Creates a pod whose container started at once.
+    fn pod(&self, metadata: Value, spec: &Value) {
+        let pod = self.apply(&json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}));
+        let state = json!({"running": {"startedAt": pod["metadata"]["creationTimestamp"]}});
+        let status = json!({"phase": "Running", "containerStatuses": [{"name": "c", "state": state}]});
+        self.status(&format!("pod/{}", metadata["name"].as_str().expect("a name")), status);
+    }
+
+    fn status(&self, object: &str, status: Value) {
+        let patch = json!({"status": status}).to_string();
+        self.server.kubectl().ok(&[
+            "-n",
+            self.name,
+            "patch",
+            object,
+            "--subresource=status",
+            "--type=merge",
+            "-p",
+            &patch,
+        ]);
+    }
+
+    /// Creates a Deployment and its pod.
+    fn deployment(&self, name: &str, annotations: Value, spec: &Value) {
+        self.apply(&json!({"apiVersion": "apps/v1", "kind": "Deployment",
+            "metadata": {"name": name, "annotations": annotations},
+            "spec": {"selector": {"matchLabels": {"app": name}},
+                "template": {"metadata": {"labels": {"app": name}}, "spec": spec}}}));
+        let owners = owned_by("apps/v1", "ReplicaSet", &format!("{name}-h"));
+        self.pod(
+            json!({"name": name, "labels": {"pod-template-hash": "h"}, "ownerReferences": owners}),
+            spec,
+        );
+    }
+
+    /// Starts an operator for this namespace.
+    fn operator(&self, flags: &str) -> (Process, tempfile::TempDir) {
+        let directory = tempfile::tempdir().expect("a directory");
+        let mut command = crate::quiet();
+        command
+            .args(["operator", "--live-addr=0", "--metrics-addr=0", "-n", self.name])
+            .args(flags.split_whitespace());
+        let process =
+            Process::start("operator", command.env("KUBECONFIG", &self.kubeconfig), directory.path());
+        until("the operator", || process.log().contains("until Ctrl-C").then_some(()));
+        (process, directory)
+    }
+
+    /// The namespace as seen by a user who may get Secrets and list `resources` in it.
+    fn restricted(&self, resources: &str) -> Self {
+        let user = self.name;
+        for (verb, resources) in [("get", "secrets"), ("list", resources)] {
+            self.kubectl(&format!("create role {verb} --verb={verb} --resource={resources}"));
+            self.kubectl(&format!("create rolebinding {verb} --role={verb} --user={user}"));
+        }
+        let question = ["auth", "can-i", "list", resources, "-n", self.name, "--as", user];
+        until("the role", || (self.server.kubectl().run(&question).code == 0).then_some(()));
+        self.server.pki().certificate(user, user, &[], &[]);
+        Self { kubeconfig: self.server.pki().kubeconfig(user, self.server.url()), ..self.clone() }
+    }
+
+    /// Runs Coffer, and checks that it prints no value, digest or control character.
+    fn run(&self, line: &str) -> Output {
+        let output = run(crate::quiet()
+            .env("KUBECONFIG", &self.kubeconfig)
+            .args(["-n", self.name, "-vvv"])
+            .args(line.split(' ')));
+        let text = format!("{}{}", output.stdout, output.stderr);
+        [OLD, NEW].iter().for_each(|value| Mark::new(value).assert_absent(line, &text));
+        assert!(
+            text.split(|it: char| !it.is_ascii_hexdigit()).all(|digits| digits.len() < 16),
+            "{line}: {text}"
+        );
+        assert!(
+            !text.contains(|it: char| it == '\u{202e}' || (it.is_control() && it != '\n')),
+            "{line}: {text:?}"
+        );
+        output
+    }
+
+    /// Checks the exit code and that standard output has all `parts`.
+    #[track_caller]
+    fn expect(&self, line: &str, code: i32, parts: &[&str]) -> String {
+        let Output { code: actual, stdout, stderr } = self.run(line);
+        let complete = parts.iter().all(|part| stdout.contains(part));
+        assert!(
+            actual == code && complete,
+            "{line}: expected {code} and {parts:?}, got {actual}:\n{stdout}{stderr}"
+        );
+        stdout
+    }
+
+    #[track_caller]
+    fn json(&self, line: &str, code: i32) -> Value {
+        serde_json::from_str(&self.expect(&format!("{line} -o json"), code, &[])).expect("JSON")
+    }
+}
+
+/// Separates two events by more than the resolution of the API's times.
+fn next_second() {
+    std::thread::sleep(Duration::from_millis(1100));
+}
+
+fn owned_by(api_version: &str, kind: &str, name: &str) -> Value {
+    json!([{"apiVersion": api_version, "kind": kind, "name": name, "uid": "1", "controller": true}])
+}
+
+/// A pod spec with a variable for `key` of each Secret.
+fn variable(secrets: &[&str], key: &str) -> Value {
+    let env: Value = secrets
+        .iter()
+        .map(|name| json!({"name": name, "valueFrom": {"secretKeyRef": {"name": name, "key": key}}}))
+        .collect();
+    json!({"nodeName": "n", "containers": [{"name": "c", "image": "app", "env": env}]})
+}
+
+/// A pod spec that mounts the Secret `db`.
+fn mount() -> Value {
+    json!({"nodeName": "n", "volumes": [{"name": "v", "secret": {"secretName": "db"}}],
+        "containers": [{"name": "c", "image": "app", "volumeMounts": [{"name": "v", "mountPath": "/v"}]}]})
+}
+
+/// These fields of each item, separated by spaces.
+fn rows(list: &Value, fields: &[&str]) -> Vec<String> {
+    let cell = |value: &Value| value.as_str().map_or(value.to_string(), str::to_owned);
+    let row = |item: &Value| fields.iter().map(|field| cell(&item[field])).collect::<Vec<_>>().join(" ");
+    list.as_array().expect("a list").iter().map(row).collect()
+}

@@ -1,0 +1,79 @@
+//! References and copies.
+
+use coffer_sim::peers::program;
+
+use super::*;
+
+pub(super) fn every_kind_of_reference_is_found(ns: &Namespace<'_>) {
+    ns.secret("db");
+    ns.kubectl("label secret db push=always");
+    ns.send(include_str!("references.yaml"));
+    let listeners = json!([{"tls": {"certificateRefs": [{"name": "db", "namespace": ns.name}]}}]);
+    let gateway = json!({"apiVersion": "gateway.networking.k8s.io/v1beta1", "kind": "Gateway",
+        "metadata": {"name": "edge", "namespace": "default"}, "spec": {"listeners": listeners}});
+    until("the Gateway CRD", || {
+        (ns.server.kubectl().run_with_input(&["create", "-f-"], &gateway.to_string()).code == 0).then_some(())
+    });
+    assert_eq!(
+        rows(&ns.json("trace db", 0)["references"], &["object"]).join(" "),
+        "ClusterSecretStore/vault CronJob/nightly Deployment/idle Gateway/edge Ingress/web PersistentVolume/disk \
+         PushSecret/by-label PushSecret/by-name ServiceAccount/puller StorageClass/fast"
+    );
+    ns.kubectl(&format!(
+        "create secret generic tls --from-file=tls.crt={}",
+        ns.server.pki().path("ca.crt").display()
+    ));
+    let expected =
+        [r#"absent ["Ingress/web is missing the Secret"]"#, "db []", r#"tls ["no reference found"]"#];
+    assert_eq!(
+        rows(&ns.json("trace --all --expires-within 1s", 1)["secrets"], &["name", "findings"]),
+        expected
+    );
+    for (name, year) in [("expired", 2020), ("expiring", 2200)] {
+        let mut parameters = rcgen::CertificateParams::default();
+        parameters.not_after = rcgen::date_time_ymd(year, 1, 1);
+        let pem =
+            parameters.self_signed(&rcgen::KeyPair::generate().expect("a key")).expect("a certificate").pem();
+        ns.apply(&json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": {"tls.crt": pem}}));
+    }
+    ns.expect("trace expired", 1, &["valid until 2020-01-01T00:00:00Z", "the certificate expired"]);
+    ns.expect(
+        "trace --all --expires-within 2000000h",
+        1,
+        &["the certificate expired", "the certificate expires in"],
+    );
+    ns.restricted("serviceaccounts").expect(
+        "trace db",
+        4,
+        &["ServiceAccount/puller", "the consumers are unknown"],
+    );
+}
+
+pub(super) fn old_copies_and_the_stored_copy_are_reported(ns: &Namespace<'_>) {
+    let manifest = |name: &str, value: &str| {
+        format!(
+            "apiVersion: v1\nkind: Secret\nmetadata: {{name: {name}, namespace: copies}}\nstringData:\n  a: {value}\n"
+        )
+    };
+    ns.server.kubectl().apply(&manifest("applied", OLD));
+    ns.rotate("applied");
+    ns.expect("trace applied", 0, &["the last-applied annotation has an old value of key a"]);
+
+    let (chart, home) =
+        (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
+    std::fs::create_dir(chart.path().join("templates")).expect("created");
+    std::fs::write(chart.path().join("Chart.yaml"), "{apiVersion: v2, name: app, version: 1.0.0}")
+        .expect("written");
+    for value in [OLD, NEW] {
+        std::fs::write(chart.path().join("templates/secret.yaml"), manifest("db", value)).expect("written");
+        let mut helm = std::process::Command::new(program("helm"));
+        helm.env_clear().env("HOME", home.path()).env("KUBECONFIG", &ns.kubeconfig);
+        let output = run(helm
+            .args(["upgrade", "--install", "--disable-openapi-validation", "-n", ns.name, "app"])
+            .arg(chart.path()));
+        assert_eq!(output.code, 0, "{}", output.stderr);
+    }
+    let expected = ["Secret/sh.helm.release.v1.app.v1 stale", "Secret/sh.helm.release.v1.app.v2 current"];
+    assert_eq!(rows(&ns.json("trace db", 0)["copies"], &["object", "verdict"]), expected);
+    ns.expect(&format!("trace db --etcd-servers {}", ns.etcd.url()), 1, &["the stored copy is plaintext"]);
+}

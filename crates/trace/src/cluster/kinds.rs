@@ -1,0 +1,68 @@
+//! The kinds that are searched.
+
+use coffer_runtime::api::{EVENTS, Resource, SERVICE_ACCOUNTS};
+
+const ESO: &str = "external-secrets.io";
+pub(super) const GENERATORS: &str = "generators.external-secrets.io";
+
+pub(crate) const PODS: Resource = Resource::namespaced("", "v1", "pods", "Pod");
+pub(crate) const DEPLOYMENTS: Resource = Resource::namespaced("apps", "v1", "deployments", "Deployment");
+pub(crate) const STATEFUL_SETS: Resource = Resource::namespaced("apps", "v1", "statefulsets", "StatefulSet");
+pub(crate) const DAEMON_SETS: Resource = Resource::namespaced("apps", "v1", "daemonsets", "DaemonSet");
+pub(crate) const REPLICA_SETS: Resource = Resource::namespaced("apps", "v1", "replicasets", "ReplicaSet");
+pub(crate) const JOBS: Resource = Resource::namespaced("batch", "v1", "jobs", "Job");
+pub(crate) const CRON_JOBS: Resource = Resource::namespaced("batch", "v1", "cronjobs", "CronJob");
+pub(crate) const EXTERNAL_SECRETS: Resource =
+    Resource::namespaced(ESO, "v1", "externalsecrets", "ExternalSecret");
+
+/// Pods and the controllers that can roll them.
+pub(crate) const WORKLOADS: &[Resource] = &[PODS, DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, REPLICA_SETS];
+
+/// The kinds that show whether a kubelet still updates files.
+pub(crate) const HEALTH: &[Resource] = &[Resource::cluster("", "v1", "nodes", "Node"), EVENTS];
+
+/// The other kinds that name Secrets.
+const REFERRERS: &[Resource] = &[
+    JOBS,
+    CRON_JOBS,
+    Resource::namespaced("", "v1", "replicationcontrollers", "ReplicationController"),
+    SERVICE_ACCOUNTS,
+    Resource::namespaced("networking.k8s.io", "v1", "ingresses", "Ingress"),
+    Resource::namespaced("gateway.networking.k8s.io", "v1", "gateways", "Gateway"),
+    Resource::cluster("", "v1", "persistentvolumes", "PersistentVolume"),
+    Resource::cluster("storage.k8s.io", "v1", "storageclasses", "StorageClass"),
+    Resource::namespaced("secrets-store.csi.x-k8s.io", "v1", "secretproviderclasses", "SecretProviderClass"),
+    EXTERNAL_SECRETS,
+    Resource::namespaced(ESO, "v1", "secretstores", "SecretStore"),
+    Resource::cluster(ESO, "v1", "clustersecretstores", "ClusterSecretStore"),
+    Resource::namespaced(ESO, "v1alpha1", "pushsecrets", "PushSecret"),
+    Resource::cluster(GENERATORS, "v1alpha1", "clustergenerators", "ClusterGenerator"),
+    generator("acraccesstokens", "ACRAccessToken"),
+    generator("ecrauthorizationtokens", "ECRAuthorizationToken"),
+    generator("gcraccesstokens", "GCRAccessToken"),
+    generator("githubaccesstokens", "GithubAccessToken"),
+    generator("grafanas", "Grafana"),
+    generator("mfas", "MFA"),
+    generator("stssessiontokens", "STSSessionToken"),
+    generator("vaultdynamicsecrets", "VaultDynamicSecret"),
+    generator("webhooks", "Webhook"),
+];
+
+const fn generator(plural: &'static str, kind: &'static str) -> Resource {
+    Resource::namespaced(GENERATORS, "v1alpha1", plural, kind)
+}
+
+pub(crate) fn all() -> Vec<Resource> {
+    [WORKLOADS, HEALTH, REFERRERS].concat()
+}
+
+/// Whether objects outside a Secret's namespace can name it or share its source.
+pub(super) fn crosses_namespaces(resource: &Resource) -> bool {
+    !resource.namespaced || matches!(resource.kind, "Gateway" | "ExternalSecret" | "SecretStore")
+}
+
+/// The version to try on a cluster with older CRDs.
+pub(super) fn older(resource: &Resource) -> Option<Resource> {
+    matches!(resource.kind, "Gateway" | "ExternalSecret" | "SecretStore" | "ClusterSecretStore")
+        .then_some(Resource { version: "v1beta1", ..*resource })
+}

@@ -1,0 +1,102 @@
+//! Paged lists, with one page and one decoded object in memory at a time.
+
+use std::collections::BTreeSet;
+
+use coffer_runtime::api::{ApiError, percent_encode};
+use coffer_types::SecretBytes;
+use coffer_types::time::Timestamp;
+use jiff::fmt::rfc2822::DateTimeParser;
+use kube::{Client, Error};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value as Json;
+use serde_json::value::RawValue;
+
+use super::object::{filled, items, string};
+use crate::{Search, SearchResult};
+
+/// kubectl's page size.
+pub(crate) const PAGED: &str = "limit=500";
+
+#[derive(Deserialize)]
+struct Page<'a> {
+    metadata: Json,
+    /// May be null but not absent: a response that is no list does not prove that there are no objects.
+    #[serde(borrow, deserialize_with = "Option::deserialize")]
+    items: Option<Vec<&'a RawValue>>,
+}
+
+async fn body(client: &Client, path: &str) -> Result<SecretBytes, Error> {
+    let request = http::Request::get(path).body(Vec::new()).map_err(Error::HttpError)?;
+    client.request_text(request).await.map(SecretBytes::from)
+}
+
+/// serde's own errors quote the input.
+fn decode<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, Error> {
+    serde_json::from_slice(json)
+        .map_err(|_| Error::SerdeError(serde::de::Error::custom("unexpected content")))
+}
+
+/// One object.
+pub(crate) async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T, Error> {
+    decode(body(client, path).await?.expose())
+}
+
+/// Passes every object of the list at `path`, which has a query, to `visit`.
+pub(crate) async fn each<T: DeserializeOwned>(
+    client: &Client,
+    path: &str,
+    visit: &mut (dyn FnMut(T) + Send),
+) -> Result<(), Error> {
+    let mut next = path.to_owned();
+    loop {
+        let bytes = body(client, &next).await?;
+        let page: Page<'_> = decode(bytes.expose())?;
+        for item in page.items.unwrap_or_default() {
+            visit(decode(item.get().as_bytes())?);
+        }
+        let Some(token) = filled(&page.metadata["continue"]) else { return Ok(()) };
+        next = format!("{path}&continue=");
+        percent_encode(token, &mut next);
+    }
+}
+
+impl Search {
+    pub(crate) fn new(resource: &'static str, namespace: &str, listed: Result<(), Error>) -> Self {
+        let (result, message) = match listed.map_err(ApiError::from) {
+            Ok(()) => (SearchResult::Searched, String::new()),
+            Err(error) if error.is_not_found() => (SearchResult::NotInstalled, String::new()),
+            Err(error) if error.code == 403 => (SearchResult::Forbidden, error.message),
+            Err(error) => (SearchResult::Failed, error.message),
+        };
+        Self { resource, namespace: namespace.to_owned(), result, message }
+    }
+
+    /// Whether objects may have been missed.
+    pub fn is_incomplete(&self) -> bool {
+        matches!(self.result, SearchResult::Forbidden | SearchResult::Failed)
+    }
+}
+
+/// The API server's time and API groups, where it reports them.
+#[derive(Default)]
+pub(super) struct Discovery {
+    pub(super) now: Option<Timestamp>,
+    groups: Option<BTreeSet<String>>,
+}
+
+impl Discovery {
+    pub(super) async fn read(client: &Client) -> Option<Self> {
+        let response = client.send(http::Request::get("/apis").body(Vec::new().into()).ok()?).await.ok()?;
+        let date = response.headers().get(http::header::DATE);
+        let now = date.and_then(|date| DateTimeParser::new().parse_timestamp(date.as_bytes()).ok());
+        let list: Json = decode(&response.into_body().collect_bytes().await.ok()?).ok()?;
+        let names = |groups| items(groups).iter().map(|group| string(&group["name"]).to_owned()).collect();
+        Some(Self { now, groups: list.get("groups").map(names) })
+    }
+
+    /// RBAC denies a list before the server looks up the resource, so only discovery shows that it is absent.
+    pub(super) fn lacks(&self, group: &str) -> bool {
+        !group.is_empty() && self.groups.as_ref().is_some_and(|groups| !groups.contains(group))
+    }
+}

@@ -1,0 +1,213 @@
+//! An index of the objects that use, name or write Secrets, from one paged list per kind.
+
+pub(crate) mod kinds;
+pub(crate) mod list;
+pub(crate) mod object;
+mod references;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use coffer_runtime::api::{EVENTS, ObjectKey, Resource};
+use coffer_types::time::{Clock, Timestamp};
+use futures::StreamExt as _;
+use kube::Client;
+use parking_lot::Mutex;
+
+use self::list::Discovery;
+use self::object::{Object, filled, second, string};
+use self::references::Mention;
+use crate::consumers::pod::Pod;
+use crate::restart::Controller;
+use crate::secret::Timeline;
+use crate::source::{External, Store};
+use crate::{Reference, Search, SearchResult};
+
+/// Lists that run at once.
+const CONCURRENT: usize = 6;
+
+/// Objects are reduced as they arrive. The keys of stores and controllers have `KIND/NAME` as their name.
+#[derive(Default)]
+pub(crate) struct Inventory {
+    /// The API server's time before the lists.
+    pub(crate) now: Timestamp,
+    pub(crate) pods: Vec<Pod>,
+    /// Indexes into `pods`, by Secret.
+    users: HashMap<ObjectKey, BTreeSet<usize>>,
+    mentions: HashMap<ObjectKey, Vec<Mention>>,
+    /// By target Secret.
+    pub(crate) externals: BTreeMap<ObjectKey, Vec<External>>,
+    pub(crate) stores: HashMap<ObjectKey, Store>,
+    pub(crate) controllers: HashMap<ObjectKey, Controller>,
+    replica_set_owners: HashMap<ObjectKey, Option<String>>,
+    /// Each node, with the reason if it is not ready.
+    nodes: HashMap<String, Option<String>>,
+    /// The time of the last FailedMount event, by pod UID and volume.
+    pub(crate) failed_mounts: HashMap<(String, String), i64>,
+    pub(crate) searched: Vec<Search>,
+}
+
+impl Inventory {
+    /// Lists `resources` for the Secrets of `namespace`, or of all if it is empty. Failures are in `searched`.
+    pub(crate) async fn read(
+        client: &Client,
+        clock: &dyn Clock,
+        namespace: &str,
+        resources: &[Resource],
+    ) -> Self {
+        let discovery = Discovery::read(client).await.unwrap_or_default();
+        let inventory =
+            Mutex::new(Self { now: discovery.now.unwrap_or_else(|| clock.now()), ..Self::default() });
+        let lister = Lister { client, discovery, inventory };
+        let searches =
+            futures::stream::iter(0..resources.len()).map(|at| lister.search(resources[at], namespace));
+        let searched: Vec<Search> = searches.buffered(CONCURRENT).concat().await;
+        let mut inventory = Self { searched, ..lister.inventory.into_inner() };
+        inventory.link_pods();
+        inventory
+    }
+
+    pub(crate) fn add(&mut self, resource: &Resource, object: &Object) {
+        let metadata = &object.metadata;
+        let key = || ObjectKey::new(&metadata.namespace, format!("{}/{}", resource.kind, metadata.name));
+        match resource.kind {
+            "Pod" => self.add_pod(Pod::new(object)),
+            "Node" => self.nodes.extend([(metadata.name.clone(), silence(object))]),
+            "Event" => self.add_failed_mount(object),
+            "ReplicaSet" => self.replica_set_owners.extend([(key(), object.controller())]),
+            "Deployment" | "StatefulSet" | "DaemonSet" => {
+                self.controllers.insert(key(), Controller::new(*resource, object));
+            }
+            "SecretStore" | "ClusterSecretStore" => self.stores.extend([(key(), Store::new(object))]),
+            "ExternalSecret" => {
+                if let Some((target, external)) = External::new(object, self.now) {
+                    self.externals.entry(target).or_default().push(external);
+                }
+            }
+            _ => {}
+        }
+        for mention in references::of(resource, object) {
+            self.mentions.entry(mention.secret.clone()).or_default().push(mention);
+        }
+    }
+
+    fn add_pod(&mut self, pod: Pod) {
+        for usage in &pod.uses {
+            self.users
+                .entry(ObjectKey::new(&pod.namespace, &usage.secret))
+                .or_default()
+                .insert(self.pods.len());
+        }
+        self.pods.push(pod);
+    }
+
+    /// The kubelet's message starts with `MountVolume.SetUp failed for volume "NAME"`.
+    fn add_failed_mount(&mut self, event: &Object) {
+        if let Some((volume, time)) =
+            string(&event.message).split('"').nth(1).zip(second(&event.last_timestamp))
+        {
+            let key = (string(&event.involved_object["uid"]).to_owned(), volume.to_owned());
+            let last = self.failed_mounts.entry(key).or_default();
+            *last = time.max(*last);
+        }
+    }
+
+    /// Completes each pod with its ReplicaSet's owner and its node's state.
+    fn link_pods(&mut self) {
+        let has_nodes =
+            self.searched.iter().any(|it| it.resource == "nodes" && it.result == SearchResult::Searched);
+        for pod in &mut self.pods {
+            let listed = self.replica_set_owners.get(&ObjectKey::new(&pod.namespace, &pod.workload));
+            if let Some(owner) = listed.cloned().unwrap_or_else(|| pod.deployment.take()) {
+                pod.workload = owner;
+            }
+            if has_nodes && !pod.node.is_empty() {
+                let absent = || Some(format!("node {} does not exist", pod.node));
+                pod.silence = self.nodes.get(&pod.node).cloned().unwrap_or_else(absent);
+            }
+        }
+    }
+
+    /// The pods that use a Secret.
+    pub(crate) fn users(&self, secret: &ObjectKey) -> Vec<&Pod> {
+        self.users.get(secret).into_iter().flatten().map(|index| &self.pods[*index]).collect()
+    }
+
+    /// The ExternalSecrets that write a Secret.
+    pub(crate) fn writers(&self, secret: &ObjectKey) -> &[External] {
+        self.externals.get(secret).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// The sorted references to a Secret.
+    pub(crate) fn references(&self, key: &ObjectKey, secret: Option<&Timeline>) -> Vec<Reference> {
+        let at = |namespace: &str, name: &str| {
+            self.mentions.get(&ObjectKey::new(namespace, name)).into_iter().flatten()
+        };
+        let selected =
+            at(&key.namespace, "").filter(|it| secret.is_some_and(|secret| it.selects(&secret.labels)));
+        let all = at(&key.namespace, &key.name).chain(at("", &key.name)).chain(selected);
+        all.map(|mention| mention.reference(secret)).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// The Secrets that something requires or should write.
+    pub(crate) fn expected(&self) -> BTreeSet<ObjectKey> {
+        let mentioned = self.mentions.values().flatten().filter(|mention| mention.required.is_some());
+        let mut keys: BTreeSet<_> =
+            mentioned.map(|it| &it.secret).chain(self.externals.keys()).cloned().collect();
+        for pod in self.pods.iter().filter(|pod| !pod.finished) {
+            keys.extend(pod.uses.iter().map(|usage| ObjectKey::new(&pod.namespace, &usage.secret)));
+        }
+        keys
+    }
+
+    /// The error, if the last list of `resource` is incomplete.
+    pub(crate) fn failure(&self, resource: &Resource) -> Option<&str> {
+        let search = self.searched.iter().rfind(|search| search.resource == resource.plural)?;
+        search.is_incomplete().then_some(search.message.as_str())
+    }
+}
+
+fn silence(node: &Object) -> Option<String> {
+    let ready = node.condition("Ready");
+    let status = filled(&ready["status"]).filter(|status| *status != "True")?;
+    let why: Vec<&str> = [&ready["reason"], &ready["message"]].into_iter().filter_map(filled).collect();
+    Some(format!("node {} no longer reports, its Ready is {status} ({})", node.metadata.name, why.join(": ")))
+}
+
+struct Lister<'a> {
+    client: &'a Client,
+    discovery: Discovery,
+    inventory: Mutex<Inventory>,
+}
+
+impl Lister<'_> {
+    /// Lists all namespaces where they matter, and falls back to `namespace` if that is forbidden.
+    async fn search(&self, resource: Resource, namespace: &str) -> Vec<Search> {
+        let scope = if kinds::crosses_namespaces(&resource) { "" } else { namespace };
+        if self.discovery.lacks(resource.group) {
+            return vec![Search {
+                result: SearchResult::NotInstalled,
+                ..Search::new(resource.plural, scope, Ok(()))
+            }];
+        }
+        let mut searches = vec![self.list(resource, scope).await];
+        if searches[0].result == SearchResult::Forbidden && resource.namespaced && scope != namespace {
+            searches.push(self.list(resource, namespace).await);
+        }
+        searches
+    }
+
+    async fn list(&self, mut resource: Resource, namespace: &str) -> Search {
+        let filter = if resource == EVENTS { "&fieldSelector=reason%3DFailedMount" } else { "" };
+        let mut older = kinds::older(&resource);
+        loop {
+            let path = format!("{}?{}{filter}", resource.path(namespace, "", ""), list::PAGED);
+            let mut add = move |object: Object| self.inventory.lock().add(&resource, &object);
+            let search =
+                Search::new(resource.plural, namespace, list::each(self.client, &path, &mut add).await);
+            match older.take() {
+                Some(older) if search.result == SearchResult::NotInstalled => resource = older,
+                _ => return search,
+            }
+        }
+    }
+}

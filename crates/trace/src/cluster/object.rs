@@ -1,0 +1,94 @@
+//! Objects of any kind, decoded without their `managedFields`.
+
+use std::collections::BTreeMap;
+
+use coffer_types::time::Timestamp;
+use serde::Deserialize;
+use serde_json::Value as Json;
+
+/// The top-level fields of all searched kinds. They stay untyped, so that an odd object cannot fail a list.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Object {
+    pub(crate) metadata: Metadata,
+    pub(crate) spec: Json,
+    pub(crate) status: Json,
+    // Of a ServiceAccount.
+    pub(crate) secrets: Json,
+    pub(crate) image_pull_secrets: Json,
+    // Of a StorageClass.
+    pub(crate) parameters: Json,
+    // Of an Event.
+    pub(crate) involved_object: Json,
+    pub(crate) message: Json,
+    pub(crate) last_timestamp: Json,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Metadata {
+    pub(crate) name: String,
+    pub(crate) namespace: String,
+    pub(crate) uid: String,
+    pub(crate) generation: i64,
+    pub(crate) creation_timestamp: Json,
+    pub(crate) deletion_timestamp: Json,
+    pub(crate) labels: Json,
+    pub(crate) annotations: Json,
+    owner_references: Json,
+}
+
+impl Object {
+    /// `KIND/NAME` of its controller.
+    pub(crate) fn controller(&self) -> Option<String> {
+        let owner =
+            items(&self.metadata.owner_references).iter().find(|owner| owner["controller"] == true)?;
+        let (kind, name) = (string(&owner["kind"]), string(&owner["name"]));
+        // Some operators reuse the names of built-in kinds.
+        Some(match string(&owner["apiVersion"]).split_once('/') {
+            Some((group, _)) if group.contains('.') => format!("{kind}.{group}/{name}"),
+            _ => format!("{kind}/{name}"),
+        })
+    }
+
+    /// The condition of this type, or null.
+    pub(crate) fn condition(&self, kind: &str) -> &Json {
+        items(&self.status["conditions"]).iter().find(|found| found["type"] == kind).unwrap_or(&Json::Null)
+    }
+
+    /// The pod template of a workload.
+    pub(crate) fn template(&self) -> &Json {
+        self.spec.get("template").unwrap_or(&self.spec["jobTemplate"]["spec"]["template"])
+    }
+}
+
+/// A string, or "".
+pub(crate) fn string(json: &Json) -> &str {
+    json.as_str().unwrap_or_default()
+}
+
+/// A string that is not empty.
+pub(crate) fn filled(json: &Json) -> Option<&str> {
+    json.as_str().filter(|text| !text.is_empty())
+}
+
+/// An array's items, or none.
+pub(crate) fn items(json: &Json) -> &[Json] {
+    json.as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+/// An object's members, or none.
+pub(crate) fn members(json: &Json) -> impl Iterator<Item = (&String, &Json)> {
+    json.as_object().into_iter().flatten()
+}
+
+/// The string members whose names contain `part`.
+pub(crate) fn strings_with(json: &Json, part: &str) -> BTreeMap<String, String> {
+    let found = members(json).filter(|(name, _)| name.contains(part));
+    found.map(|(name, value)| (name.clone(), string(value).to_owned())).collect()
+}
+
+/// An RFC 3339 time in Unix seconds.
+pub(crate) fn second(json: &Json) -> Option<i64> {
+    json.as_str()?.parse().ok().map(Timestamp::as_second)
+}

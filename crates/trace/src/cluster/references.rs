@@ -1,0 +1,204 @@
+//! The Secrets that an object other than a pod names. Pure.
+
+use coffer_runtime::api::{ObjectKey, Resource};
+use serde_json::Value as Json;
+
+use super::kinds::GENERATORS;
+use super::object::{Object, filled, items, members, string};
+use crate::Reference;
+use crate::consumers::uses;
+use crate::secret::{self, Timeline};
+
+/// One mention of a Secret.
+pub(crate) struct Mention {
+    /// An empty namespace matches every namespace. An empty name matches by `selector`.
+    pub(super) secret: ObjectKey,
+    pub(super) selector: Json,
+    reference: Reference,
+    /// The keys that must exist. `None` if the Secret itself is optional.
+    pub(crate) required: Option<Vec<String>>,
+}
+
+impl Mention {
+    pub(super) fn reference(&self, secret: Option<&Timeline>) -> Reference {
+        let missing = self.required.as_ref().and_then(|keys| secret::missing(secret, keys));
+        Reference { missing: missing.unwrap_or_default(), ..self.reference.clone() }
+    }
+
+    pub(super) fn selects(&self, labels: &std::collections::BTreeMap<String, String>) -> bool {
+        let label = |key: &str| labels.get(key).map(String::as_str);
+        members(&self.selector["matchLabels"]).all(|(key, value)| label(key) == value.as_str())
+            && items(&self.selector["matchExpressions"]).iter().all(|rule| {
+                let value = label(string(&rule["key"]));
+                let listed = items(&rule["values"]).iter().any(|allowed| allowed.as_str() == value);
+                match string(&rule["operator"]) {
+                    "In" => listed,
+                    "NotIn" => !listed,
+                    "Exists" => value.is_some(),
+                    _ => value.is_none(),
+                }
+            })
+    }
+}
+
+/// Every mention in `object`.
+pub(super) fn of(resource: &Resource, object: &Object) -> Vec<Mention> {
+    let mut found = Finder { kind: resource.kind, object, mentions: Vec::new() };
+    let spec = &object.spec;
+    match resource.kind {
+        "ServiceAccount" => {
+            items(&object.image_pull_secrets).iter().for_each(|it| found.named(it, "pull credential"));
+            items(&object.secrets)
+                .iter()
+                .for_each(|it| found.add(None, &it["name"], "mountable Secret", None));
+        }
+        "Ingress" => found.ingress(),
+        "Gateway" => found.gateway(),
+        "PersistentVolume" => found.volume(),
+        "StorageClass" => found.storage_class(),
+        "SecretProviderClass" => {
+            for target in items(&spec["secretObjects"]) {
+                found.add(None, &target["secretName"], "written by the Secrets Store CSI driver", None);
+            }
+        }
+        "SecretStore" | "ClusterSecretStore" => found.credentials("", &spec["provider"]),
+        "ExternalSecret" => found.templates(&spec["target"]["template"]),
+        "PushSecret" => found.push(),
+        _ if resource.group == GENERATORS => found.credentials("", spec),
+        _ => found.workload(),
+    }
+    found.mentions
+}
+
+struct Finder<'a> {
+    kind: &'static str,
+    object: &'a Object,
+    mentions: Vec<Mention>,
+}
+
+impl Finder<'_> {
+    fn mention(&self, namespace: Option<&str>, name: &str, usage: &str) -> Mention {
+        let metadata = &self.object.metadata;
+        let reference = Reference {
+            object: format!("{}/{}", self.kind, metadata.name),
+            namespace: metadata.namespace.clone(),
+            usage: usage.to_owned(),
+            missing: String::new(),
+        };
+        let secret = ObjectKey::new(namespace.unwrap_or(&metadata.namespace), name);
+        Mention { secret, selector: Json::Null, reference, required: None }
+    }
+
+    fn add(&mut self, namespace: Option<&str>, name: &Json, usage: &str, required: Option<Vec<String>>) {
+        let Some(name) = filled(name) else { return };
+        let mention = self.mention(namespace, name, usage);
+        let required = required.filter(|_| !mention.secret.namespace.is_empty());
+        self.mentions.push(Mention { required, ..mention });
+    }
+
+    /// Adds a required reference of the form `{name, namespace, key}`.
+    fn named(&mut self, reference: &Json, usage: &str) {
+        let may_cross = self.object.metadata.namespace.is_empty() || self.kind == "Gateway";
+        let keys = filled(&reference["key"]).map(str::to_owned).into_iter().collect();
+        self.add(
+            filled(&reference["namespace"]).filter(|_| may_cross),
+            &reference["name"],
+            usage,
+            Some(keys),
+        );
+    }
+
+    fn workload(&mut self) {
+        let object = self.object;
+        // Old revisions and finished Jobs start no more pods, and the others are listed as their owner.
+        let owner = object.controller().unwrap_or_default();
+        let covered = owner.starts_with("Deployment/") || owner.starts_with("CronJob/");
+        let retired = self.kind == "ReplicaSet" && !owner.is_empty() && object.spec["replicas"] == 0;
+        if covered
+            || retired
+            || ["Complete", "Failed"].iter().any(|end| object.condition(end)["status"] == "True")
+        {
+            return;
+        }
+        for usage in uses::of(&object.template()["spec"]) {
+            let text = format!("pod template: {} {}", usage.kind.name(), usage.place());
+            let mention = self.mention(None, &usage.secret, text.trim_end());
+            self.mentions.push(Mention { required: usage.required(), ..mention });
+        }
+    }
+
+    fn ingress(&mut self) {
+        let object = self.object;
+        for tls in items(&object.spec["tls"]) {
+            self.add(None, &tls["secretName"], "TLS certificate", Some(Vec::new()));
+        }
+        for usage in ["auth-secret", "auth-tls-secret", "proxy-ssl-secret"] {
+            let value = string(&object.metadata.annotations[format!("nginx.ingress.kubernetes.io/{usage}")]);
+            let (namespace, name) = value.split_once('/').unzip();
+            self.add(namespace, &name.unwrap_or(value).into(), usage, Some(Vec::new()));
+        }
+    }
+
+    fn gateway(&mut self) {
+        let spec = &self.object.spec;
+        let listeners = items(&spec["listeners"]).iter().flat_map(|it| items(&it["tls"]["certificateRefs"]));
+        for reference in listeners.chain([&spec["tls"]["backend"]["clientCertificateRef"]]) {
+            if matches!(
+                (string(&reference["group"]), string(&reference["kind"])),
+                ("" | "core", "" | "Secret")
+            ) {
+                self.named(reference, "TLS certificate");
+            }
+        }
+    }
+
+    fn volume(&mut self) {
+        for (driver, source) in members(&self.object.spec) {
+            self.add(filled(&source["secretNamespace"]), &source["secretName"], driver, Some(Vec::new()));
+            for (field, reference) in members(source) {
+                if field == "secretRef" || field.ends_with("SecretRef") {
+                    self.named(reference, &format!("{driver}.{field}"));
+                }
+            }
+        }
+    }
+
+    fn storage_class(&mut self) {
+        let parameters = &self.object.parameters;
+        // A name with a variable is resolved per claim, and then appears in the PersistentVolume.
+        for (key, name) in members(parameters) {
+            if key.ends_with("secret-name") && !string(name).contains("${") {
+                let namespace =
+                    filled(&parameters[format!("{key}space")]).filter(|text| !text.contains("${"));
+                self.add(namespace, name, key, Some(Vec::new()));
+            }
+        }
+    }
+
+    /// Finds references by their shape, so that providers which Coffer does not implement are covered too.
+    fn credentials(&mut self, field: &str, json: &Json) {
+        let is_selector = json["key"].is_string() || field.to_ascii_lowercase().ends_with("secretref");
+        if is_selector && json["type"] != "ConfigMap" && field != "credConfig" {
+            self.named(json, &format!("credential: {field}"));
+        }
+        items(json).iter().for_each(|item| self.credentials(field, item));
+        members(json).for_each(|(field, member)| self.credentials(field, member));
+    }
+
+    fn templates(&mut self, template: &Json) {
+        items(&template["templateFrom"]).iter().for_each(|source| self.named(&source["secret"], "template"));
+    }
+
+    fn push(&mut self) {
+        let object = self.object;
+        let ready = object.condition("Ready")["status"] == "True";
+        let usage = if ready { "pushed to a store" } else { "pushed to a store (not ready)" };
+        let source = &object.spec["selector"]["secret"];
+        self.named(source, usage);
+        if filled(&source["name"]).is_none() && source["selector"].is_object() {
+            self.mentions
+                .push(Mention { selector: source["selector"].clone(), ..self.mention(None, "", usage) });
+        }
+        self.templates(&object.spec["template"]);
+    }
+}

@@ -1,0 +1,327 @@
+//! Decides which value each use by a pod holds. Pure, except for `verify`.
+
+pub(crate) mod pod;
+#[cfg(test)]
+mod tests;
+mod timing;
+pub(crate) mod uses;
+mod verify;
+
+use std::collections::BTreeSet;
+
+use coffer_node::report::{self, ConsumerState};
+use coffer_runtime::api::ObjectKey;
+use futures::StreamExt as _;
+use kube::Client;
+
+use self::pod::{Pod, Run};
+use self::timing::Read;
+use self::uses::{Kind, OtherKeys, Use};
+use crate::cluster::Inventory;
+use crate::secret::{self, Secret, Timeline};
+use crate::{Consumer, Evidence, Options, State, Verdict};
+
+/// Uses that are verified at once.
+const CONCURRENT: usize = 8;
+/// Seconds for which a FailedMount event counts. The kubelet repeats it at least every five minutes.
+const MOUNT_FAILURE_AGE: i64 = 600;
+
+/// A state with its evidence.
+struct Finding {
+    state: State,
+    certain: bool,
+    evidence: Evidence,
+    message: String,
+}
+
+impl Finding {
+    fn certain(state: State, evidence: Evidence, message: impl Into<String>) -> Self {
+        Self { state, certain: true, evidence, message: message.into() }
+    }
+
+    fn likely(state: State, evidence: Evidence, message: impl Into<String>) -> Self {
+        Self { certain: false, ..Self::certain(state, evidence, message) }
+    }
+
+    fn unknown(message: impl Into<String>) -> Self {
+        Self::likely(State::Unknown, Evidence::None, message)
+    }
+
+    fn holds_nothing(why: &str) -> Self {
+        Self::certain(State::Current, Evidence::Pod, why)
+    }
+
+    fn verdict(&self) -> Verdict {
+        match self.state {
+            State::Current => Verdict::Current,
+            State::Silent | State::Unknown => Verdict::Unknown,
+            State::Stale | State::Missing => Verdict::Stale,
+        }
+    }
+
+    /// Orders current, presumed current, unknown, possibly stale, stale.
+    fn severity(&self) -> (Verdict, bool) {
+        (self.verdict(), self.certain != (self.state == State::Current))
+    }
+}
+
+/// Evaluates the consumers of one Secret.
+pub(crate) struct Evaluator<'a> {
+    inventory: &'a Inventory,
+    options: &'a Options,
+    secret: Option<&'a Timeline>,
+    /// The keys that the Secret has or had.
+    keys: Vec<&'a str>,
+    pub(crate) uses: Vec<(&'a Pod, &'a Use)>,
+    /// The nodes that may cache a predecessor of an immutable Secret: a kubelet stops watching those.
+    frozen: BTreeSet<&'a str>,
+}
+
+impl<'a> Evaluator<'a> {
+    pub(crate) fn new(
+        inventory: &'a Inventory,
+        options: &'a Options,
+        key: &ObjectKey,
+        secret: Option<&'a Timeline>,
+    ) -> Self {
+        let pods = inventory.users(key);
+        let predates =
+            |pod: &Pod| secret.is_some_and(|secret| secret.immutable && pod.created < secret.created);
+        Self {
+            inventory,
+            options,
+            secret,
+            keys: secret.into_iter().flat_map(|secret| secret.periods.keys()).map(String::as_str).collect(),
+            frozen: pods
+                .iter()
+                .copied()
+                .filter(|pod| !pod.finished && predates(pod))
+                .map(|pod| pod.node.as_str())
+                .collect(),
+            uses: pods
+                .into_iter()
+                .flat_map(|pod| pod.uses_of(&key.name).into_iter().map(move |it| (pod, it)))
+                .collect(),
+        }
+    }
+
+    /// One consumer for each of `self.uses`, verified through exec if the options say so.
+    pub(crate) async fn all(&self, client: &Client, secret: Option<&Secret>) -> Vec<Consumer> {
+        let consumers =
+            futures::stream::iter(0..self.uses.len()).map(|index| self.verified(client, secret, index));
+        consumers.buffered(CONCURRENT).collect().await
+    }
+
+    /// One consumer, from the API's evidence alone.
+    pub(crate) fn infer(&self, pod: &Pod, usage: &Use) -> Consumer {
+        self.consumer(pod, usage, self.find(pod, usage))
+    }
+
+    async fn verified(&self, client: &Client, secret: Option<&Secret>, index: usize) -> Consumer {
+        let (pod, usage) = self.uses[index];
+        let inferred = self.find(pod, usage);
+        let applies = self.options.verify && !pod.finished && inferred.state != State::Missing;
+        let read = match (secret.filter(|_| applies), pod.run(&usage.container)) {
+            // A file does not show what a process read from it earlier.
+            _ if usage.kind == Kind::File && self.options.files_read_once => None,
+            (Some(secret), Some(Run::Running(_))) => {
+                let container = verify::Container { client, clock: &*self.options.clock, pod, usage };
+                Some(container.compare(secret, &self.keys).await)
+            }
+            (Some(_), Some(Run::Initialized(_))) if inferred.state != State::Current => {
+                Some(Err("the container has ended".to_owned()))
+            }
+            _ => None,
+        };
+        let finding = match read {
+            Some(Ok(finding)) => finding,
+            Some(Err(why)) => {
+                let message = format!("not verified ({why}); {}", inferred.message);
+                let proven = inferred.certain
+                    && (inferred.state == State::Stale || inferred.evidence == Evidence::NodeReport);
+                if proven { Finding { message, ..inferred } } else { Finding::unknown(message) }
+            }
+            None => inferred,
+        };
+        self.consumer(pod, usage, finding)
+    }
+
+    fn consumer(&self, pod: &Pod, usage: &Use, finding: Finding) -> Consumer {
+        let reported = pod.reported(usage);
+        let fixed = self.is_fixed(pod, usage)
+            || (usage.kind == Kind::File && self.frozen.contains(pod.node.as_str()));
+        Consumer {
+            pod: pod.name.clone(),
+            node: pod.node.clone(),
+            kind: usage.kind.name().to_owned(),
+            place: usage.place(),
+            path: reported.map(|it| it.path.clone()).unwrap_or_default(),
+            resource_version: reported.map(|it| it.resource_version.clone()).unwrap_or_default(),
+            workload: pod.workload.clone(),
+            container: usage.container.clone(),
+            keys: self.used_keys(usage).into_iter().collect(),
+            needs_restart: finding.state == State::Stale && fixed,
+            verdict: finding.verdict(),
+            state: finding.state,
+            certain: finding.certain,
+            evidence: finding.evidence,
+            message: finding.message,
+        }
+    }
+
+    fn used_keys(&self, usage: &Use) -> BTreeSet<String> {
+        usage.bindings(&self.keys, &OtherKeys::new()).into_values().collect()
+    }
+
+    /// Whether the use keeps the value that it had when it started.
+    fn is_fixed(&self, pod: &Pod, usage: &Use) -> bool {
+        match (usage.kind, pod.run(&usage.container)) {
+            (Kind::Environment | Kind::SubPath, _) | (Kind::File, Some(Run::Initialized(_))) => true,
+            (Kind::File, Some(Run::Running(_))) => self.options.files_read_once,
+            _ => false,
+        }
+    }
+
+    fn find(&self, pod: &Pod, usage: &Use) -> Finding {
+        if pod.finished {
+            return Finding::holds_nothing("the pod has finished");
+        }
+        if let Some(missing) = usage.required().and_then(|keys| secret::missing(self.secret, &keys)) {
+            let effect = match usage.kind {
+                Kind::PullCredential => "pulling a private image would fail",
+                Kind::SubPath => "a restart would fail or lose the file",
+                _ => "a start or restart would fail",
+            };
+            return Finding::certain(State::Missing, Evidence::Pod, format!("missing {missing}: {effect}"));
+        }
+        if pod.node.is_empty() && pod.containers.is_empty() {
+            return Finding::holds_nothing("the pod is not scheduled yet");
+        }
+        let Some(secret) = self.secret else {
+            let by_node =
+                |state| Finding::certain(state, Evidence::NodeReport, "the optional Secret does not exist");
+            return match pod.reported(usage) {
+                Some(reported) if reported.resource_version.is_empty() => by_node(State::Current),
+                Some(_) => by_node(State::Stale),
+                None => {
+                    Finding::unknown("the optional Secret does not exist, but may have when the pod started")
+                }
+            };
+        };
+        let reported = pod.reported(usage).filter(|_| usage.kind != Kind::File || !self.is_fixed(pod, usage));
+        let finding = match reported {
+            Some(reported) => self.by_report(reported, usage, secret),
+            None => self.by_time(pod, usage, secret),
+        };
+        if finding.verdict() == Verdict::Stale {
+            return finding;
+        }
+        match &pod.silence {
+            Some(why) if reported.is_some() || !finding.certain => {
+                Finding::likely(State::Silent, Evidence::None, why)
+            }
+            _ if reported.is_none() && self.frozen.contains(pod.node.as_str()) => Finding::unknown(
+                "the Secret is immutable and newer than a pod on this node, which may cache its predecessor",
+            ),
+            _ => finding,
+        }
+    }
+
+    fn by_report(&self, reported: &report::Consumer, usage: &Use, secret: &Timeline) -> Finding {
+        let version = &reported.resource_version;
+        let changed = secret.changed_since.get(version).map(|keys| !keys.is_disjoint(&self.used_keys(usage)));
+        let message = match reported.message.as_str() {
+            "" => format!("the node delivered resourceVersion {version}"),
+            message => message.to_owned(),
+        };
+        let state = match (reported.state, changed) {
+            (ConsumerState::Missing, _) if reported.message.is_empty() => {
+                return Finding::likely(
+                    State::Unknown,
+                    Evidence::NodeReport,
+                    "the node has not delivered it yet",
+                );
+            }
+            (ConsumerState::Missing, _) => State::Missing,
+            (_, Some(false)) => State::Current,
+            (ConsumerState::Current, _) if *version == secret.version => State::Current,
+            (ConsumerState::Current, None) => {
+                return Finding::likely(
+                    State::Stale,
+                    Evidence::NodeReport,
+                    format!("{message}, and is behind"),
+                );
+            }
+            _ => State::Stale,
+        };
+        Finding::certain(state, Evidence::NodeReport, message)
+    }
+
+    fn by_time(&self, pod: &Pod, usage: &Use, secret: &Timeline) -> Finding {
+        // The kubelet adds up to half a period of jitter, and then has to do the work.
+        let lag =
+            i64::try_from(self.options.kubelet_sync_period.as_secs().saturating_mul(2)).unwrap_or(i64::MAX);
+        let (now, required) = (self.inventory.now.as_second(), usage.required().is_some());
+        let present = Read { pod_created: pod.created, at: now, volume_lag: Some(lag), required };
+        let start = |at| Read { at, volume_lag: (usage.kind != Kind::Environment).then_some(lag), ..present };
+        let worst = |verdict: &dyn Fn(&str) -> Finding| {
+            let worst = self.used_keys(usage).iter().map(|key| verdict(key)).max_by_key(Finding::severity);
+            worst.unwrap_or_else(|| Finding::holds_nothing("it receives none of the keys"))
+        };
+        match (usage.kind, pod.run(&usage.container)) {
+            (Kind::PullCredential, _) => Finding::holds_nothing("the kubelet reads it for each pull"),
+            (Kind::VolumeCredential, _) => match worst(&|key| present.following(key, secret)) {
+                finding if finding.certain => finding,
+                _ => Finding::unknown(
+                    "the storage driver may keep the credential that it mounted the volume with",
+                ),
+            },
+            _ if usage.container.is_empty() => Finding::holds_nothing("no container mounts the volume"),
+            (_, None) => Finding::unknown("the node has not reported the container's state"),
+            (_, Some(Run::Initialized(at))) => match worst(&|key| start(at).fixed(key, secret)) {
+                Finding { state: State::Stale, evidence, message, .. } => Finding::likely(
+                    State::Stale,
+                    evidence,
+                    format!("this init container {message}, and may have passed it on"),
+                ),
+                finding => finding,
+            },
+            (_, Some(Run::Running(at))) if self.is_fixed(pod, usage) => {
+                let finding = worst(&|key| start(at).fixed(key, secret));
+                let certain = match finding.state {
+                    // The changed key may not be among those that reach the container.
+                    State::Stale => !usage.is_expression && usage.overriders().is_empty(),
+                    _ => true,
+                };
+                Finding { certain: finding.certain && certain, ..finding }
+            }
+            // A container that is reported as waiting may have started a moment ago.
+            (kind, Some(_)) => match worst(&|key| present.following(key, secret)) {
+                finding
+                    if kind == Kind::Environment
+                        && finding.state == State::Current
+                        && pod.silence.is_none() =>
+                {
+                    Finding::holds_nothing(
+                        "the container is not running, and reads the Secret when it starts",
+                    )
+                }
+                finding if finding.certain => finding,
+                finding => self.obstacle(pod, usage).map_or(finding, Finding::unknown),
+            },
+        }
+    }
+
+    /// A reason why the kubelet does not update a volume.
+    fn obstacle(&self, pod: &Pod, usage: &Use) -> Option<&'static str> {
+        let failed = self.inventory.failed_mounts.get(&(pod.uid.clone(), usage.volume.clone()));
+        let mut since = self.inventory.now.as_second() - MOUNT_FAILURE_AGE;
+        if let Some(Run::Running(started)) = pod.run(&usage.container) {
+            since = since.max(started);
+        }
+        if failed.is_some_and(|time| since < *time) {
+            return Some("the kubelet recently failed to update the volume; see the pod's events");
+        }
+        pod.terminating.then_some("the pod is terminating, so the kubelet no longer updates it")
+    }
+}

@@ -1,0 +1,124 @@
+//! The facts about a pod that decide which values it holds. Times are Unix seconds.
+
+use coffer_node::report::{self, ConsumerKind, Report};
+use serde_json::Value as Json;
+
+use super::uses::{self, Kind, Use};
+use crate::cluster::object::{Object, filled, items, second, string};
+use crate::restart::RESTARTED_AT;
+
+pub(crate) struct Pod {
+    pub(crate) namespace: String,
+    pub(crate) name: String,
+    pub(crate) uid: String,
+    pub(crate) node: String,
+    /// `KIND/NAME` of its controller, or of itself.
+    pub(crate) workload: String,
+    /// The Deployment that the name of its ReplicaSet implies, for callers who cannot list ReplicaSets.
+    pub(crate) deployment: Option<String>,
+    pub(crate) created: i64,
+    pub(crate) finished: bool,
+    pub(crate) terminating: bool,
+    /// The restart annotation of the template that it was created from.
+    pub(crate) restarted_at: Option<i64>,
+    /// The reason to believe that its node has stopped working.
+    pub(crate) silence: Option<String>,
+    pub(crate) containers: Vec<(String, Run)>,
+    pub(crate) uses: Vec<Use>,
+    report: Option<Report>,
+}
+
+/// The state of a container.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Run {
+    /// With its start time.
+    Running(i64),
+    /// An init container that succeeded, with its start time. It may have passed values on.
+    Initialized(i64),
+    /// Waiting, or ended.
+    Stopped,
+}
+
+impl Pod {
+    pub(crate) fn new(object: &Object) -> Self {
+        let (metadata, status) = (&object.metadata, &object.status);
+        let workload = object.controller().unwrap_or_else(|| format!("Pod/{}", metadata.name));
+        let deployment = filled(&metadata.labels["pod-template-hash"])
+            .and_then(|hash| workload.strip_prefix("ReplicaSet/")?.strip_suffix(hash)?.strip_suffix('-'));
+        // The node controller clears Ready, but not ContainersReady, on the pods of a lost node.
+        let lost = object.condition("Ready")["status"] == "False"
+            && object.condition("ContainersReady")["status"] == "True"
+            && object.condition("Ready")["reason"] != "ReadinessGatesNotReady";
+        // Annotations are copied with manifests. Only a node sets the condition.
+        let reporting = object.condition(report::CONDITION);
+        let report = filled(&metadata.annotations[report::ANNOTATION]).filter(|_| !reporting.is_null());
+        let lists = [
+            ("containerStatuses", false),
+            ("initContainerStatuses", true),
+            ("ephemeralContainerStatuses", false),
+        ];
+        let containers = lists.into_iter().flat_map(|(list, is_init)| {
+            items(&status[list])
+                .iter()
+                .filter_map(move |it| Some((string(&it["name"]).to_owned(), run(it, is_init)?)))
+        });
+        Self {
+            namespace: metadata.namespace.clone(),
+            name: metadata.name.clone(),
+            uid: metadata.uid.clone(),
+            node: string(&object.spec["nodeName"]).to_owned(),
+            deployment: deployment.map(|name| format!("Deployment/{name}")),
+            workload,
+            created: second(&metadata.creation_timestamp).unwrap_or_default(),
+            finished: matches!(string(&status["phase"]), "Succeeded" | "Failed"),
+            terminating: !metadata.deletion_timestamp.is_null(),
+            restarted_at: second(&metadata.annotations[RESTARTED_AT]),
+            silence: (lost || reporting["status"] == "Unknown")
+                .then(|| "its node no longer reports".to_owned()),
+            containers: containers.collect(),
+            uses: uses::of(&object.spec),
+            report: report.and_then(|text| serde_json::from_str(text).ok()),
+        }
+    }
+
+    /// The state of a container, if the node has reported it.
+    pub(crate) fn run(&self, container: &str) -> Option<Run> {
+        self.containers.iter().find(|(name, _)| name == container).map(|(_, run)| *run)
+    }
+
+    /// Its uses of one Secret. A volume that is mounted only through subPaths is represented by those.
+    pub(crate) fn uses_of(&self, secret: &str) -> Vec<&Use> {
+        let represented = |volume: &Use| {
+            volume.kind == Kind::File
+                && volume.container.is_empty()
+                && self.reported(volume).is_none()
+                && self.uses.iter().any(|other| other.kind == Kind::SubPath && other.volume == volume.volume)
+        };
+        self.uses.iter().filter(|usage| usage.secret == secret && !represented(usage)).collect()
+    }
+
+    /// What Coffer's node reports about a use.
+    pub(crate) fn reported(&self, usage: &Use) -> Option<&report::Consumer> {
+        let mut reported = self.report.as_ref()?.consumers.iter().filter(|it| it.secret == usage.secret);
+        reported.find(|it| match (it.kind, usage.kind) {
+            (ConsumerKind::Volume, Kind::File) => it.place == usage.volume,
+            (ConsumerKind::Environment, Kind::Environment) => it.place == usage.container,
+            (ConsumerKind::SubPath, Kind::SubPath) => {
+                (&it.place, &it.volume, &it.sub_path) == (&usage.container, &usage.volume, &usage.sub_path)
+            }
+            (ConsumerKind::PullCredential, Kind::PullCredential) => true,
+            _ => false,
+        })
+    }
+}
+
+fn run(status: &Json, is_init: bool) -> Option<Run> {
+    let state = &status["state"];
+    if let Some(running) = state.get("running") {
+        return second(&running["startedAt"]).map(Run::Running);
+    }
+    if is_init && state["terminated"]["exitCode"] == 0 {
+        return second(&state["terminated"]["startedAt"]).map(Run::Initialized);
+    }
+    state.get("waiting").or(state.get("terminated")).map(|_| Run::Stopped)
+}

@@ -1,0 +1,274 @@
+//! The uses of Secrets in a pod spec, key by key. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_runtime::api::{CONFIG_MAPS, Resource, SECRETS};
+use serde_json::Value as Json;
+
+use crate::cluster::object::{filled, items, members, string};
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Kind {
+    #[default]
+    Environment,
+    File,
+    SubPath,
+    PullCredential,
+    /// A storage driver's credential.
+    VolumeCredential,
+}
+
+impl Kind {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Environment => "environment",
+            Self::File => "file",
+            Self::SubPath => "subPath",
+            Self::PullCredential => "pull credential",
+            Self::VolumeCredential => "volume credential",
+        }
+    }
+}
+
+/// What one environment, volume or subPath mount takes from one Secret.
+#[derive(Clone, Default)]
+pub(crate) struct Use {
+    pub(crate) secret: String,
+    pub(crate) kind: Kind,
+    /// For a volume, the first container that mounts all of it.
+    pub(crate) container: String,
+    pub(crate) volume: String,
+    pub(crate) mount_path: String,
+    /// The `subPath`, or the `subPathExpr` if `is_expression`.
+    pub(crate) sub_path: String,
+    pub(crate) is_expression: bool,
+    /// The definitions that can affect it. Later ones override earlier ones.
+    parts: Vec<Part>,
+}
+
+/// A definition of one variable or file, or of one for each key of an object.
+#[derive(Clone)]
+struct Part {
+    /// The Secret or ConfigMap, if it comes from one.
+    from: Option<(&'static Resource, String)>,
+    /// `None` for all keys.
+    key: Option<String>,
+    /// The variable or relative path. For all keys, their prefix.
+    target: String,
+    optional: bool,
+}
+
+/// The key names of other objects, by plural resource and name.
+pub(crate) type OtherKeys = BTreeMap<(&'static str, String), Vec<String>>;
+
+impl Part {
+    fn new(resource: &'static Resource, source: &Json, key: Option<&Json>, target: &Json) -> Self {
+        let name = filled(&source["name"]).or(filled(&source["secretName"]));
+        Self {
+            from: name.map(|name| (resource, name.to_owned())),
+            key: key.map(|key| string(key).to_owned()),
+            target: string(target).to_owned(),
+            optional: source["optional"] == true,
+        }
+    }
+
+    fn secret(&self) -> Option<&str> {
+        self.from.as_ref().filter(|(resource, _)| **resource == SECRETS).map(|(_, name)| name.as_str())
+    }
+}
+
+impl Use {
+    /// A container that reads all of a Secret when it starts, by means that the pod spec does not show.
+    pub(crate) fn implicit(secret: &str, container: &str) -> Self {
+        let part = Part {
+            from: Some((&SECRETS, secret.to_owned())),
+            key: None,
+            target: String::new(),
+            optional: false,
+        };
+        Self {
+            secret: secret.to_owned(),
+            container: container.to_owned(),
+            parts: vec![part],
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn place(&self) -> String {
+        match self.kind {
+            Kind::Environment => self.container.clone(),
+            Kind::SubPath => format!("{} {}/{}", self.container, self.volume, self.sub_path),
+            Kind::File | Kind::PullCredential | Kind::VolumeCredential => self.volume.clone(),
+        }
+    }
+
+    fn owns(&self, part: &Part) -> bool {
+        part.secret() == Some(&self.secret)
+    }
+
+    /// The keys without which the pod cannot start. `None` if the Secret itself is optional.
+    pub(crate) fn required(&self) -> Option<Vec<String>> {
+        let mut parts = self.parts.iter().filter(|part| self.owns(part) && !part.optional).peekable();
+        parts.peek()?;
+        let keys = parts.filter_map(|part| part.key.clone().or_else(|| self.mounted_key()));
+        Some(keys.collect::<BTreeSet<_>>().into_iter().collect())
+    }
+
+    /// The key that a subPath selects from a volume with only this Secret. Without the key, the kubelet mounts
+    /// an empty directory.
+    fn mounted_key(&self) -> Option<String> {
+        let selects = self.kind == Kind::SubPath && !self.is_expression && self.parts.len() == 1;
+        selects.then(|| clean(&self.sub_path)).filter(|key| !key.is_empty())
+    }
+
+    /// Whether it is an environment with `envFrom`.
+    pub(crate) fn imports_all_keys(&self) -> bool {
+        self.kind == Kind::Environment && self.parts.iter().any(|part| self.owns(part) && part.key.is_none())
+    }
+
+    /// The other objects whose keys can override this Secret's.
+    pub(crate) fn overriders(&self) -> Vec<(&'static Resource, String)> {
+        let later = self.parts.iter().skip_while(|part| !self.owns(part));
+        later
+            .filter(|part| !self.owns(part) && part.key.is_none())
+            .filter_map(|part| part.from.clone())
+            .collect()
+    }
+
+    /// The Secret's key for each variable or absolute path, given the `keys` that the Secret has or had.
+    pub(crate) fn bindings(&self, keys: &[&str], others: &OtherKeys) -> BTreeMap<String, String> {
+        let mut bound = BTreeMap::new();
+        for part in &self.parts {
+            let prefixed = |key: &str| format!("{}{key}", part.target);
+            match (&part.key, &part.from) {
+                (Some(key), _) if self.owns(part) => bound.extend([(part.target.clone(), key.clone())]),
+                (None, _) if self.owns(part) => {
+                    let keys = keys.iter().map(|key| (*key).to_owned()).chain(self.mounted_key());
+                    bound.extend(keys.map(|key| (prefixed(&key), key)));
+                }
+                (Some(_), _) if !part.optional => drop(bound.remove(&part.target)),
+                (None, Some((resource, name))) => {
+                    for key in others.get(&(resource.plural, name.clone())).into_iter().flatten() {
+                        bound.remove(&prefixed(key));
+                    }
+                }
+                _ => {}
+            }
+        }
+        bound.into_iter().filter_map(|(target, key)| Some((self.locate(target)?, key))).collect()
+    }
+
+    fn locate(&self, target: String) -> Option<String> {
+        if !matches!(self.kind, Kind::File | Kind::SubPath) {
+            return Some(target);
+        }
+        let (path, root) =
+            (clean(&target), if self.is_expression { String::new() } else { clean(&self.sub_path) });
+        let below = std::path::Path::new(&path).strip_prefix(root).ok()?;
+        Some(format!("/{}", clean(&format!("{}/{}", self.mount_path, below.display()))))
+    }
+}
+
+/// A relative path without empty components, dots and the volume's `..data` link.
+fn clean(path: &str) -> String {
+    path.split('/').filter(|part| !matches!(*part, "" | "." | "..data")).collect::<Vec<_>>().join("/")
+}
+
+/// Every use in a pod spec.
+pub(crate) fn of(spec: &Json) -> Vec<Use> {
+    let lists = ["containers", "initContainers", "ephemeralContainers"];
+    let containers: Vec<&Json> = lists.iter().flat_map(|list| items(&spec[*list])).collect();
+    let mut uses = Vec::new();
+    for container in &containers {
+        let base = Use { container: string(&container["name"]).to_owned(), ..Use::default() };
+        split(&base, &variables(container), &mut uses);
+    }
+    for volume in items(&spec["volumes"]) {
+        volume_uses(volume, &containers, &mut uses);
+    }
+    for reference in items(&spec["imagePullSecrets"]) {
+        let base = Use { kind: Kind::PullCredential, ..Use::default() };
+        split(&base, &[Part::new(&SECRETS, reference, None, &Json::Null)], &mut uses);
+    }
+    uses.shrink_to_fit();
+    uses
+}
+
+/// Adds one use for each Secret in `parts`, without the variables that cannot override its own.
+fn split(base: &Use, parts: &[Part], uses: &mut Vec<Use>) {
+    for secret in parts.iter().filter_map(Part::secret).collect::<BTreeSet<_>>() {
+        let mut kept: Vec<Part> = Vec::new();
+        for part in parts {
+            let overrides = |earlier: &Part| earlier.key.is_none() || earlier.target == part.target;
+            if base.kind != Kind::Environment || part.secret() == Some(secret) || kept.iter().any(overrides) {
+                kept.push(part.clone());
+            }
+        }
+        kept.shrink_to_fit();
+        uses.push(Use { secret: secret.to_owned(), parts: kept, ..base.clone() });
+    }
+}
+
+fn variables(container: &Json) -> Vec<Part> {
+    let imports = items(&container["envFrom"]).iter().map(|source| match source.get("secretRef") {
+        Some(secret) => Part::new(&SECRETS, secret, None, &source["prefix"]),
+        None => Part::new(&CONFIG_MAPS, &source["configMapRef"], None, &source["prefix"]),
+    });
+    let single = items(&container["env"]).iter().map(|variable| {
+        let (from, name) = (&variable["valueFrom"], &variable["name"]);
+        let mut part = match from.get("secretKeyRef") {
+            Some(secret) => Part::new(&SECRETS, secret, Some(&secret["key"]), name),
+            None => Part::new(&CONFIG_MAPS, &from["configMapKeyRef"], Some(&Json::Null), name),
+        };
+        // A variable that expands its earlier definition still has that value.
+        part.optional |= string(&variable["value"]).contains(&format!("$({})", part.target));
+        part
+    });
+    imports.chain(single).collect()
+}
+
+fn files(volume: &Json) -> Vec<Part> {
+    let mut parts = Vec::new();
+    for (kind, source) in [volume].into_iter().chain(items(&volume["projected"]["sources"])).flat_map(members)
+    {
+        let resource: &'static Resource = if kind == "secret" { &SECRETS } else { &CONFIG_MAPS };
+        let file = |item: &Json| Part::new(resource, source, Some(&item["key"]), &item["path"]);
+        match (kind.as_str(), items(&source["items"])) {
+            ("secret" | "configMap", []) => parts.push(Part::new(resource, source, None, &Json::Null)),
+            ("secret" | "configMap" | "downwardAPI", listed) => parts.extend(listed.iter().map(file)),
+            ("serviceAccountToken" | "clusterTrustBundle" | "podCertificate", _) => parts.push(file(source)),
+            _ => {}
+        }
+    }
+    parts
+}
+
+fn volume_uses(volume: &Json, containers: &[&Json], uses: &mut Vec<Use>) {
+    let base = Use { kind: Kind::File, volume: string(&volume["name"]).to_owned(), ..Use::default() };
+    let drivers =
+        members(volume).flat_map(|(_, source)| [&source["secretRef"], &source["nodePublishSecretRef"]]);
+    for reference in drivers.chain([&volume["azureFile"]]).filter(|reference| reference.is_object()) {
+        let base = Use { kind: Kind::VolumeCredential, ..base.clone() };
+        split(&base, &[Part::new(&SECRETS, reference, None, &Json::Null)], uses);
+    }
+    let (parts, mut whole) = (files(volume), None);
+    for container in containers {
+        for mount in items(&container["volumeMounts"]).iter().filter(|mount| mount["name"] == volume["name"])
+        {
+            let expression = filled(&mount["subPathExpr"]);
+            let mounted = Use {
+                container: string(&container["name"]).to_owned(),
+                mount_path: string(&mount["mountPath"]).to_owned(),
+                sub_path: expression.unwrap_or(string(&mount["subPath"])).to_owned(),
+                is_expression: expression.is_some(),
+                ..base.clone()
+            };
+            if mounted.sub_path.is_empty() {
+                whole.get_or_insert(mounted);
+            } else {
+                split(&Use { kind: Kind::SubPath, ..mounted }, &parts, uses);
+            }
+        }
+    }
+    split(&whole.unwrap_or(base), &parts, uses);
+}

@@ -1,0 +1,143 @@
+//! Reads a container's variables and files through exec, and compares them in memory.
+//!
+//! Only `cat` is run, without a shell. No value is sent to the container, and none of its output is reported.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use coffer_runtime::api::ApiError;
+use coffer_types::SecretBytes;
+use coffer_types::time::Clock;
+use kube::api::AttachParams;
+use kube::{Api, Client, Error};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+
+use super::Finding;
+use super::pod::Pod;
+use super::uses::{Kind, OtherKeys, Use};
+use crate::cluster::list;
+use crate::secret::Secret;
+use crate::{Evidence, State, text};
+
+/// The time for one exec.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// More than a Secret (1 MiB) or an environment (normally 2 MiB) can hold.
+const MAX_OUTPUT: usize = 4 << 20;
+/// The runtime gives an exec the variables that the container was created with. Those of process 1 are less
+/// reliable: programs overwrite them, and with a shared PID namespace they are another container's.
+const ENVIRONMENT: &str = "/proc/self/environ";
+
+pub(super) struct Container<'a> {
+    pub(super) client: &'a Client,
+    pub(super) clock: &'a dyn Clock,
+    pub(super) pod: &'a Pod,
+    pub(super) usage: &'a Use,
+}
+
+impl Container<'_> {
+    /// Compares what the container has for `keys` with `secret`. The error says why it could not be read.
+    pub(super) async fn compare(&self, secret: &Secret, keys: &[&str]) -> Result<Finding, String> {
+        let mut usage = self.usage.clone();
+        let mut environment = SecretBytes::default();
+        if usage.kind == Kind::Environment || usage.is_expression {
+            environment = self.read(ENVIRONMENT).await?.ok_or("the container has no /proc")?;
+        }
+        let variables = variables(environment.expose());
+        if std::mem::take(&mut usage.is_expression) {
+            for (name, value) in &variables {
+                usage.sub_path =
+                    usage.sub_path.replace(&format!("$({name})"), &String::from_utf8_lossy(value));
+            }
+        }
+        let bindings = usage.bindings(keys, &self.other_keys().await?);
+        if bindings.is_empty() && self.usage.is_expression {
+            return Err("subPathExpr selects none of the keys".to_owned());
+        }
+        let mut differing = BTreeSet::new();
+        for (target, key) in bindings {
+            let held = match usage.kind {
+                Kind::Environment => variables.get(target.as_str()).map(|value| value.to_vec().into()),
+                _ => self.read(&target).await?,
+            };
+            if held.as_ref() != secret.data.get(&key) {
+                differing.insert(key);
+            }
+        }
+        if differing.is_empty() {
+            return Ok(Finding::certain(State::Current, Evidence::Exec, "verified in the container"));
+        }
+        let message = format!("the container differs in {}", text::keys(&Vec::from_iter(differing)));
+        Ok(Finding::certain(State::Stale, Evidence::Exec, message))
+    }
+
+    async fn other_keys(&self) -> Result<OtherKeys, String> {
+        #[derive(Deserialize)]
+        struct Keys {
+            #[serde(default)]
+            data: BTreeMap<String, IgnoredAny>,
+        }
+        let mut others = OtherKeys::new();
+        for (resource, name) in self.usage.overriders() {
+            let path = resource.path(&self.pod.namespace, &name, "");
+            match list::get::<Keys>(self.client, &path).await.map_err(ApiError::from) {
+                Ok(keys) => others.extend([((resource.plural, name), keys.data.into_keys().collect())]),
+                Err(error) if error.is_not_found() => {}
+                Err(error) => return Err(format!("{} {name} may override its keys: {error}", resource.kind)),
+            }
+        }
+        Ok(others)
+    }
+
+    /// The content of the file at an absolute path, or `None` if there is no such file.
+    async fn read(&self, path: &str) -> Result<Option<SecretBytes>, String> {
+        tokio::select! {
+            content = self.cat(path) => content,
+            () = self.clock.sleep(TIMEOUT) => Err(format!("exec took more than {} s", TIMEOUT.as_secs())),
+        }
+    }
+
+    async fn cat(&self, path: &str) -> Result<Option<SecretBytes>, String> {
+        let pods =
+            Api::<k8s_openapi::api::core::v1::Pod>::namespaced(self.client.clone(), &self.pod.namespace);
+        let parameters = AttachParams::default().container(&self.usage.container);
+        let command = vec!["cat".to_owned(), path.to_owned()];
+        let mut process =
+            pods.exec(&self.pod.name, command, &parameters).await.map_err(|error| match error {
+                Error::UpgradeConnection(_) => "the server did not accept a WebSocket".to_owned(),
+                other => ApiError::from(other).message,
+            })?;
+        let status = process.take_status().ok_or(INTERRUPTED)?;
+        let (output, errors) =
+            futures::future::try_join(drain(process.stdout()), drain(process.stderr())).await?;
+        let errors = errors.expose().trim_ascii_end();
+        let absent = errors.ends_with(b"No such file or directory") || errors.ends_with(b"Is a directory");
+        match status.await.ok_or(INTERRUPTED)?.status.as_deref() {
+            Some("Success") => Ok(Some(output)),
+            _ if errors.starts_with(b"cat: ") && absent => Ok(None),
+            _ => Err("the image has no cat, or cat failed".to_owned()),
+        }
+    }
+}
+
+const INTERRUPTED: &str = "exec was interrupted";
+
+async fn drain(stream: Option<impl AsyncRead + Unpin>) -> Result<SecretBytes, String> {
+    let mut bytes = Vec::new();
+    let read = stream.ok_or(INTERRUPTED)?.take(MAX_OUTPUT as u64 + 1).read_to_end(&mut bytes).await;
+    let bytes = SecretBytes::new(bytes);
+    match read {
+        Ok(..=MAX_OUTPUT) => Ok(bytes),
+        Ok(_) => Err(format!("the output exceeds {} MiB", MAX_OUTPUT >> 20)),
+        Err(_) => Err(INTERRUPTED.to_owned()),
+    }
+}
+
+fn variables(environment: &[u8]) -> BTreeMap<&str, &[u8]> {
+    let entries = environment.split(|byte| *byte == 0).filter_map(|entry| {
+        let at = entry.iter().position(|byte| *byte == b'=')?;
+        Some((str::from_utf8(&entry[..at]).ok()?, &entry[at + 1..]))
+    });
+    entries.collect()
+}

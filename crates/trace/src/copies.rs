@@ -1,0 +1,167 @@
+//! Other locations of a Secret's values: Secrets with the same remote key, kubectl's annotation, Helm's releases.
+
+use std::io::Read as _;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use coffer_providers::contract::SecretMap;
+use coffer_runtime::api::{ObjectKey, SECRETS};
+use coffer_types::SecretBytes;
+use coffer_types::codec::{json, yaml};
+use kube::Client;
+use serde::Deserialize;
+use serde_json::Value as Json;
+
+use crate::cluster::object::{filled, items, members, string};
+use crate::cluster::{Inventory, list};
+use crate::secret::Secret;
+use crate::source::store_key;
+use crate::{Entry, Options, Search, ValueCopy, Verdict, text};
+
+pub(crate) const SAME_REMOTE_KEY: &str = "sameRemoteKey";
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+/// The largest decompressed Helm release. A stored one has at most 1 MiB.
+const MAX_RELEASE: u64 = 64 << 20;
+
+/// The other Secrets that receive one of this Secret's remote values, each with that value's name.
+pub(crate) fn siblings(inventory: &Inventory, key: &ObjectKey) -> Vec<(ObjectKey, String)> {
+    let entries = |key: &ObjectKey| -> Vec<&Entry> {
+        inventory
+            .writers(key)
+            .iter()
+            .flat_map(|it| &it.source.entries)
+            .filter(|it| !it.path.is_empty())
+            .collect()
+    };
+    let backend = |store: &ObjectKey| inventory.stores.get(store).map(|store| store.backend);
+    let overlap = |ours: &Entry, theirs: &Entry, namespace: &str| {
+        let whole = ours.remote == ours.path || theirs.remote == theirs.path;
+        ours.path == theirs.path && (whole || ours.remote == theirs.remote) && {
+            let (ours, theirs) =
+                (store_key(&key.namespace, &ours.store), store_key(namespace, &theirs.store));
+            ours == theirs || backend(&ours).is_some_and(|ours| Some(ours) == backend(&theirs))
+        }
+    };
+    let own = entries(key);
+    let shared = |other: &ObjectKey| {
+        let theirs = entries(other)
+            .into_iter()
+            .find(|it| own.iter().any(|ours| overlap(ours, it, &other.namespace)))?;
+        Some((other.clone(), theirs.remote.clone()))
+    };
+    inventory.externals.keys().filter(|other| *other != key).filter_map(shared).collect()
+}
+
+/// The values that `kubectl apply` left in the Secret's own annotation.
+pub(crate) fn last_applied(secret: &Secret, options: &Options) -> Option<ValueCopy> {
+    let manifest: Json = serde_json::from_str(secret.annotation(LAST_APPLIED)?).ok()?;
+    let key = secret.key();
+    let fix =
+        options.command("kubectl annotate secret", &key.namespace, &[&key.name, &format!("{LAST_APPLIED}-")]);
+    let copy = ValueCopy { fix, ..located("lastApplied", &key) };
+    compare(copy, "the last-applied annotation", &manifest, Some(secret))
+}
+
+/// The revisions of Helm releases in the Secret's namespace that rendered it.
+pub(crate) async fn helm(
+    client: &Client,
+    options: &Options,
+    key: &ObjectKey,
+    secret: Option<&Secret>,
+) -> (Vec<ValueCopy>, Search) {
+    let namespace =
+        secret.and_then(|it| it.annotation("meta.helm.sh/release-namespace")).unwrap_or(&key.namespace);
+    let path = SECRETS.path(namespace, "", "") + "?labelSelector=owner%3Dhelm&limit=20";
+    let mut copies = Vec::new();
+    let mut visit = |stored: Secret| copies.extend(in_release(&stored, options, key, secret));
+    let listed = list::each(client, &path, &mut visit).await;
+    (copies, Search::new("Helm releases", namespace, listed))
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Release {
+    manifest: String,
+    hooks: Json,
+    info: Json,
+}
+
+fn in_release(
+    stored: &Secret,
+    options: &Options,
+    key: &ObjectKey,
+    secret: Option<&Secret>,
+) -> Option<ValueCopy> {
+    let location = stored.key();
+    let mut copy = located("helmRelease", &location);
+    let Some(release) = decode_release(stored.data.get("release")?) else {
+        return Some(ValueCopy {
+            message: "this Helm revision is damaged or too large to search".to_owned(),
+            ..copy
+        });
+    };
+    // Helm needs the deployed revision for the next upgrade.
+    if release.info["status"] == "superseded" {
+        copy.fix = options.command("kubectl delete secret", &location.namespace, &[&location.name]);
+    }
+    let hooks = items(&release.hooks).iter().map(|hook| string(&hook["manifest"]));
+    let documents = release.manifest.split("\n---").chain(hooks);
+    let manifest =
+        documents.filter(|text| text.contains(&key.name)).filter_map(parse_yaml).find(|manifest| {
+            let metadata = &manifest["metadata"];
+            manifest["kind"] == "Secret"
+                && metadata["name"] == key.name
+                && filled(&metadata["namespace"]).unwrap_or(&location.namespace) == key.namespace
+        })?;
+    compare(copy, "this Helm revision", &manifest, secret)
+}
+
+/// Helm stores JSON, normally gzipped, in a second layer of base64.
+fn decode_release(stored: &SecretBytes) -> Option<Release> {
+    let mut bytes = SecretBytes::new(STANDARD.decode(stored).ok()?);
+    if bytes.expose().starts_with(&[0x1f, 0x8b]) {
+        let mut plain = Vec::new();
+        flate2::read::GzDecoder::new(bytes.expose()).take(MAX_RELEASE).read_to_end(&mut plain).ok()?;
+        bytes = plain.into();
+    }
+    serde_json::from_slice(bytes.expose()).ok()
+}
+
+fn parse_yaml(document: &str) -> Option<Json> {
+    let mut encoded = Vec::new();
+    json::encode_untyped(&yaml::decode_untyped(document.as_bytes()).ok()?.object, &mut encoded);
+    serde_json::from_slice(SecretBytes::new(encoded).expose()).ok()
+}
+
+/// A copy in the Secret `key`, with an unknown verdict.
+pub(crate) fn located(kind: &'static str, key: &ObjectKey) -> ValueCopy {
+    ValueCopy {
+        object: format!("Secret/{}", key.name),
+        namespace: key.namespace.clone(),
+        kind,
+        ..ValueCopy::default()
+    }
+}
+
+/// Completes `copy` from the manifest of a Secret. `None` if that has no values.
+fn compare(copy: ValueCopy, subject: &str, manifest: &Json, secret: Option<&Secret>) -> Option<ValueCopy> {
+    let encoded = members(&manifest["data"]).filter_map(|(key, value)| {
+        Some((key, STANDARD.decode(string(value).replace(['\r', '\n'], "")).ok()?))
+    });
+    let plain = members(&manifest["stringData"]).map(|(key, value)| (key, string(value).as_bytes().to_vec()));
+    let mut values: SecretMap =
+        encoded.chain(plain).map(|(key, value)| (key.clone(), value.into())).collect();
+    values.retain(|_, value| !value.is_empty());
+    if values.is_empty() {
+        return None;
+    }
+    values.retain(|key, value| secret.and_then(|secret| secret.data.get(key)) != Some(value));
+    let keys: Vec<String> = values.into_keys().collect();
+    Some(if keys.is_empty() {
+        let message = format!("{subject} has current values");
+        ValueCopy { verdict: Verdict::Current, message, fix: String::new(), ..copy }
+    } else {
+        let message = format!("{subject} has an old value of {}", text::keys(&keys));
+        ValueCopy { verdict: Verdict::Stale, message, keys, ..copy }
+    })
+}

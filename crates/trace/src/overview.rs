@@ -1,0 +1,157 @@
+//! One row for each Secret of a cluster. No request is made per object, and no external store is read.
+
+use std::collections::BTreeSet;
+
+use coffer_runtime::api::{ObjectKey, SECRETS};
+use futures::future::BoxFuture;
+use kube::{Client, Error};
+
+use crate::cluster::{Inventory, kinds, list};
+use crate::consumers::Evaluator;
+use crate::secret::{self, Secret, Timeline};
+use crate::text::{self, count};
+use crate::{Options, Overview, Row, Search, State, Verdict, judge};
+
+/// The types of Secrets that are used without being named by an object.
+const SELF_CONTAINED: [&str; 3] =
+    ["helm.sh/release.v1", "kubernetes.io/service-account-token", "bootstrap.kubernetes.io/token"];
+
+/// Reports on every Secret in `namespace`, or in all namespaces if it is empty.
+///
+/// # Errors
+/// If Secrets cannot be listed. All other failures are part of the report.
+pub fn overview<'a>(
+    client: &'a Client,
+    namespace: &'a str,
+    options: &'a Options,
+) -> BoxFuture<'a, Result<Overview, Error>> {
+    Box::pin(async move {
+        let inventory = Inventory::read(client, &*options.clock, namespace, &kinds::all()).await;
+        let (mut rows, mut absent) = (Vec::new(), inventory.expected());
+        let mut visit = |secret: Secret| {
+            let key = secret.key();
+            absent.remove(&key);
+            rows.push(row(&inventory, options, &key, Some(&secret)));
+        };
+        list::each(client, &format!("{}?{}", SECRETS.path(namespace, "", ""), list::PAGED), &mut visit)
+            .await?;
+        absent.retain(|key| namespace.is_empty() || key.namespace == namespace);
+        rows.extend(absent.iter().map(|key| row(&inventory, options, key, None)));
+        rows.sort_by(|one, other| (&one.namespace, &one.name).cmp(&(&other.namespace, &other.name)));
+        Ok(conclude(rows, inventory, namespace))
+    })
+}
+
+fn conclude(secrets: Vec<Row>, inventory: Inventory, namespace: &str) -> Overview {
+    let mut searched = inventory.searched;
+    searched.insert(0, Search::new(SECRETS.plural, namespace, Ok(())));
+    let mut not_checked =
+        ["the sources' values", judge::AT_REST, "the content of mounted files", "removed keys", "copies"]
+            .map(str::to_owned)
+            .to_vec();
+    not_checked.extend(judge::unsearched(&searched));
+    let verdicts: Vec<Verdict> = secrets.iter().map(|row| row.verdict).collect();
+    let verdict = verdicts.iter().copied().max().unwrap_or(Verdict::Current);
+    Overview { verdict, summary: judge::tally(&verdicts, &not_checked), not_checked, searched, secrets }
+}
+
+fn row(inventory: &Inventory, options: &Options, key: &ObjectKey, secret: Option<&Secret>) -> Row {
+    let timeline = secret.map(|secret| Timeline::new(secret, &[]));
+    let references = inventory.references(key, timeline.as_ref());
+    let mut row = Row {
+        namespace: key.namespace.clone(),
+        name: key.name.clone(),
+        secret_type: secret.map(|secret| secret.secret_type.clone()).unwrap_or_default(),
+        exists: secret.is_some(),
+        verdict: Verdict::Current,
+        references: references.len(),
+        ..Row::default()
+    };
+    row.check_sync(inventory, key, secret);
+    let evaluator = Evaluator::new(inventory, options, key, timeline.as_ref());
+    let mut missing: BTreeSet<_> = references
+        .into_iter()
+        .filter(|it| !it.missing.is_empty())
+        .map(|it| (it.object, it.missing))
+        .collect();
+    missing.extend(evaluator.uses.iter().filter(|(pod, _)| !pod.finished).filter_map(|(pod, usage)| {
+        Some((pod.workload.clone(), secret::missing(timeline.as_ref(), &usage.required()?)?))
+    }));
+    if let Some((object, what)) = missing.pop_first() {
+        let more = if missing.is_empty() { String::new() } else { format!(" (and {} more)", missing.len()) };
+        row.note(Verdict::Stale, format!("{object} is missing {what}{more}"));
+    } else if secret.is_none() {
+        row.note(if row.sync.is_empty() { Verdict::Current } else { Verdict::Stale }, "does not exist");
+    }
+    row.check_pods(&evaluator);
+    if let Some(expiry) = secret.and_then(Secret::certificate_expiry) {
+        row.certificate_expires = text::time(expiry);
+        if let Some((verdict, finding)) = judge::certificate(expiry, inventory, options) {
+            row.note(verdict, finding);
+        }
+    }
+    if secret.is_some_and(|secret| secret.metadata.deletion_timestamp.is_some()) {
+        row.note(Verdict::Stale, "being deleted");
+    }
+    if inventory.failure(&kinds::PODS).is_some() {
+        row.note(Verdict::Unknown, "pods cannot be listed");
+    } else if row.exists
+        && row.pods + row.references == 0
+        && !SELF_CONTAINED.contains(&row.secret_type.as_str())
+    {
+        row.note(Verdict::Current, "no reference found");
+    }
+    row
+}
+
+impl Row {
+    fn note(&mut self, verdict: Verdict, finding: impl Into<String>) {
+        self.verdict = self.verdict.max(verdict);
+        self.findings.push(finding.into());
+    }
+
+    fn check_sync(&mut self, inventory: &Inventory, key: &ObjectKey, secret: Option<&Secret>) {
+        for external in inventory.writers(key) {
+            let source = &external.source;
+            let problems = [
+                (!source.ready, "failed", "failed to sync"),
+                (source.overdue, "overdue", "is overdue"),
+                (source.outdated, "outdated", "was changed after its last sync"),
+                (external.was_edited(secret), "edited", "wrote other data"),
+            ];
+            match problems.into_iter().find(|(applies, ..)| *applies) {
+                Some((_, state, problem)) => {
+                    self.sync = state;
+                    self.note(Verdict::Stale, format!("{} {problem}", source.external_secret));
+                }
+                None if self.sync.is_empty() => self.sync = "synced",
+                None => {}
+            }
+        }
+        if self.sync.is_empty() && secret.and_then(Secret::is_edited).is_some() {
+            self.note(Verdict::Unknown, "its ExternalSecret is gone or cannot be listed");
+        }
+    }
+
+    fn check_pods(&mut self, evaluator: &Evaluator<'_>) {
+        let (mut outdated, mut certain) = (0, true);
+        for uses in evaluator.uses.chunk_by(|one, other| one.0.name == other.0.name) {
+            let consumers = uses.iter().map(|(pod, usage)| evaluator.infer(pod, usage));
+            let Some(worst) = consumers.max_by_key(|it| (it.verdict, it.certain)) else { continue };
+            self.pods += 1;
+            self.stale_pods += usize::from(worst.verdict == Verdict::Stale);
+            self.unknown_pods += usize::from(worst.verdict == Verdict::Unknown);
+            if worst.state == State::Stale
+                || (worst.state == State::Missing && self.verdict != Verdict::Stale)
+            {
+                outdated += 1;
+                certain &= worst.certain;
+            }
+        }
+        for (number, verdict) in [(outdated, Verdict::Stale), (self.unknown_pods, Verdict::Unknown)] {
+            if 0 < number {
+                self.note(verdict, format!("{} {}", count(number, "pod"), verdict.label(certain)));
+            }
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! A Secret, its earlier versions, and the timeline of its keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_operator::{compare, key_changes};
+use coffer_providers::contract::SecretMap;
+use coffer_runtime::api::{ApiError, ObjectKey, SECRETS, percent_encode};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::{Client, Error};
+use serde::{Deserialize, Deserializer};
+
+use crate::cluster::list;
+use crate::{Evidence, SecretFacts, text};
+
+/// The number of earlier versions that are read. Each takes one request.
+const MAX_HISTORY: usize = 10;
+
+/// One version of a Secret, with its values.
+#[derive(Default, Deserialize)]
+pub(crate) struct Secret {
+    pub(crate) metadata: ObjectMeta,
+    #[serde(default, deserialize_with = "values")]
+    pub(crate) data: SecretMap,
+    #[serde(default, rename = "type")]
+    pub(crate) secret_type: String,
+    immutable: Option<bool>,
+}
+
+fn values<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SecretMap, D::Error> {
+    let data = Option::<BTreeMap<String, Option<k8s_openapi::ByteString>>>::deserialize(deserializer)?;
+    Ok(data.into_iter().flatten().map(|(key, value)| (key, value.unwrap_or_default().0.into())).collect())
+}
+
+impl Secret {
+    pub(crate) async fn get(client: &Client, key: &ObjectKey) -> Result<Option<Self>, Error> {
+        match list::get(client, &SECRETS.path(&key.namespace, &key.name, "")).await {
+            Err(Error::Api(status)) if ApiError::from(Error::Api(status.clone())).is_not_found() => Ok(None),
+            other => other.map(Some),
+        }
+    }
+
+    /// The preceding versions, newest first, as far as they are not compacted and the caller may list them.
+    pub(crate) async fn history(&self, client: &Client) -> Vec<Self> {
+        let key = self.key();
+        let mut path = SECRETS.path(&key.namespace, "", "") + "?fieldSelector=metadata.name%3D";
+        percent_encode(&key.name, &mut path);
+        let mut earlier: Vec<Self> = Vec::new();
+        while earlier.len() < MAX_HISTORY {
+            let Ok(version @ 2..) = earlier.last().unwrap_or(self).version().parse::<u64>() else { break };
+            let path = format!("{path}&resourceVersionMatch=Exact&resourceVersion={}", version - 1);
+            let mut found = None;
+            let listed = list::each(client, &path, &mut |secret: Self| found = Some(secret)).await;
+            let precedes = |old: &Self| {
+                old.metadata.uid == self.metadata.uid
+                    && old.version().parse().is_ok_and(|old: u64| old < version)
+            };
+            let Some(previous) = listed.ok().and(found).filter(precedes) else { break };
+            earlier.push(previous);
+        }
+        earlier
+    }
+
+    pub(crate) fn key(&self) -> ObjectKey {
+        let ObjectMeta { namespace, name, .. } = &self.metadata;
+        ObjectKey::new(namespace.clone().unwrap_or_default(), name.clone().unwrap_or_default())
+    }
+
+    fn version(&self) -> &str {
+        self.metadata.resource_version.as_deref().unwrap_or_default()
+    }
+
+    pub(crate) fn annotation(&self, name: &str) -> Option<&str> {
+        self.metadata.annotations.as_ref()?.get(name).map(String::as_str)
+    }
+
+    /// See [`compare::is_edited`].
+    pub(crate) fn is_edited(&self) -> Option<bool> {
+        compare::is_edited(&self.metadata, &self.data)
+    }
+
+    /// `KIND/NAME` of the object that manages it, and whether that object may take the value from elsewhere.
+    pub(crate) fn owner(&self) -> Option<(String, bool)> {
+        let owners = self.metadata.owner_references.iter().flatten();
+        if let Some(owner) = owners.min_by_key(|owner| owner.controller != Some(true)) {
+            let has_source =
+                owner.api_version.contains('.') && !owner.api_version.starts_with("cert-manager.io/");
+            return Some((format!("{}/{}", owner.kind, owner.name), has_source));
+        }
+        [("cert-manager.io/certificate-name", "Certificate"), ("meta.helm.sh/release-name", "Helm release")]
+            .into_iter()
+            .find_map(|(annotation, kind)| Some((format!("{kind}/{}", self.annotation(annotation)?), false)))
+    }
+
+    /// The expiry of the first certificate in `tls.crt`, in Unix seconds.
+    pub(crate) fn certificate_expiry(&self) -> Option<i64> {
+        let blocks = x509_parser::pem::Pem::iter_from_buffer(self.data.get("tls.crt")?.expose());
+        let first = blocks.map_while(Result::ok).find(|block| block.label == "CERTIFICATE")?;
+        Some(first.parse_x509().ok()?.validity().not_after.timestamp())
+    }
+
+    pub(crate) fn facts(&self, timeline: &Timeline) -> SecretFacts {
+        let changed =
+            |key: &String| Some((key.clone(), text::time(timeline.periods.get(key)?.first()?.since?)));
+        SecretFacts {
+            secret_type: self.secret_type.clone(),
+            resource_version: self.version().to_owned(),
+            keys: self.data.keys().cloned().collect(),
+            immutable: timeline.immutable,
+            deleting: self.metadata.deletion_timestamp.is_some(),
+            changed: self.data.keys().filter_map(changed).collect(),
+            certificate_expires: self.certificate_expiry().map(text::time).unwrap_or_default(),
+        }
+    }
+
+    fn changes(&self) -> BTreeMap<String, key_changes::Change> {
+        key_changes::read(&self.metadata, &self.data.keys().map(String::as_str).collect::<Vec<_>>())
+    }
+
+    /// The latest time in `managedFields`. A write that only removes fields does not move it.
+    fn written(&self) -> Option<i64> {
+        self.metadata
+            .managed_fields
+            .iter()
+            .flatten()
+            .filter_map(|it| Some(it.time.as_ref()?.0.as_second()))
+            .max()
+    }
+}
+
+/// A time during which a key had one value, or was absent. It ends where the next period starts.
+#[derive(Clone, Copy)]
+pub(crate) struct Period {
+    /// Its start in Unix seconds. For the oldest known period, the latest possible start.
+    pub(crate) since: Option<i64>,
+    /// Whether the value equals today's.
+    pub(crate) current: bool,
+    pub(crate) evidence: Evidence,
+}
+
+/// What is known about a Secret over time, without its values.
+pub(crate) struct Timeline {
+    pub(crate) created: i64,
+    pub(crate) immutable: bool,
+    pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) version: String,
+    pub(crate) keys: BTreeSet<String>,
+    /// The periods of present and removed keys, newest first.
+    pub(crate) periods: BTreeMap<String, Vec<Period>>,
+    /// The keys that have changed since each earlier resource version.
+    pub(crate) changed_since: BTreeMap<String, BTreeSet<String>>,
+}
+
+impl Timeline {
+    /// `earlier` has the directly preceding versions, newest first.
+    pub(crate) fn new(secret: &Secret, earlier: &[Secret]) -> Self {
+        let versions: Vec<_> = [secret].into_iter().chain(earlier).map(|it| (it, it.changes())).collect();
+        let names: BTreeSet<&String> = versions
+            .iter()
+            .flat_map(|(version, changes)| version.data.keys().chain(changes.keys()))
+            .collect();
+        let changed = |old: &Secret| {
+            let keys = names.iter().copied().filter(|key| old.data.get(*key) != secret.data.get(*key));
+            (old.version().to_owned(), keys.cloned().collect())
+        };
+        Self {
+            created: secret.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second()),
+            immutable: secret.immutable == Some(true),
+            labels: secret.metadata.labels.clone().unwrap_or_default(),
+            version: secret.version().to_owned(),
+            keys: secret.data.keys().cloned().collect(),
+            periods: names.iter().map(|key| ((*key).clone(), periods(key, &versions))).collect(),
+            changed_since: earlier.iter().map(changed).collect(),
+        }
+    }
+}
+
+fn periods(key: &str, versions: &[(&Secret, BTreeMap<String, key_changes::Change>)]) -> Vec<Period> {
+    let mut periods: Vec<Period> = Vec::new();
+    let mut previous: Option<&Secret> = None;
+    for (version, changes) in versions.iter().rev() {
+        let (value, change) = (version.data.get(key), changes.get(key));
+        let bound = change.map(|change| change.time.as_second());
+        // If any time moved in this write, it dates the whole write, including removals.
+        let written =
+            version.written().filter(|now| previous.and_then(Secret::written).is_some_and(|old| old < *now));
+        let since = written.or(bound);
+        match periods.last_mut() {
+            Some(period) if previous.is_some_and(|previous| previous.data.get(key) == value) => {
+                period.since = period.since.or(since);
+                if period.since != bound {
+                    period.evidence = Evidence::History;
+                }
+            }
+            _ => {
+                let evidence = match change {
+                    Some(change) if change.recorded => Evidence::OperatorRecord,
+                    Some(_) => Evidence::ManagedFields,
+                    None => Evidence::History,
+                };
+                periods.push(Period { since, current: value == versions[0].0.data.get(key), evidence });
+            }
+        }
+        previous = Some(version);
+    }
+    periods.reverse();
+    periods
+}
+
+/// Names the Secret, or those of the `required` keys, that do not exist.
+pub(crate) fn missing(secret: Option<&Timeline>, required: &[String]) -> Option<String> {
+    let Some(secret) = secret else { return Some("the Secret".to_owned()) };
+    let absent: Vec<&str> =
+        required.iter().map(String::as_str).filter(|key| !secret.keys.contains(*key)).collect();
+    (!absent.is_empty()).then(|| text::keys(&absent))
+}

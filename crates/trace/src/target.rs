@@ -1,0 +1,120 @@
+//! Resolves arguments in kubectl's spellings to the names of Secrets.
+
+use std::collections::BTreeSet;
+
+use coffer_runtime::api::{Resource, SECRETS};
+use kube::{Client, Error};
+
+use crate::cluster::object::Object;
+use crate::cluster::{kinds, list};
+use crate::consumers::uses;
+use crate::source;
+
+/// The accepted resources, with their short names.
+const RESOURCES: [(Resource, &str); 9] = [
+    (SECRETS, "secret"),
+    (kinds::EXTERNAL_SECRETS, "es"),
+    (kinds::PODS, "po"),
+    (kinds::DEPLOYMENTS, "deploy"),
+    (kinds::STATEFUL_SETS, "sts"),
+    (kinds::DAEMON_SETS, "ds"),
+    (kinds::REPLICA_SETS, "rs"),
+    (kinds::JOBS, "job"),
+    (kinds::CRON_JOBS, "cj"),
+];
+
+/// A Secret, or an object that writes or uses Secrets.
+#[derive(Debug, Clone)]
+pub struct Target {
+    resource: Resource,
+    name: String,
+}
+
+impl Target {
+    /// Whether it always stands for exactly one Secret.
+    pub fn is_one_secret(&self) -> bool {
+        [SECRETS, kinds::EXTERNAL_SECRETS].contains(&self.resource)
+    }
+}
+
+/// Parses `TYPE/NAME...`, `TYPE NAME...` or the names of Secrets.
+///
+/// # Errors
+/// A message that quotes the invalid argument.
+pub fn parse(arguments: &[String]) -> Result<Vec<Target>, String> {
+    let shared = arguments.first().filter(|_| 1 < arguments.len()).and_then(|first| resource(first));
+    let target = |argument: &str| {
+        let (resource, name) = match (shared, argument.split_once('/')) {
+            (None, Some((kind, name))) => (resource(kind)?, name),
+            _ => (shared.unwrap_or(SECRETS), argument),
+        };
+        let valid = name.starts_with(|first: char| first.is_ascii_alphanumeric())
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
+        valid.then(|| Target { resource, name: name.to_owned() })
+    };
+    let names = arguments.iter().skip(usize::from(shared.is_some()));
+    names.map(|name| target(name).ok_or_else(|| format!("{name:?} does not name a Secret"))).collect()
+}
+
+/// `TYPE`, `TYPE.GROUP` or `TYPE.VERSION.GROUP`, in any case.
+fn resource(spelling: &str) -> Option<Resource> {
+    let (name, rest) = spelling.split_once('.').unwrap_or((spelling, ""));
+    let group = rest.strip_prefix("v1").map_or(rest, |rest| rest.trim_start_matches('.'));
+    let found = RESOURCES.iter().find(|(resource, short)| {
+        [resource.kind, resource.plural, short].iter().any(|known| known.eq_ignore_ascii_case(name))
+            && (group.is_empty() || group == resource.group)
+    });
+    found.map(|(resource, _)| *resource)
+}
+
+/// The sorted names of the Secrets that `targets` are, write or use.
+///
+/// # Errors
+/// If an object other than a Secret cannot be read.
+pub async fn secrets(client: &Client, namespace: &str, targets: &[Target]) -> Result<Vec<String>, Error> {
+    let mut names = BTreeSet::new();
+    for Target { resource, name } in targets {
+        if *resource == SECRETS {
+            names.insert(name.clone());
+            continue;
+        }
+        let object: Object = list::get(client, &resource.path(namespace, name, "")).await?;
+        if *resource == kinds::EXTERNAL_SECRETS {
+            names.insert(source::target_name(&object).to_owned());
+        } else {
+            let spec = if *resource == kinds::PODS { &object.spec } else { &object.template()["spec"] };
+            names.extend(uses::of(spec).into_iter().map(|usage| usage.secret));
+        }
+    }
+    Ok(names.into_iter().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kubectl_spellings_are_accepted() {
+        for (line, expected) in [
+            ("db", "Secret/db"),
+            ("secret", "Secret/secret"),
+            ("Secret/a secrets/b secrets.v1./c", "Secret/a Secret/b Secret/c"),
+            ("secret a b", "Secret/a Secret/b"),
+            ("a b", "Secret/a Secret/b"),
+            ("es/a externalsecret.external-secrets.io/b", "ExternalSecret/a ExternalSecret/b"),
+            ("po a", "Pod/a"),
+            ("deployments.v1.apps/a cj/b", "Deployment/a CronJob/b"),
+            ("configmap/a", ""),
+            ("secrets.example.com/a", ""),
+            ("secret secret/a", ""),
+            ("secret/", ""),
+            ("secret/..", ""),
+            ("secret/a?b", ""),
+        ] {
+            let targets = parse(&line.split(' ').map(str::to_owned).collect::<Vec<_>>()).unwrap_or_default();
+            let found: Vec<_> =
+                targets.iter().map(|it| format!("{}/{}", it.resource.kind, it.name)).collect();
+            assert_eq!(found.join(" "), expected, "{line}");
+        }
+    }
+}

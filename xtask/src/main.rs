@@ -21,6 +21,7 @@ mod pki;
 mod port;
 mod templates;
 mod test;
+mod trace;
 
 use std::process::ExitCode;
 
@@ -65,6 +66,7 @@ Long suites:
                          webhooks with the upstream kubelet and kube-scheduler (needs root)
   conformance clients [--changes N]
                          Run client-go and controller-runtime programs through N changes (default: 20000)
+  conformance trace      Compare trace's verdicts with what containers hold on the upstream kubelet (needs root)
   conformance operator   Run the unmodified External Secrets Operator and its controller suite on Coffer
   conformance templates  Record the golden templates, regular expressions and gjson paths again, and test them
   conformance providers [NAME ...]
@@ -86,6 +88,7 @@ Benchmarks:
                          Compare a tenant's reads under 10,000 bindings and a cached webhook
   bench transform        Compare encryption and decryption with kube-apiserver's code
   bench template         Compare a whole template render with External Secrets' engine
+  bench trace [SIZE ...] Compare trace -A with kubectl on SIZE Secrets and pods (default: 1000 10000)
   bench cel              Compare CEL compilation and evaluation with upstream; measure hostile rules
   bench admission        Compare writes under 50 policies and 64 match conditions with kube-apiserver
   bench operator [SIZE ...]
@@ -149,6 +152,7 @@ fn main() -> ExitCode {
         ["conformance", "node"] => node::conformance(None),
         ["conformance", "node", "--focus", focus] => node::conformance(Some(focus)),
         ["conformance", "operator"] => conformance::operator(),
+        ["conformance", "trace"] => trace::conformance(),
         ["conformance", "templates"] => templates::conformance(),
         ["conformance", "providers", names @ ..] => conformance::providers(names),
         ["conformance", "switch"] => conformance::switch(),
@@ -166,6 +170,7 @@ fn main() -> ExitCode {
         ["bench", "transform"] => bench::transform(),
         ["bench", "admission"] => bench::admission(),
         ["bench", "template"] => templates::bench(),
+        ["bench", "trace", sizes @ ..] => trace::bench(sizes),
         ["bench", "cel"] => bench::cel(),
         ["bench", "operator", sizes @ ..] => bench::operator(sizes),
         ["bench", "audit"] => bench::audit(),

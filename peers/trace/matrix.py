@@ -1,0 +1,214 @@
+"""Compares trace's verdicts with what processes hold. Run by `cargo xtask conformance trace`.
+
+Each change has its own Secret and Deployment, whose pod has one container for each kind of use. The truth
+comes from the containers' main processes, which log their value on request; trace reads no logs.
+"""
+
+import base64
+import hashlib
+import json
+import os
+import subprocess
+import sys
+import time
+from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+IMAGE = "registry.k8s.io/e2e-test-images/busybox:1.37.0-2"
+# The kubelet's syncFrequency in xtask/src/trace.rs.
+SYNC = 20
+OLD, NEW, OTHER = "first-marked-value", "second-marked-value", "third-marked-value"
+CHANGES = ["rotate", "label", "unrelated", "recreate", "back", "restart"]
+# The uses, with the keys that each receives.
+USES = {"env": "a", "envfrom": "ab", "volume": "ab", "projected": "a", "subpath": "a", "expr": "a", "sidecar": "a"}
+CLUSTER = Path(os.environ["CLUSTER"])
+# Containers poll files here, so that neither the truth nor a restart depends on exec.
+CONTROL = CLUSTER / "control"
+# The namespace's user may not list Secrets, and so has no access to their earlier versions.
+USERS = {"admin": os.environ["KUBECONFIG"], "namespace": str(CLUSTER / "namespace.kubeconfig")}
+SCRIPT = """trap exit TERM; exec 3<> <(:); read -r life </control/NAME
+while read -r now </control/NAME && [ "$now" = "$life" ]; do
+  read -r round </control/round
+  [ "$round" = "$seen" ] || echo "$round VALUES"
+  seen=$round; read -t 1 -u 3
+done"""
+
+Cell = tuple[str, str]
+
+
+def kubectl(*arguments: str, given: Any = None) -> str:
+    return subprocess.check_output(["kubectl", *arguments], input=json.dumps(given), text=True)
+
+
+def until(what: str, holds: Callable[[], Any]) -> None:
+    deadline = time.monotonic() + 600
+    while not holds():
+        assert time.monotonic() < deadline, f"timed out waiting for {what}"
+        time.sleep(2)
+
+
+def coffer(user: str, *arguments: str) -> tuple[int, Any]:
+    """Runs Coffer with its most detailed log, and checks that it prints no value or digest."""
+    command = [os.environ["COFFER_BINARY"], *arguments, f"--kubelet-sync-period={SYNC}s", "-o", "json"]
+    environment = os.environ | {"KUBECONFIG": USERS[user], "COFFER_LOG": "trace"}
+    result = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    for value in (text.encode() for text in [OLD, NEW, OTHER]):
+        digests = [hashlib.new(name, value).hexdigest()[:12] for name in ["md5", "sha1", "sha256", "sha3_224"]]
+        for form in [value.decode(), value.hex(), base64.b64encode(value).decode(), *digests]:
+            assert form not in result.stdout + result.stderr, f"{arguments} printed a value"
+    assert result.stdout, result.stderr[-2000:]
+    return result.returncode, json.loads(result.stdout)
+
+
+def signal(name: str) -> str:
+    token = str(time.monotonic_ns())
+    (CONTROL / "next").write_text(token + "\n")
+    (CONTROL / "next").rename(CONTROL / name)
+    return token
+
+
+def deployment(name: str) -> dict[str, Any]:
+    def container(use: str, values: str, mount: dict[str, str] | None = None, **more: Any) -> dict[str, Any]:
+        mounts = [{"name": "control", "mountPath": "/control"}] + ([{"mountPath": "/s"} | mount] if mount else [])
+        command = ["sh", "-c", "set +o posix\n" + SCRIPT.replace("NAME", name).replace("VALUES", values)]
+        return {"name": use, "image": IMAGE, "command": command, "volumeMounts": mounts} | more
+
+    variable = [{"name": "A", "valueFrom": {"secretKeyRef": {"name": name, "key": "a"}}}]
+    projection = {"secret": {"name": name, "items": [{"key": "a", "path": "dir/x"}]}}
+    spec = {
+        "terminationGracePeriodSeconds": 2,
+        "initContainers": [container("sidecar", "$A", env=variable, restartPolicy="Always")],
+        "containers": [
+            container("env", "$A", env=variable),
+            container("envfrom", "$P_a $P_b", envFrom=[{"prefix": "P_", "secretRef": {"name": name}}]),
+            container("volume", "`cat /s/a` `cat /s/b`", {"name": "plain"}),
+            container("projected", "`cat /s/dir/x`", {"name": "projected"}),
+            container("subpath", "`cat /s`", {"name": "plain", "subPath": "a"}),
+            container("expr", "`cat /s`", {"name": "plain", "subPathExpr": "$(K)"}, env=[{"name": "K", "value": "a"}]),
+        ],
+        "volumes": [
+            {"name": "control", "hostPath": {"path": str(CONTROL)}},
+            {"name": "plain", "secret": {"secretName": name}},
+            {"name": "projected", "projected": {"sources": [projection]}},
+        ],
+    }
+    template = {"metadata": {"labels": {"app": name}}, "spec": spec}
+    body = {"selector": {"matchLabels": {"app": name}}, "template": template}
+    return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name}, "spec": body}
+
+
+def write(name: str, a: str = OLD, b: str = OTHER, **labels: str) -> None:
+    """One field manager makes every change, which leaves the least evidence."""
+    secret = {"metadata": {"name": name, "labels": labels}, "stringData": {"a": a, "b": b}}
+    kubectl("apply", "--validate=false", "-f-", given={"apiVersion": "v1", "kind": "Secret"} | secret)
+
+
+def items(resource: str) -> Any:
+    return json.loads(kubectl("get", resource, "-o", "json"))["items"]
+
+
+def running(name: str, restarts: int = 0) -> bool:
+    pods = [pod["status"] for pod in items("pods") if pod["metadata"]["labels"]["app"] == name]
+    statuses = [it for pod in pods for it in pod.get("containerStatuses", []) + pod.get("initContainerStatuses", [])]
+    ready = ["running" in it["state"] and restarts <= it["restartCount"] for it in statuses]
+    return len(pods) == 1 and ready == [True] * len(USES)
+
+
+def truth() -> dict[Cell, str]:
+    token, held = signal("round"), {}
+
+    def collect() -> bool:
+        for log in CLUSTER.glob("kubelet/logs/default_*/*/*.log"):
+            for line in log.read_text().splitlines():
+                if token in line:
+                    held[log.parts[-3].split("_")[1].split("-")[0], log.parts[-2]] = line.split(token)[1].split()
+        return len(held) == len(CHANGES) * len(USES)
+
+    until("every container's value", collect)
+    data = {secret["metadata"]["name"]: secret["data"] for secret in items("secrets")}
+    wanted = {(name, use): [base64.b64decode(data[name][key]).decode() for key in USES[use]] for name, use in held}
+    return {cell: "current" if values == wanted[cell] else "stale" for cell, values in held.items()}
+
+
+def compare(moment: str, totals: Counter[str]) -> None:
+    """Traces in all four ways. A file that changes meanwhile may have either verdict."""
+    for verify in [[], ["--verify"]]:
+        before = truth()
+        reports = {user: coffer(user, "trace", "secret", *CHANGES, *verify)[1]["items"] for user in USERS}
+        after = truth()
+        for user, lives in reports.items():
+            found = {(life["name"], it["container"]): it for life in lives for it in life["consumers"]}
+            assert found.keys() == before.keys(), found.keys()
+            print(f"\n{moment}, {user} user", *verify, "(truth/verdict; ? is uncertain)")
+            print(" " * 10, *(f"{use:<17}" for use in USES))
+            for name in CHANGES:
+                row = [(before[name, use], found[name, use]) for use in USES]
+                cells = [f"{real}/{it['verdict']}{'?' * (not it['certain'])}" for real, it in row]
+                print(f"{name:<10}", *(text.ljust(17) for text in cells))
+            for cell, it in found.items():
+                right = it["verdict"] in (before[cell], after[cell])
+                result = "right" if right else "unknown" if it["verdict"] == "unknown" else f"false {it['verdict']}"
+                totals[f"{'verified' if verify else 'inferred'}: {result}"] += 1
+                if not right and (verify or it["certain"] or it["verdict"] == "current"):
+                    totals["FAILED"] += 1
+                    print("FAILED", cell, it)
+
+
+def set_up() -> None:
+    CONTROL.mkdir()
+    signal("round")
+    for name in CHANGES:
+        signal(name)
+        write(name)
+    kubectl("create", "-f-", given={"apiVersion": "v1", "kind": "List", "items": [deployment(it) for it in CHANGES]})
+    for verbs, resources in [("get", "secrets"), ("list", "pods"), ("get,create", "pods/exec")]:
+        role = resources.replace("/", "-")
+        kubectl("create", "role", role, f"--verb={verbs}", f"--resource={resources}")
+        kubectl("create", "rolebinding", role, f"--role={role}", "--serviceaccount=default:default")
+    config = json.loads(kubectl("config", "view", "--flatten", "-o", "json"))
+    config["users"][0]["user"] = {"token": kubectl("create", "token", "default").strip()}
+    Path(USERS["namespace"]).write_text(json.dumps(config))
+    until("the pods", lambda: all(running(name) for name in CHANGES))
+
+
+def change() -> None:
+    write("back", a=NEW)
+    write("restart", a=NEW)
+    signal("restart")
+    until("the restarted containers", lambda: running("restart", 1))
+    until("the temporary value", lambda: truth()["back", "volume"] == "current")
+    write("label", team="a")
+    write("unrelated", b=NEW)
+    kubectl("delete", "secret", "recreate")
+    write("recreate", a=NEW)
+    write("back")
+    write("rotate", a=NEW)
+
+
+def finish_rotation() -> None:
+    stale = {f"Deployment/{name}" for (name, _), real in truth().items() if real == "stale"}
+    code, report = coffer("admin", "restart", "secret", *CHANGES, "--verify")
+    assert (code, {it["name"] for it in report["workloads"] if it["action"] == "restarted"}) == (0, stale), report
+    code, report = coffer("admin", "trace", "secret", *(name.split("/")[1] for name in stale), "--wait")
+    assert code == 0, report
+    assert set(truth().values()) == {"current"}
+    print("\nrestart rolled exactly", *sorted(stale), "and after --wait every process has the current value")
+
+
+def main() -> None:
+    totals: Counter[str] = Counter()
+    set_up()
+    assert coffer("namespace", "trace", "secret", *CHANGES)[0] == 0
+    change()
+    settled = time.monotonic() + 2 * SYNC + 1
+    compare("just after the change", totals)
+    time.sleep(max(0, settled - time.monotonic()))
+    compare("after the sync period", totals)
+    print("", *(f"{number:>4} {result}" for result, number in sorted(totals.items())), sep="\n")
+    finish_rotation()
+    sys.exit("some verdicts are wrong" if totals["FAILED"] else 0)
+
+
+main()

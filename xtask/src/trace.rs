@@ -1,0 +1,32 @@
+//! `cargo xtask conformance trace` and `cargo xtask bench trace`. The scripts are in `peers/trace`.
+
+use std::process::Command;
+
+use crate::cluster::{Cluster, Maker, Setup};
+use crate::control_plane::{BINARY, ControlPlane, Options, coffer, program, target_directory};
+use crate::peers::{cargo, install, root, run};
+
+/// Compares trace's verdicts with what processes hold, on upstream's API server and kubelet.
+pub(crate) fn conformance() -> anyhow::Result<()> {
+    let setup = Setup { server: Maker::Upstream, node: Maker::Upstream, node_config: "syncFrequency: 20s" };
+    Cluster::start(setup)?.supervise(&["python3", "peers/trace/matrix.py"])
+}
+
+/// Compares `trace -A` with kubectl, with so many Secrets and as many pods.
+pub(crate) fn bench(sizes: &[&str]) -> anyhow::Result<()> {
+    install(&["etcd", "kube-apiserver", "kubectl"])?;
+    let coffer = if std::env::var_os(BINARY).is_some() {
+        coffer()?
+    } else {
+        run(cargo().args(["build", "--package", "coffer", "--profile", "dist"]))?;
+        target_directory()?.join("dist/coffer")
+    };
+    let directory = tempfile::tempdir()?;
+    let plane = ControlPlane::start(directory.path(), &Options { upstream: true, ..Options::default() })?;
+    run(Command::new("python3")
+        .args([root().join("peers/trace/bench.py"), coffer, program("kubectl")?, plane.pki.path("")])
+        .arg(plane.port.to_string())
+        .args(sizes)
+        .env("KUBECONFIG", &plane.kubeconfig)
+        .env("KUBECACHEDIR", directory.path().join("cache")))
+}

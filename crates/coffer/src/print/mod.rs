@@ -62,7 +62,10 @@ pub(crate) fn document(shown: &impl Serialize, output: Output) -> Result<String,
     let value = json::decode_untyped(&text).map_err(|error| cannot(&error))?.object;
     let mut out = Vec::new();
     yaml::encode_untyped(&value, &mut out);
-    Ok(String::from_utf8_lossy(&out).into_owned())
+    let text = String::from_utf8_lossy(&out).into_owned();
+    // The YAML encoder leaves direction characters as they are. JSON escapes them, and is valid YAML.
+    let is_safe = replace_unsafe(&text, |character| character != '\n') == text;
+    if is_safe { Ok(text) } else { document(shown, Output::Json) }
 }
 
 /// Makes a name or message from elsewhere safe for a terminal: it cannot move the cursor, start a line or

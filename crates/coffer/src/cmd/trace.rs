@@ -169,13 +169,13 @@ impl Request<'_> {
     /// The options, with the stored copies from the store that the flags name.
     async fn with_stored_copies(&self) -> Result<Options, Failure> {
         let (mut options, store) = (self.options.clone(), &self.flags.store);
-        if store.etcd.etcd_servers.is_empty() && store.snapshot.is_none() && store.data_dir.is_none() {
+        let paths = [&store.snapshot, &store.data_dir, &store.etcd.etcd_cafile, &store.etcd.etcd_certfile];
+        if store.etcd.etcd_servers.is_empty() && paths.iter().all(|path| path.is_none()) {
             return Ok(options);
         }
-        let global = Global { kubeconfig: None, context: None, ..self.global.clone() };
         let (namespace, config) = (self.server.client.default_namespace(), self.flags.config.as_deref());
         for name in &self.names {
-            let explained = super::inspect::secret(&global, store, config, namespace, name).await?;
+            let explained = super::inspect::secret(self.global, store, config, namespace, name).await?;
             options.at_rest.insert(name.clone(), at_rest(explained));
         }
         Ok(options)

@@ -12,6 +12,7 @@ use coffer_types::SecretBytes;
 use super::root;
 use crate::cli::Global;
 use crate::cli::rotation::Recover;
+use crate::cmd::stored;
 use crate::exit::{Exit, Failure};
 use crate::print::progress::Progress;
 use crate::{print, say};
@@ -25,10 +26,20 @@ pub(super) fn run(global: &Global, flags: &Recover) -> Result<Exit, Failure> {
     }
     let roots = flags.root_file.iter().map(|file| root::read_file(file)).collect::<Result<_, _>>()?;
     let sources = Sources { roots, keys: surviving_keys(flags)?, prefix: flags.etcd_prefix.clone() };
-    let mut scan = |visit: &mut dyn FnMut(&[u8], &[u8])| {
-        live(&flags.snapshot, visit).map_err(|error| format!("{}: {error}", flags.snapshot.display()))
+    let backup = stored::backup(&flags.snapshot)?;
+    let (mut bar, mut total) = (Progress::items("reading"), 0);
+    let mut scan = move |visit: &mut dyn FnMut(&[u8], &[u8])| {
+        let mut done = 0;
+        let result = backup.live(&mut |key, value| {
+            done += 1;
+            total = u64::max(total, done);
+            bar.show(done, total);
+            visit(key, value);
+        });
+        result.map_err(|error| format!("{}: {error}", flags.snapshot.display()))
     };
     let recovered = recover(&mut scan, sources, Arc::new(SystemRandom::new())).map_err(Failure::problem)?;
+    drop(scan);
     if let Some(out) = out {
         create_private(out, &recovered.content)
             .map_err(|error| Failure::problem(format!("cannot create {}: {error}", out.display())))?;
@@ -36,26 +47,6 @@ pub(super) fn run(global: &Global, flags: &Recover) -> Result<Exit, Failure> {
     }
     print::keys::recovered(global, &recovered)?;
     Ok(if recovered.undecryptable.is_empty() { Exit::Done } else { Exit::Problem })
-}
-
-fn live(file: &Path, visit: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), Box<dyn std::error::Error>> {
-    let snapshot = coffer_store::snapshot::Snapshot::open(std::fs::File::open(file)?)?;
-    let (mut newest, mut bar) = (std::collections::HashMap::new(), Progress::bytes("reading"));
-    snapshot.records(
-        &mut |record| {
-            let at = newest.entry(record.key.to_vec()).or_insert((0, 0));
-            *at = (record.revision, record.sub).max(*at);
-        },
-        &mut |read| bar.show(read, snapshot.len()),
-    )?;
-    Ok(snapshot.records(
-        &mut |record| {
-            if !record.deleted && newest.get(record.key) == Some(&(record.revision, record.sub)) {
-                visit(record.key, record.value);
-            }
-        },
-        &mut |read| bar.show(read, snapshot.len()),
-    )?)
 }
 
 fn surviving_keys(flags: &Recover) -> Result<KeyFile, Failure> {

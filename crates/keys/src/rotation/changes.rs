@@ -11,6 +11,9 @@ use kube::runtime::watcher::{self, Event};
 
 use super::kinds::{CONFIG_CRD, CONFIG_NAME, CONFIGS, DEFINITIONS};
 
+/// A new CRD is served a moment after it is created.
+const FIRST_RETRY: Duration = Duration::from_millis(25);
+
 /// A watch that only shortens the pauses of a polling loop, so its errors do not matter.
 pub(super) struct Changes(BoxStream<'static, watcher::Result<Event<DynamicObject>>>);
 
@@ -29,8 +32,16 @@ impl Changes {
 
     /// Returns after a change, or after `limit`.
     pub(super) async fn wait(&mut self, clock: &dyn Clock, limit: Duration) {
+        let changed = async {
+            let mut pause = FIRST_RETRY;
+            while !matches!(self.0.next().await, Some(Ok(event)) if !matches!(event, Event::Init)) {
+                clock.sleep(pause).await;
+                pause *= 4;
+            }
+            while let Some(Some(Ok(_))) = self.0.next().now_or_never() {}
+        };
         tokio::select! {
-            Some(Ok(_)) = self.0.next() => while let Some(Some(Ok(_))) = self.0.next().now_or_never() {},
+            () = changed => {}
             () = clock.sleep(limit) => {}
         }
     }

@@ -198,7 +198,8 @@ pub async fn status(api: &Api) -> Result<Option<Report>, Error> {
         config => Report::of(&config?),
     };
     // The caller may lack access to the marker. The manager's role is then all that is known.
-    if let Ok((role, _)) = role::read(api).await
+    if matches!(report.phase, Phase::Idle | Phase::Paused | Phase::Blocked | Phase::AwaitingApproval)
+        && let Ok((role, _)) = role::read(api).await
         && report.role.is_some_and(|old| old != role)
     {
         (report.phase, report.message) = (Phase::Pending, format!("the role is changing to {role:?}"));

@@ -107,7 +107,7 @@ impl<'a> Cluster<'a> {
                     .next("the manager continues; follow it with: coffer keys status --wait"));
             }
             self.clock
-                .sleep(((now - started) / 10).clamp(Duration::from_millis(50), Duration::from_secs(1)))
+                .sleep(((now - started) / 5).clamp(Duration::from_millis(200), Duration::from_secs(1)))
                 .await;
         }
     }

@@ -23,11 +23,11 @@ const ROOT_CA: &str = "kube-root-ca.crt";
 /// Rewrites the next page. The result has no checkpoint after the last one.
 pub(super) async fn advance(
     manager: &Manager,
+    client: &Client,
     observed: &Observed,
     last: Option<&Migration>,
 ) -> Result<Migration, Error> {
     let state = &observed.config.status.rotation;
-    let (client, _unserved) = Client::new(manager.api.client().clone(), &state.loaded_resources).await?;
     let (run, resources) = (format!("{:?}/{}", observed.role, state.plan.generation), client.resources());
     let resumed = last.and_then(|last| Some((last.checkpoint.clone()?, last.failed)));
     let (mut progress, failed_before) = resumed
@@ -36,7 +36,10 @@ pub(super) async fn advance(
     let unnamed = failed_before.saturating_sub(progress.failed());
     let options = Options { rate: observed.config.spec.rate(), clock: manager.clock.clone() };
     let objects = Local { client, observed };
-    let mut stop_after_page = |_: &Progress| Err(io::ErrorKind::Interrupted.into());
+    // Empty pages are not worth an interruption.
+    let done = progress.done();
+    let mut stop_after_page =
+        |now: &Progress| if now.done() == done { Ok(()) } else { Err(io::ErrorKind::Interrupted.into()) };
     match migrate::run(&objects, &mut progress, &options, &mut stop_after_page).await {
         Ok(()) | Err(Stopped::Keep(_)) => {}
         Err(error) => return Err(Error::rejected(error)),
@@ -78,7 +81,7 @@ fn summarize_failures(progress: &mut Progress, failed: usize) -> String {
 
 /// The objects that this site owns: on a Standby, those that are not replicated.
 struct Local<'a> {
-    client: Client,
+    client: &'a Client,
     observed: &'a Observed,
 }
 

@@ -1,11 +1,14 @@
 //! The leader's loop.
 
+use std::time::Duration;
+
 use coffer_crypto::derive::to_base64;
 use coffer_runtime::api::{ObjectKey, Preconditions, SECRETS};
 use serde_json::{Value as Json, json};
 
 use super::observe::Observed;
 use super::{Manager, Readiness, audit, bundle_states, conditions, migration, summary};
+use crate::migrate::Client;
 use crate::rotation::Error;
 use crate::rotation::changes::Changes;
 use crate::rotation::kinds::{Config, NAMESPACE};
@@ -26,12 +29,14 @@ pub(super) struct Leader<'a> {
     machine: Machine,
     /// Kept here so that a conflict on the status does not repeat a page.
     migration: Option<Migration>,
+    /// The discovered resources, between consecutive pages of a migration.
+    objects: Option<Client>,
 }
 
 impl<'a> Leader<'a> {
     pub(super) fn new(manager: &'a Manager, role: Role) -> Self {
         let machine = Machine::new(manager.store.is_some(), manager.poll_interval * RETRY_POLLS);
-        Self { manager, role, uid: String::new(), machine, migration: None }
+        Self { manager, role, uid: String::new(), machine, migration: None, objects: None }
     }
 
     pub(super) async fn run(mut self, readiness: &Readiness) {
@@ -41,18 +46,19 @@ impl<'a> Leader<'a> {
             let result = self.reconcile().await;
             readiness.record(result.as_ref().err());
             match result {
-                Ok(true) => {}
+                Ok(Duration::ZERO) => {}
+                Ok(pause) => changes.wait(&**clock, pause.min(*poll_interval)).await,
                 Err(error) if error != Error::NotConfigured && !error.is_conflict() => {
                     clock.sleep(*poll_interval).await
                 }
-                _ => changes.wait(&**clock, *poll_interval).await,
+                Err(_) => changes.wait(&**clock, *poll_interval).await,
             }
         }
     }
 
-    /// Performs one step. Returns whether another can follow at once.
-    async fn reconcile(&mut self) -> Result<bool, Error> {
-        let Some(observed) = self.observe().await? else { return Ok(false) };
+    /// Performs one step. Returns the longest pause before the next.
+    async fn reconcile(&mut self) -> Result<Duration, Error> {
+        let Some(observed) = self.observe().await? else { return Ok(Duration::MAX) };
         let mut step = self.machine.step(&observed.view());
         if let (Step::Generate(_), Some(problem)) = (&step, conditions::root_problem(&observed)) {
             step = problem.into();
@@ -64,15 +70,18 @@ impl<'a> Leader<'a> {
         self.conclude_migration(&observed, &step);
         let mut status = summary::status(&observed, &self.machine, &step, self.manager.store.is_some());
         status.migration.clone_from(&self.migration);
-        let waits = matches!(step, Step::Wait(_));
         // First, so that the State exists when the status asks for approval.
-        let states = match waits || step == Step::Migrate {
+        let states = match matches!(step, Step::Wait(_) | Step::Migrate) {
             true => bundle_states::update(&self.manager.api, &observed, &status).await,
             false => Ok(()),
         };
         self.write_status(&observed.config, status, &observed.members.departed).await?;
         states?;
-        result.map(|()| !waits)
+        result.map(|()| match step {
+            Step::Wait(Wait::PruneDelay) => observed.policy.prune_delay,
+            Step::Wait(_) => Duration::MAX,
+            _ => Duration::ZERO,
+        })
     }
 
     /// Returns `None` while the machine must not run.
@@ -109,6 +118,7 @@ impl<'a> Leader<'a> {
         if !matches!(step, Step::Wait(_) | Step::Audit | Step::Save(..)) {
             self.confirm_role().await?;
         }
+        let objects = self.objects.take();
         match step {
             Step::Wait(_) | Step::Save(..) => {}
             Step::Generate(revision) => self.generate(observed, *revision).await?,
@@ -120,14 +130,7 @@ impl<'a> Leader<'a> {
                     .await
                     .map_err(|error| redact(error, &secret.name))?;
             }
-            Step::Migrate => {
-                let migration = migration::advance(self.manager, observed, self.migration.as_ref()).await?;
-                if migration.checkpoint.is_none() {
-                    let result = if migration.failed == 0 { Ok(()) } else { Err(migration.message.clone()) };
-                    self.machine.migrated(&observed.view(), result);
-                }
-                self.migration = Some(migration);
-            }
+            Step::Migrate => self.migrate(observed, objects).await?,
             Step::Audit => {
                 let (kv, prefix) =
                     self.manager.store.as_ref().ok_or_else(|| Error::rejected("no etcd to audit"))?;
@@ -135,6 +138,22 @@ impl<'a> Leader<'a> {
                 self.machine.audited(&view, audit::count(api, &**kv, prefix, &observed.config, &view).await?);
             }
         }
+        Ok(())
+    }
+
+    async fn migrate(&mut self, observed: &Observed, objects: Option<Client>) -> Result<(), Error> {
+        let resources = &observed.config.status.rotation.loaded_resources;
+        let objects = match objects {
+            Some(objects) => objects,
+            None => Client::new(self.manager.api.client().clone(), resources).await?.0,
+        };
+        let migration = migration::advance(self.manager, &objects, observed, self.migration.as_ref()).await?;
+        match (&migration.checkpoint, migration.failed) {
+            (Some(_), _) => self.objects = Some(objects),
+            (None, 0) => self.machine.migrated(&observed.view(), Ok(())),
+            (None, _) => self.machine.migrated(&observed.view(), Err(migration.message.clone())),
+        }
+        self.migration = Some(migration);
         Ok(())
     }
 
@@ -173,6 +192,10 @@ impl<'a> Leader<'a> {
         if status != *before || !departed.is_empty() || !is_recent(before.observed_at, now, HEARTBEAT) {
             status.observed_at = Some(now);
             let mut patch = json!(status);
+            if let (Json::Object(fields), stored) = (&mut patch, json!(before)) {
+                fields
+                    .retain(|name, value| stored[name] != *value || config.object["status"][name].is_null());
+            }
             for name in departed {
                 patch["deployStatus"][name] = Json::Null;
             }

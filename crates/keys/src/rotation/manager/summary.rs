@@ -6,7 +6,7 @@ use coffer_runtime::metrics::{Counted, Registry};
 use super::conditions;
 use super::observe::Observed;
 use crate::rotation::layout::{KeyId, distinct, names};
-use crate::rotation::machine::{Approval, Event, Machine, Step, Strategy, View, Wait};
+use crate::rotation::machine::{Approval, Counts, Event, Machine, Step, Strategy, View, Wait};
 use crate::rotation::report::{Key, Phase};
 use crate::rotation::status::{HistoryEntry, Status};
 use crate::sync::pair::Keyring;
@@ -33,7 +33,8 @@ pub(super) fn status(observed: &Observed, machine: &Machine, step: &Step, can_au
     status.revision = view.state.revision;
     status.next_revision = machine.next_revision(&view);
     status.keyring = keyring(observed, &view);
-    status.keys = keys(observed, &view, machine);
+    let rewriting = matches!(status.phase, Phase::Promoting | Phase::Migrating);
+    status.keys = keys(observed, &view, machine.counts().filter(|_| !rewriting));
     status.missing_nodes.clone_from(&observed.members.missing);
     status.conditions =
         conditions::all(observed, &view, &status, &conditions::Inputs { machine, step, can_audit });
@@ -115,16 +116,21 @@ fn keyring(observed: &Observed, view: &View<'_>) -> Keyring {
     }
 }
 
-fn keys(observed: &Observed, view: &View<'_>, machine: &Machine) -> Vec<Key> {
+fn keys(observed: &Observed, view: &View<'_>, counts: Option<&Counts>) -> Vec<Key> {
+    let plan = &view.state.plan;
+    // The last audit did not cover the resources that are being added.
+    let counts = counts.filter(|_| plan.write.is_some() || view.state.target.is_none());
     let describe = |id: &KeyId| Key {
         name: id.to_string(),
         revision: id.revision(),
         key_check_value: observed.key(id).map_or(&id.check_value, |key| &key.key_check_value).clone(),
         writes: view.managed_rules().any(|rule| rule.keys.first() == Some(id)),
-        loaded: view.state.loaded.contains(id) || view.converged(),
-        objects: machine.counts().map(|counts| counts.get(&id.prefix).copied().unwrap_or(0)),
+        loaded: view.state.loaded.contains(id)
+            || view.converged()
+            || !(plan.keys.contains(id) || plan.remove.contains(id)),
+        objects: counts.map(|counts| counts.get(&id.prefix).copied().unwrap_or(0)),
     };
-    distinct(view.held().iter().chain(&view.state.plan.keys)).iter().map(describe).collect()
+    distinct(view.held().iter().chain(&plan.keys)).iter().map(describe).collect()
 }
 
 pub(super) fn log_changes(before: &Status, after: &Status) {

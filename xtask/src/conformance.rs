@@ -98,6 +98,18 @@ pub(crate) fn vault() -> anyhow::Result<()> {
         .env("COFFER_PEERS", cache()?))
 }
 
+/// Key rotation: the long simulation, then kube-apiserver with its reload period, and 10,000 Secrets.
+pub(crate) fn keys(seeds: u32) -> anyhow::Result<()> {
+    install(&["etcd", "etcdctl", "kube-apiserver", "kubectl"])?;
+    run(cargo()
+        .args(["test", "--package", "coffer-keys", "--test", "it", "rotation::", "--", "--nocapture"])
+        .env("COFFER_SEEDS", seeds.to_string()))?;
+    run(cargo()
+        .args(["test", "--package", "coffer", "--features", "peers", "--test", "peers", "rotation::"])
+        .env("COFFER_PEERS", cache()?)
+        .env("COFFER_FULL_ROTATION", "1"))
+}
+
 /// Programs that are built on client-go and controller-runtime, through so many changes each.
 pub(crate) fn clients(changes: u32) -> anyhow::Result<()> {
     install(&["clients", "etcd", "kube-apiserver", "kubectl"])?;

@@ -64,6 +64,8 @@ Long suites:
   conformance node [--focus EXPRESSION]
                          Run the conformance tests for Secrets, projected volumes, service accounts and
                          webhooks with the upstream kubelet and kube-scheduler (needs root)
+  conformance keys [--seeds N]
+                         Simulate key rotation with N seeds (10,000), and rotate the keys of kube-apiserver
   conformance clients [--changes N]
                          Run client-go and controller-runtime programs through N changes (default: 20000)
   conformance trace      Compare trace's verdicts with what containers hold on the upstream kubelet (needs root)
@@ -146,6 +148,8 @@ fn main() -> ExitCode {
         ["conformance", "etcd"] => conformance::etcd(),
         ["conformance", "dr"] => conformance::dr(&["coffer", "kube-apiserver"]),
         ["conformance", "dr", server @ ("coffer" | "kube-apiserver")] => conformance::dr(&[server]),
+        ["conformance", "keys"] => conformance::keys(10_000),
+        ["conformance", "keys", "--seeds", seeds] => number(seeds).and_then(conformance::keys),
         ["conformance", "clients"] => conformance::clients(20_000),
         ["conformance", "clients", "--changes", changes] => number(changes).and_then(conformance::clients),
         ["conformance", "kubernetes", options @ ..] => kubernetes_run(options),

@@ -35,6 +35,7 @@ mod readiness;
 mod release;
 mod reload;
 mod requests;
+mod rotation;
 mod storage_flags;
 mod stored_forms;
 mod story;

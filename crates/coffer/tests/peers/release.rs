@@ -51,6 +51,27 @@ fn every_object_of_the_released_data_directory_is_read() {
     assert!(150 < count, "only {count} objects");
 }
 
+#[test]
+fn one_command_rotates_the_keys_of_the_released_data_directory() {
+    let (release, _) = Release::unpack();
+    let mut server = release.start();
+    let values = || {
+        let list = last_document(&release.get("/api/v1/secrets?labelSelector=fixture"));
+        Vec::from_iter(list["items"].as_array().expect("items").iter().map(|secret| secret["data"].clone()))
+    };
+    let before = values();
+    for (command, keys) in
+        [("rotate", "key_1\n"), ("rotate", "key_2\nkey_1\n"), ("rollback", "key_1\nkey_2\n")]
+    {
+        let output = release.run(&format!("keys {command} --wait -o name"));
+        assert_eq!((output.code, output.stdout.as_str()), (0, keys), "{}{}", output.stderr, server.log());
+    }
+    server.terminate();
+    std::fs::remove_file(release.0.path().join("up.log")).expect("removed");
+    let _server = release.start();
+    assert!(!before.is_empty() && values() == before, "a Secret has changed");
+}
+
 /// The server may upgrade its own objects, such as CRDs and roles, and update the status of a user's.
 fn lasting_part(old: &Value, new: &Value) -> Value {
     let mut lasting = old.clone();

@@ -1,0 +1,240 @@
+//! API servers on one etcd, with agents and a manager that have only the documented permissions.
+
+use std::path::PathBuf;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use coffer_sim::marks::{Mark, position};
+use coffer_sim::peers::{
+    ApiserverOptions, Coffer, Etcd, KubeApiserver, Kubectl, Output, Pki, Process, request, run, until,
+};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::quiet;
+
+pub(super) const GROUP_PATH: &str = "/apis/cluster.alauda.io/v1alpha1";
+pub(super) const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+pub(super) const SYSTEM_SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
+const RBAC: &str = include_str!("../../../../../deploy/keys/rbac.yaml");
+const BOOTSTRAP: &str = "apiVersion: apiserver.config.k8s.io/v1
+kind: EncryptionConfiguration
+resources:
+- resources: [secrets]
+  providers: [{aescbc: {keys: [{name: key1, secret: q83vEjRWeJq8Hd7wESIzRFVmd4iZqrvM3e7/ABEiM0Q=}]}}]
+";
+
+/// Fields are dropped in this order, so clients end before their servers.
+pub(super) struct Cluster {
+    pub(super) managers: Vec<Process>,
+    pub(super) agents: Vec<Process>,
+    clients: Vec<kube::Client>,
+    runtime: tokio::runtime::Runtime,
+    pub(super) servers: Vec<Coffer>,
+    upstream: Vec<KubeApiserver>,
+    pub(super) etcd: Etcd,
+    directory: TempDir,
+    /// Everything that commands and the API have shown.
+    shown: Mutex<String>,
+}
+
+impl Cluster {
+    /// Starts `count` servers, of which the first is kube-apiserver if `upstream` is set.
+    pub(super) fn start(count: usize, upstream: bool) -> Self {
+        let mut cluster = Self {
+            managers: Vec::new(),
+            agents: Vec::new(),
+            clients: Vec::new(),
+            runtime: tokio::runtime::Runtime::new().expect("a runtime"),
+            servers: Vec::new(),
+            upstream: Vec::new(),
+            etcd: Etcd::start(),
+            directory: tempfile::tempdir().expect("a directory"),
+            shown: Mutex::default(),
+        };
+        (0..count).for_each(|index| cluster.start_server(index, upstream && index == 0));
+        cluster.kubectl().apply(RBAC);
+        cluster.agents = (0..count).map(|index| cluster.agent(index)).collect();
+        cluster.managers.push(cluster.manager(""));
+        cluster
+    }
+
+    fn start_server(&mut self, index: usize, upstream: bool) {
+        let file = self.path(&format!("n{index}.conf"));
+        std::fs::write(&file, BOOTSTRAP).expect("written");
+        let options =
+            ApiserverOptions { encryption: Some(&file), reload: true, ..ApiserverOptions::default() };
+        let own = Pki::create(&self.path(&format!("pki{index}")));
+        let (pki, admin) = if upstream {
+            self.upstream.push(KubeApiserver::start(&self.etcd, &options));
+            (self.upstream[0].pki(), self.upstream[0].kubeconfig())
+        } else {
+            self.servers.push(Coffer::apiserver(quiet, &self.etcd, &own, &options));
+            (&own, self.servers.last().expect("a server").kubeconfig())
+        };
+        let kubeconfig = std::fs::read_to_string(admin).expect("a kubeconfig");
+        std::fs::write(self.path(&format!("admin{index}")), &kubeconfig).expect("written");
+        for account in ["coffer-keys", "coffer-keys-agent"] {
+            pki.certificate(account, &format!("system:serviceaccount:kube-system:{account}"), &[], &[]);
+            let restricted = kubeconfig.replace("/admin.", &format!("/{account}."));
+            assert_ne!(restricted, kubeconfig);
+            std::fs::write(self.path(&format!("{account}{index}")), restricted).expect("written");
+        }
+        self.clients.push(self.runtime.block_on(crate::requests::client(admin)));
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    pub(super) fn kubectl(&self) -> Kubectl {
+        Kubectl::new(&self.path("admin0"))
+    }
+
+    fn command(&self, line: &str) -> std::process::Command {
+        let mut command = quiet();
+        command.args(line.split_whitespace()).current_dir(&self.directory).env("KUBECONFIG", "admin0");
+        command
+    }
+
+    fn spawn(&self, name: &str, line: &str) -> Process {
+        let mut command = self.command(&format!("keys {line} --poll-interval=1s --listen=127.0.0.1:0 -vvv"));
+        Process::start(name, &mut command, self.directory.path())
+    }
+
+    pub(super) fn agent(&self, index: usize) -> Process {
+        let line = format!(
+            "agent --node-name=n{index} --config=n{index}.conf --kubeconfig=coffer-keys-agent{index}"
+        );
+        self.spawn(&format!("agent{index}"), &line)
+    }
+
+    pub(super) fn manager(&self, more: &str) -> Process {
+        let line = format!(
+            "run --kubeconfig=coffer-keys0 --role-flip-delay=1s --etcd-servers={} {more}",
+            self.etcd.url()
+        );
+        self.spawn(&format!("manager{}", self.managers.len()), &line)
+    }
+
+    /// Kills the managers, and frees their Lease so that the next one need not wait.
+    pub(super) fn kill_managers(&mut self) {
+        self.managers.drain(..).for_each(|mut manager| manager.kill());
+        let lease = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/etcd-encryption-manager";
+        assert!(matches!(self.send(0, "DELETE", lease, &json!({})), Ok(_) | Err((404, _))));
+    }
+
+    pub(super) fn coffer(&self, line: &str) -> Output {
+        let output = run(&mut self.command(line));
+        *self.shown.lock() += &format!("{}{}", output.stdout, output.stderr);
+        output
+    }
+
+    /// Runs `coffer keys LINE`, checks its exit code, and returns all of its output.
+    #[track_caller]
+    pub(super) fn keys(&self, line: &str, code: i32) -> String {
+        let output = self.coffer(&format!("keys {line}"));
+        let log = self.managers.first().map(Process::log).unwrap_or_default();
+        assert_eq!(output.code, code, "keys {line}: {}{}\n{log}", output.stdout, output.stderr);
+        output.stdout + &output.stderr
+    }
+
+    /// Waits until the manager is idle. Returns the keys in the order of the file.
+    pub(super) fn settle(&self) -> String {
+        // kube-apiserver reloads once a minute, so a rotation can outlast the limit of one command.
+        let mut attempts = (0..5).map(|_| self.coffer("keys status --wait --timeout=150s -o name"));
+        let output = attempts.find(|output| output.code != 124).expect("an idle manager");
+        assert_eq!(output.code, 0, "{}{}", output.stderr, self.coffer("keys status").stdout);
+        output.stdout.split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    pub(super) fn send(
+        &self,
+        server: usize,
+        method: &str,
+        path: &str,
+        body: &Value,
+    ) -> Result<Value, (u16, String)> {
+        let kind = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
+        until(path, || {
+            let request = http::Request::builder().method(method).uri(path).header("content-type", kind);
+            let bytes = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
+            match self.runtime.block_on(self.clients[server].request(request.body(bytes).expect("a request")))
+            {
+                Ok(object) => Some(Ok(object)),
+                Err(kube::Error::Api(status)) if status.code != 429 => {
+                    Some(Err((status.code, status.message)))
+                }
+                // The server or its cache is starting.
+                Err(_) => None,
+            }
+        })
+    }
+
+    pub(super) fn get(&self, path: &str) -> Value {
+        self.send(0, "GET", path, &Value::Null).expect(path)
+    }
+
+    pub(super) fn delete(&self, path: &str) {
+        self.send(0, "DELETE", path, &json!({})).expect(path);
+    }
+
+    /// Creates a Secret or ConfigMap whose `value` is its name.
+    pub(super) fn create(&self, collection: &str, name: &str) {
+        let body = json!({"metadata": {"name": name}, "data": {"value": STANDARD.encode(name)}});
+        self.send(0, "POST", collection, &body).expect(name);
+    }
+
+    /// Waits for a status of the EtcdEncryptionConfig.
+    pub(super) fn status(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
+        let path = format!("{GROUP_PATH}/etcdencryptionconfigs/default");
+        let status = until(what, || Some(self.get(&path)["status"].take()).filter(&wanted));
+        *self.shown.lock() += &status.to_string();
+        status
+    }
+
+    pub(super) fn condition(&self, reason: &str) -> Value {
+        self.status(reason, |status| {
+            status["conditions"].as_array().into_iter().flatten().any(|one| one["reason"] == reason)
+        })
+    }
+
+    /// Searches all output, logs, metrics, events and custom resources for `root` and every key ever held.
+    pub(super) fn assert_no_key_was_shown(&self, root: Option<&[u8]>) {
+        for line in ["status -o yaml", "plan", "history"] {
+            self.coffer(&format!("keys {line}"));
+        }
+        let mut shown = self.shown.lock().clone() + &self.get("/api/v1/events").to_string();
+        for plural in ["etcdencryptionconfigs", "etcdkeyseedbundles", "etcdkeyseedbundlestates"] {
+            shown += &self.get(&format!("{GROUP_PATH}/{plural}")).to_string();
+        }
+        for log in self.managers.iter().chain(&self.agents).map(Process::log) {
+            let url =
+                log.rsplit("metrics at ").next().and_then(|rest| rest.lines().next()).expect("an address");
+            until("readiness", || {
+                request(url, "GET", "/readyz", &[], "").filter(|response| response.status == 200)
+            });
+            shown += &(request(url, "GET", "/metrics", &[], "").expect("metrics").body + &log);
+        }
+        shown.extend(self.servers.iter().map(Coffer::log));
+        assert!(
+            ["coffer_keys_revision ", "coffer_keys_agent_loaded ", "key rotation: Promoted"]
+                .iter()
+                .all(|part| shown.contains(part))
+        );
+        let history = std::fs::read_to_string(self.path("n0-history.bak")).expect("the history");
+        let entries = history.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+        let keys = entries
+            .map(|entry| STANDARD.decode(entry["secretBase64"].as_str().expect("a key")).expect("base64"));
+        for key in keys.chain(root.map(<[u8]>::to_vec)) {
+            Mark::new(&STANDARD.encode(&key)).assert_absent("the output", &shown);
+            let hex: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
+            for form in
+                [hex.to_uppercase(), hex, format!("{key:?}"), String::from_utf8_lossy(&key).into_owned()]
+            {
+                assert!(position(shown.as_bytes(), form.as_bytes()).is_none(), "the output contains a key");
+            }
+        }
+    }
+}

@@ -64,6 +64,7 @@ DEBS = {
     "softhsm2-util": (["softhsm2", "libsofthsm2"], "usr/bin/softhsm2-util"),
     "slapd": (["slapd", "libltdl7", "libodbc2", "libwrap0"], "usr/sbin/slapd"),
     "etcd-3.4": (["etcd-server"], "usr/bin/etcd"),
+    "docker-registry": (["docker-registry"], "usr/bin/docker-registry"),
     "containerd": (
         ["containerd", "runc", "containernetworking-plugins", "busybox-static", "bash-static"],
         "usr/bin/containerd",
@@ -119,7 +120,7 @@ BY_NAME = {
     *("etcdutl", "load", "e2e.test", "ginkgo"),
     *("kube-controller-manager", "kube-scheduler", "kubelet", "agnhost"),
     *("vault", "slapd"),
-    *("etcd-3.4", "etcd-3.5", "etcd-3.6", "containerd"),
+    *("etcd-3.4", "etcd-3.5", "etcd-3.6", "containerd", "docker-registry"),
     *("external-secrets", "external-secrets.test"),
 }
 for folder in sorted((HERE / "go").iterdir()):

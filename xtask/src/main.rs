@@ -61,6 +61,10 @@ Long suites:
   conformance kubernetes [--alone] [--json] [--focus EXPRESSION]
                          Run Kubernetes' API conformance tests; --alone omits kube-controller-manager,
                          and --json uses JSON instead of protobuf
+  conformance coffer-node [kube-apiserver | coffer]
+                         Run Kubernetes' tests of Secrets and service accounts on Coffer's node (needs root)
+  conformance delivery [CASE ...]
+                         Test Coffer's node with containerd, a private registry and failures (needs root)
   conformance node [--focus EXPRESSION]
                          Run the conformance tests for Secrets, projected volumes, service accounts and
                          webhooks with the upstream kubelet and kube-scheduler (needs root)
@@ -85,6 +89,7 @@ Benchmarks:
   bench trip             Compare create, get, list, watch and memory with kube-apiserver on one etcd
   bench store            Compare writes, reads, memory and start-up time with kube-apiserver
   bench sync [KEYS ...]  Compare replication with etcdctl make-mirror (default: 20000 200000)
+  bench node [PODS]      Compare write-to-file time and memory with the kubelet (default: 50; needs root)
   bench clients          Measure 1,000 watchers, server-side apply and memory per watch
   bench authorization [BINDINGS]
                          Compare a tenant's reads under 10,000 bindings and a cached webhook
@@ -154,6 +159,8 @@ fn main() -> ExitCode {
         ["conformance", "clients", "--changes", changes] => number(changes).and_then(conformance::clients),
         ["conformance", "kubernetes", options @ ..] => kubernetes_run(options),
         ["conformance", "node"] => node::conformance(None),
+        ["conformance", "coffer-node", servers @ ..] => node::coffer_node(servers),
+        ["conformance", "delivery", cases @ ..] => node::delivery(cases),
         ["conformance", "node", "--focus", focus] => node::conformance(Some(focus)),
         ["conformance", "operator"] => conformance::operator(),
         ["conformance", "trace"] => trace::conformance(),
@@ -168,6 +175,8 @@ fn main() -> ExitCode {
         ["bench", "trip"] => bench::trip(),
         ["bench", "store"] => bench::store(),
         ["bench", "sync", sizes @ ..] => bench::sync(sizes),
+        ["bench", "node"] => node::bench(50),
+        ["bench", "node", pods] => number(pods).and_then(node::bench),
         ["bench", "clients"] => bench::clients(),
         ["bench", "authorization"] => bench::authorization("10000"),
         ["bench", "authorization", bindings] => bench::authorization(bindings),

@@ -1,0 +1,382 @@
+"""Coffer's node with containerd, runc and a private registry: `cargo xtask conformance delivery`.
+
+Every secret value contains MARK, which must not appear in statuses, events, logs or the node's files on disk.
+"""
+
+import base64
+import contextlib
+import json
+import os
+import pathlib
+import secrets
+import signal
+import subprocess
+import time
+import unittest
+
+from api import BUSYBOX, CLUSTER, ROOT, Api, pid, until
+from registry import ADDRESS, USER, Registry
+
+MARK = secrets.token_hex(9)
+COFFER = os.environ["COFFER_BINARY"]
+LOGIN = {"username": USER, "password": f"{MARK}-login"}
+
+
+def setUpModule():
+    global registry
+    registry = Registry(LOGIN["password"])
+    unittest.addModuleCleanup(registry.process.wait)
+    unittest.addModuleCleanup(registry.process.kill)
+
+
+def call(*request):
+    api = Api()
+    with contextlib.closing(api.connection):
+        return api.call(*request)
+
+
+def output(*command, **options):
+    return subprocess.run(
+        command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=120, check=False, **options
+    ).stdout
+
+
+def secret(name, kind="Opaque", **data):
+    call("POST", "secrets", {"metadata": {"name": name}, "type": kind, "stringData": data})
+
+
+def rotate(name, **data):
+    call("PATCH", f"secrets/{name}", {"stringData": data})
+
+
+def docker_config(key=ADDRESS, login=LOGIN):
+    return {".dockerconfigjson": json.dumps({"auths": {key: login}})}
+
+
+def pull_secret(name, *arguments, **more):
+    secret(name, "kubernetes.io/dockerconfigjson", **docker_config(*arguments), **more)
+    return {"name": name}
+
+
+def container(script="exec sleep 3600", mounts=(), **fields):
+    """`mounts` has the form VOLUME:PATH[:SUBPATH]."""
+    mounts = [dict(zip(["name", "mountPath", "subPath"], mount.split(":"), strict=False)) for mount in mounts]
+    return {"name": "c", "image": BUSYBOX, "command": ["sh", "-c", script], "volumeMounts": mounts, **fields}
+
+
+def volume(name):
+    return {"name": "v", "secret": {"secretName": name}}
+
+
+def variable(name):
+    return [{"name": "K", "valueFrom": {"secretKeyRef": {"name": name, "key": "k"}}}]
+
+
+class Pod:
+    def __init__(self, name, *containers, **spec):
+        spec = {"containers": containers or [container()], "terminationGracePeriodSeconds": 1, **spec}
+        self.name, self.path = name, f"pods/{name}"
+        self.uid = call("POST", "pods", {"metadata": {"name": name}, "spec": spec})["metadata"]["uid"]
+        self.directory = ROOT / "pods" / self.uid
+
+    def status(self):
+        return call("GET", self.path)["status"]
+
+    def first(self):
+        return self.status()["containerStatuses"][0]
+
+    def events(self):
+        events = call("GET", f"events?fieldSelector=involvedObject.uid={self.uid}")["items"]
+        return [f"{event['reason']}: {event['message']}" for event in events]
+
+    def shows(self, *texts):
+        """Waits until the status or the events contain each text."""
+        try:
+            until(lambda: all(text in f"{self.status()} {self.events()}" for text in texts), 90)
+        except TimeoutError:
+            raise AssertionError(f"no {texts} in {self.status()} {self.events()}") from None
+        return self
+
+    def reaches(self, phase):
+        return self.shows(f"'phase': '{phase}'")
+
+    def log(self, query=""):
+        return call("GET", f"{self.path}/log?container=c&{query}")
+
+    def exec(self, script):
+        return output("kubectl", "exec", self.name, "-c", "c", "--", "sh", "-c", script)
+
+    def process(self):
+        return pathlib.Path("/proc", tasks()[self.first()["containerID"].split("/")[-1]])
+
+    def consumers(self):
+        report = json.loads(call("GET", self.path)["metadata"]["annotations"]["node.coffer.dev/secrets"])
+        return sorted(f"{one['kind']} {one['state']}" for one in report["consumers"])
+
+
+def tasks():
+    return dict(line.split()[:2] for line in output("ctr", "tasks", "ls").splitlines()[1:])
+
+
+@contextlib.contextmanager
+def down(component, number=signal.SIGKILL):
+    old, hold = pid(component), CLUSTER / f"{component}.hold"
+    hold.touch()
+    os.kill(old, number)
+    until(lambda: not os.path.exists(f"/proc/{old}"))
+    try:
+        yield
+    finally:
+        hold.unlink()
+        until(lambda: (CLUSTER / f"{component}.pid").read_text() not in ("", str(old)))
+        until(lambda: call("GET", "serviceaccounts/default") and "ok" in node_get("healthz", "admin"))
+
+
+def node_get(path, user=None):
+    identity = ["--cert", f"{user}.crt", "--key", f"{user}.key"] if user else []
+    return output(
+        "curl", "-sS", "--cacert", "ca.crt", *identity, f"https://10.88.0.1:10250/{path}", cwd=CLUSTER / "pki"
+    )
+
+
+def on_disk(directory):
+    """The files with a secret value, including those that mounts hide and excluding those on mounts."""
+    patterns = "\n".join([MARK, base64.b64encode(MARK.encode()).decode(), registry.auth])
+    script = 'mount --bind "$0" /mnt && cd /mnt && grep -rlF -D skip -e "$1" .'
+    return output("unshare", "--mount", "sh", "-c", script, directory, patterns).split()
+
+
+class Delivery(unittest.TestCase):
+    def tearDown(self):
+        seen = f"{call('GET', 'pods')} {call('GET', 'events')} {(CLUSTER / 'node.log').read_text()}"
+        call("DELETE", "pods")
+        call("DELETE", "secrets")
+        self.assertNotIn(MARK, seen)
+        until(lambda: not call("GET", "pods")["items"] and not list(ROOT.glob("pods/*")))
+        self.assertEqual(output("ctr", "containers", "ls", "-q"), "")
+        self.assertNotIn(str(ROOT), pathlib.Path("/proc/mounts").read_text())
+
+    def test_one_secret_reaches_a_process_in_five_ways_and_survives_restarts(self):
+        pod = Pod(
+            "app",
+            container(image=registry.push("app"), env=variable("db"), mounts=["v:/v", "v:/sub:k", "p:/p"]),
+            imagePullSecrets=[pull_secret("db", k=f"{MARK}-1")],
+            volumes=[volume("db"), {"name": "p", "projected": {"sources": [{"secret": {"name": "db"}}]}}],
+        ).reaches("Running")
+        process = pod.process()
+
+        def values():
+            return pod.exec("echo $(cat /v/k) $(cat /p/k) $(cat /sub) $K").replace(f"{MARK}-", "").strip()
+
+        def trace():
+            return subprocess.run([COFFER, "trace", "secret/db"], capture_output=True, text=True, check=False)
+
+        self.assertEqual(values(), "1 1 1 1")
+        self.assertNotIn("stale", trace().stdout)
+        rotate("db", k=f"{MARK}-2")
+        expected = ["environment stale", "pullCredential current", "subPath stale", *["volume current"] * 2]
+        until(lambda: pod.consumers() == expected)
+        self.assertEqual(values(), "2 2 1 1")
+        traced = trace()
+        print(traced.stdout)
+        self.assertEqual(traced.returncode, 1)
+        for kind in ("env", "subPath"):
+            self.assertRegex(traced.stdout, f"(?i){kind}.*stale|stale.*{kind}")
+        until(lambda: node_get("metrics", "admin").count("coffer_node_stale_consumers{") == 2)
+        self.assertIn('coffer_node_token_age_seconds{namespace="default",pod="app"}', node_get("metrics", "admin"))
+
+        for number, stop in enumerate([("node", signal.SIGTERM), ("node",), ("containerd",), ("apiserver",)], 2):
+            with down(*stop):
+                time.sleep(3)
+                self.assertEqual((process / "root/v/k").read_text(), f"{MARK}-{number}")
+                self.assertEqual(on_disk(CLUSTER / "kubelet"), [])
+            rotate("db", k=f"{MARK}-{number + 1}")
+            until(lambda new=number + 1: values() == f"{new} {new} 1 1")
+            self.assertEqual((pod.process(), pod.first()["restartCount"], pod.consumers()), (process, 0, expected))
+        stored = on_disk(CLUSTER / "containers")
+        print("containerd stores the environment in", stored)
+        self.assertEqual({pathlib.Path(path).name for path in stored}, {"meta.db", "config.json"})
+
+        os.kill(int(process.name), signal.SIGKILL)
+        until(lambda: pod.first()["restartCount"] == 1 and all("current" in one for one in pod.consumers()))
+        self.assertEqual(values(), "6 6 6 6")
+
+    def test_files_stay_whole_when_the_tmpfs_is_full_or_the_secret_is_deleted(self):
+        secret("db", k=f"{MARK}-1")
+        pods = [Pod(name, container(mounts=["v:/v"]), volumes=[volume("db")]) for name in ("full", "other")]
+        full, other = (pod.reaches("Running").process() / "root/v/k" for pod in pods)
+        self.assertIn("No space left", pods[0].exec("dd if=/dev/zero of=/dev/termination-log bs=1M count=200"))
+        rotate("db", k=f"{MARK}-2")
+        pods[0].shows("FailedMount", "No space left")
+        until(lambda: other.read_text() == f"{MARK}-2" and pods[0].consumers() == ["volume stale"])
+        self.assertEqual(full.read_text(), f"{MARK}-1")
+        pods[0].exec(": >/dev/termination-log")
+        until(lambda: full.read_text() == f"{MARK}-2")
+        with down("node"):
+            call("DELETE", "secrets/db")
+            call("DELETE", f"{pods[1].path}?gracePeriodSeconds=0")
+        pods[0].shows('secret "db" not found')
+        self.assertEqual(full.read_text(), f"{MARK}-2")
+        until(lambda: not pods[1].directory.exists() and not other.exists())
+
+    def test_pulls_are_explained_and_cached_images_need_credentials(self):
+        private = container("true", image=registry.push("private"))
+        secret("opaque", **docker_config())
+        names = [pull_secret("wrong", ADDRESS, {**LOGIN, "password": MARK}), pull_secret("port", "127.0.0.1:1")]
+        pod = Pod(
+            "pull", private, restartPolicy="Never", imagePullSecrets=[*names, {"name": "opaque"}, {"name": "none"}]
+        )
+        pod.shows('"wrong" matched', '"port" is for another port', "has type Opaque", '"none" does not exist', "401")
+        rotate("port", **docker_config())
+        pod.reaches("Succeeded").shows('with Secret "port"')
+        Pod("stranger", private).shows("ErrImagePull", "no credentials match")
+        Pod("never", {**private, "imagePullPolicy": "Never"}).shows("ErrImageNeverPull")
+        secret("legacy", "kubernetes.io/dockercfg", **{".dockercfg": json.dumps({ADDRESS: {"auth": registry.auth}})})
+        call("POST", "serviceaccounts", {"metadata": {"name": "puller"}, "imagePullSecrets": [{"name": "legacy"}]})
+        Pod("account", private, restartPolicy="Never", serviceAccountName="puller").reaches("Succeeded").shows(
+            "already"
+        )
+
+    def test_configuration_errors_are_explained_before_the_runtime_fails(self):
+        for name, value in {"nul": MARK + "\0", "long": MARK * 8000, "plain": MARK}.items():
+            secret(name, k=value)
+        late = Pod("late", container(env=variable("late")))
+        empty = [{"name": "v", "emptyDir": {}}]
+        link = container("ln -s .. /v/link", ["v:/v"], name="init")
+        for pod, text in [
+            (late, 'secret "late" not found'),
+            (Pod("nul", container(env=variable("nul"))), "contains a NUL byte"),
+            (Pod("long", container(env=variable("long"))), "128 KiB"),
+            (Pod("program", container(env=variable("plain"), command=["$(K)"]), restartPolicy="Never"), "StartError"),
+            (Pod("root", securityContext={"runAsNonRoot": True}), "image will run as root"),
+            (Pod("users", hostUsers=False).reaches("Failed"), "cannot enforce hostUsers"),
+            (Pod("link", container(mounts=["v:/v:link"]), initContainers=[link], volumes=empty), "out of the volume"),
+        ]:
+            pod.shows(text)
+        secret("late", k=MARK)
+        late.reaches("Running")
+
+    def test_init_containers_volumes_and_the_security_context(self):
+        call("POST", "configmaps", {"metadata": {"name": "tools"}, "data": {"run": "#!/bin/sh\necho script"}})
+        script = """echo $(id -u) $(id -G) $FILE $LIMIT $(cat /part/file) $(/tools/run) $(stat -fc %T /tools/memory)
+            echo $(grep -E 'CapBnd|NoNewPrivs|Seccomp:' /proc/self/status); touch /tmp/x /tools/x 2>&1 | grep -c Read-only
+            echo -n bye >/dev/termination-log"""
+        env = [
+            {"name": "FILE", "valueFrom": {"fileKeyRef": {"volumeName": "disk", "path": "env", "key": "A"}}},
+            {"name": "LIMIT", "valueFrom": {"resourceFieldRef": {"resource": "limits.memory", "divisor": "1Mi"}}},
+        ]
+        context = {"allowPrivilegeEscalation": False, "readOnlyRootFilesystem": True, "capabilities": {"drop": ["ALL"]}}
+        mounts = ["disk:/part:a/b", "tools:/tools", "memory:/tools/memory"]
+        pod = Pod(
+            "job",
+            container(script, mounts, env=env, securityContext=context, resources={"limits": {"memory": "64Mi"}}),
+            initContainers=[
+                container(
+                    name="sidecar",
+                    restartPolicy="Always",
+                    startupProbe={"exec": {"command": ["true"]}, "timeoutSeconds": 30},
+                ),
+                container("""echo "A='a'" >/d/env; echo init >/b/file""", ["disk:/d", "disk:/b:a/b"], name="init"),
+            ],
+            volumes=[
+                {"name": "disk", "emptyDir": {}},
+                {"name": "memory", "emptyDir": {"medium": "Memory", "sizeLimit": "1Mi"}},
+                {"name": "tools", "configMap": {"name": "tools", "defaultMode": 0o550}},
+            ],
+            securityContext={
+                "runAsUser": 7,
+                "runAsGroup": 8,
+                "fsGroup": 9,
+                "seccompProfile": {"type": "RuntimeDefault"},
+            },
+            restartPolicy="Never",
+        ).reaches("Succeeded")
+        self.assertEqual(pod.log(), f"7 8 9 a 64 init script tmpfs\nCapBnd: {'0' * 16} NoNewPrivs: 1 Seccomp: 2\n2\n")
+        self.assertEqual((pod.log("tailLines=1"), pod.first()["state"]["terminated"]["message"]), ("2\n", "bye"))
+        self.assertEqual(list(pod.directory.iterdir()), [])
+
+    def test_back_off_probes_and_graceful_stop(self):
+        crashing = Pod("crash", container("echo ran; exit 3"))
+        dead = Pod(
+            "dead", container(livenessProbe={"tcpSocket": {"port": 1}, "failureThreshold": 1}), restartPolicy="Never"
+        )
+        script = "trap 'cat /hook; exit 0' TERM; httpd -h /etc; echo up; sleep 3600 & wait"
+        hook = {"preStop": {"exec": {"command": ["sh", "-c", "echo hook >/hook"]}}}
+        probe = {"httpGet": {"port": 80, "path": "/hosts"}, "periodSeconds": 1}
+        web = Pod("web", container(script, lifecycle=hook, readinessProbe=probe), terminationGracePeriodSeconds=600)
+        crashing.shows("CrashLoopBackOff", "back-off 10s")
+        self.assertEqual(crashing.log("previous=true"), "ran\n")
+        web.shows("'ready': True")
+        with subprocess.Popen(["kubectl", "port-forward", "web", "8080:80"], stdout=subprocess.PIPE) as forward:
+            forward.stdout.readline()
+            hosts = output("curl", "-sS", "http://127.0.0.1:8080/hosts")
+            forward.kill()
+        self.assertIn(f"{web.status()['podIP']}\tweb", hosts)
+        self.assertEqual(node_get("containerLogs/default/web/c"), "Unauthorized")
+        self.assertIn("Forbidden", node_get("containerLogs/default/web/c", "scheduler"))
+        with subprocess.Popen(["kubectl", "logs", "-f", "web"], stdout=subprocess.PIPE, text=True) as logs:
+            first = logs.stdout.readline()
+            call("DELETE", web.path)
+            self.assertEqual(first + logs.communicate(timeout=120)[0], "up\nhook\n")
+        dead.reaches("Failed").shows("Liveness probe failed")
+
+    def test_up_runs_containers_and_calls_credential_plugins(self):
+        version = "credentialprovider.kubelet.k8s.io/v1"
+        response = {
+            "kind": "CredentialProviderResponse",
+            "apiVersion": version,
+            "cacheKeyType": "Image",
+            "auth": {ADDRESS: LOGIN},
+        }
+        provider = {
+            "name": "sh",
+            "apiVersion": version,
+            "matchImages": [ADDRESS],
+            "defaultCacheDuration": "1m",
+            "args": ["-c", 'grep -q \'"serviceAccountToken":"ey\' && echo "$0"', json.dumps(response)],
+            "tokenAttributes": {
+                "serviceAccountTokenAudience": "registry",
+                "cacheType": "Token",
+                "requireServiceAccount": True,
+            },
+        }
+        config = {"kind": "CredentialProviderConfig", "apiVersion": "kubelet.config.k8s.io/v1", "providers": [provider]}
+        (CLUSTER / "plugins.json").write_text(json.dumps(config))
+        flags = ["--image-credential-provider-config=plugins.json", "--image-credential-provider-bin-dir=/bin"]
+
+        def kubectl(*arguments, **options):
+            return output("kubectl", "--kubeconfig", CLUSTER / "coffer-data/kubeconfig", *arguments, **options)
+
+        @contextlib.contextmanager
+        def up():
+            command = [COFFER, "up", f"--container-runtime-endpoint=unix://{CLUSTER}/containerd.sock", *flags]
+            with subprocess.Popen(command, cwd=CLUSTER, stdout=subprocess.PIPE) as process:
+                try:
+                    self.assertIn(b"KUBECONFIG", process.stdout.readline())
+                    yield
+                finally:
+                    process.terminate()
+
+        token = {
+            "name": "v",
+            "projected": {"sources": [{"serviceAccountToken": {"audience": "registry", "path": "t"}}]},
+        }
+        main = container("trap exit TERM; echo hello; sleep 3600 & wait", ["v:/v"], image=registry.push("plugin"))
+        spec = {"containers": [main], "volumes": [token], "hostNetwork": True}
+        with up():
+            kubectl(
+                "create",
+                "-f-",
+                input=json.dumps({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": spec}),
+            )
+            self.assertIn(
+                "met", kubectl("wait", "--for=condition=Ready", "--timeout=90s", "pod/p"), kubectl("get", "events")
+            )
+            before = tasks()
+        with up():
+            until(lambda: kubectl("logs", "p") == "hello\n")
+            self.assertEqual((kubectl("exec", "p", "--", "head", "-c2", "/v/t"), tasks()), ("ey", before))
+            kubectl("delete", "pod/p")
+
+
+unittest.main(warnings="ignore")

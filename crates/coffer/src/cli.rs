@@ -15,6 +15,7 @@ pub(crate) mod kube_flags;
 pub(crate) mod node;
 pub(crate) mod operator;
 pub(crate) mod rotation;
+pub(crate) mod run;
 pub(crate) mod serving;
 pub(crate) mod shared;
 pub(crate) mod storage;
@@ -125,6 +126,8 @@ pub(crate) enum Command {
     Certcontroller(operator::Certcontroller),
     /// Run the node agent, with the kubelet's flags
     Node(Node),
+    /// Run a command with Secrets as environment variables or files
+    Run(run::Run),
     /// Trace a Secret from its source to its consumers and report problems
     Trace(Box<Trace>),
     /// Restart the workloads that hold an old value of a Secret

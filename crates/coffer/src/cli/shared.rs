@@ -20,6 +20,7 @@ const ACTING: &[(&[&str], &[&str])] = &[
     (&["webhook"], &["kubeconfig", "context", "verbose"]),
     (&["certcontroller"], &["kubeconfig", "context", "verbose"]),
     (&["node"], &["kubeconfig", "context", "verbose"]),
+    (&["run"], &["namespace", "kubeconfig", "context", "verbose"]),
     (&["template"], &["output"]),
     (&["keys", "derive"], &["output"]),
     (&["keys", "run"], &["kubeconfig", "context", "verbose"]),

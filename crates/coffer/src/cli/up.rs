@@ -21,6 +21,9 @@ pub(crate) struct Up {
     #[command(flatten)]
     pub(crate) etcd: EtcdFlags,
 
+    #[command(flatten)]
+    pub(crate) runtime: super::RuntimeFlags,
+
     /// Name of the built-in node
     #[arg(long, value_name = "NAME", default_value = "coffer")]
     pub(crate) node_name: String,

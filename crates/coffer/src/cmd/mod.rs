@@ -12,6 +12,7 @@ mod kms_plugin;
 mod node;
 mod operator;
 mod restart;
+mod run;
 mod stored;
 mod sync;
 mod template;
@@ -32,6 +33,7 @@ pub(crate) async fn run(cli: Cli) -> Result<Exit, Failure> {
         Command::Webhook(flags) => operator::webhook::run(&cli.global, &flags).await,
         Command::Certcontroller(flags) => operator::certcontroller::run(&cli.global, &flags).await,
         Command::Node(flags) => node::run(&cli.global, &flags).await,
+        Command::Run(flags) => run::run(&cli.global, &flags).await,
         Command::Trace(flags) => trace::run(&cli.global, &flags).await,
         Command::Restart(flags) => restart::run(&cli.global, &flags).await,
         Command::Keys(command) => keys::run(&cli.global, &command.command).await,

@@ -37,6 +37,7 @@ pub(crate) async fn run(flags: &Up) -> Result<Exit, Failure> {
     let options = ChainOptions {
         data_dir: flags.data_dir.clone(),
         listen: flags.listen,
+        runtime: flags.runtime.clone(),
         etcd: flags.etcd.clone(),
         audit_log: flags.audit_log.clone(),
         node_name: flags.node_name.clone(),
@@ -65,6 +66,7 @@ pub(crate) async fn run(flags: &Up) -> Result<Exit, Failure> {
 pub(crate) struct ChainOptions {
     pub(crate) data_dir: PathBuf,
     pub(crate) listen: SocketAddr,
+    pub(crate) runtime: crate::cli::RuntimeFlags,
     pub(crate) etcd: EtcdFlags,
     pub(crate) audit_log: AuditLogFlags,
     pub(crate) node_name: String,
@@ -79,6 +81,8 @@ pub(crate) struct Chain {
     pub(crate) kv: Arc<dyn Kv>,
     control_plane: ControlPlane,
     node_name: String,
+    /// If so, the volumes stay mounted at the end.
+    runs_containers: bool,
     /// Ours until the end.
     data: DataDir,
     parts: JoinSet<Result<(), Failure>>,
@@ -124,6 +128,8 @@ impl Chain {
         encryption.vet(store::refuse_losses(&kv, &options.etcd.etcd_prefix, encryption.encryption.clone()));
         let files = data.pki(clock.now(), vec![address.ip().to_string()])?;
         let kubeconfig = data.write_kubeconfig(&files, address)?;
+        let (node_server, kubelets) = node::settings::private_server(&options.runtime).await?;
+        let runs_containers = node_server.is_some();
         let file = |name: &str| {
             files.get(name).cloned().ok_or_else(|| Failure::problem(format!("pki/{name} was not created")))
         };
@@ -137,7 +143,7 @@ impl Chain {
             clock: clock.clone(),
             random: random.clone(),
             settings: store::Settings::default(),
-            kubelets: None,
+            kubelets,
             audit_log,
         })
         .map_err(|error| match error {
@@ -179,10 +185,13 @@ impl Chain {
         let node_client = client(node_user(&options.node_name));
         let metrics = control_plane.metrics.clone();
         let node = node::config(node_client, options.node_name.clone(), data.node(), metrics);
+        let settings = node::settings::embedded(&options.runtime, node_server, &node).await?;
         let node_stop = stop.clone();
         let url = format!("https://{address}");
         parts.spawn(async move {
-            coffer_node::run(node, node_stop).await.map_err(|error| node::failure(&url, &error))
+            coffer_node::run_with(node, settings, node_stop)
+                .await
+                .map_err(|error| node::failure(&url, &error))
         });
         Ok(Self {
             address,
@@ -191,6 +200,7 @@ impl Chain {
             kv,
             control_plane,
             node_name: options.node_name,
+            runs_containers,
             data,
             parts,
             stop,
@@ -235,6 +245,9 @@ impl Chain {
         self.stop.cancel();
         self.control_plane.stop().await;
         while self.parts.join_next().await.is_some() {}
+        if self.runs_containers {
+            return Ok(());
+        }
         node::clear(&self.node_name, &self.data.node()).await
     }
 }

@@ -9,6 +9,7 @@ mod keys;
 mod kms_plugin;
 mod operator;
 mod output;
+mod run;
 mod running;
 mod signals;
 mod template;

@@ -16,7 +16,7 @@ const KEY: &str = "/registry/secrets/default/db";
 const VALUE: &str = "correct-horse-battery-staple";
 
 /// A client of the server that the kubeconfig names; with nobody's credentials if so wanted.
-async fn client(fixture: &Fixture, anonymous: bool) -> Client {
+pub(crate) async fn client(fixture: &Fixture, anonymous: bool) -> Client {
     let mut kubeconfig = Kubeconfig::read_from(fixture.path().join("data/kubeconfig")).expect("a kubeconfig");
     if anonymous {
         for user in &mut kubeconfig.auth_infos {

@@ -83,6 +83,7 @@ pub(crate) async fn run(global: &Global, flags: &Demo) -> Result<Exit, Failure> 
 
 fn chain_options(directory: &Path) -> ChainOptions {
     ChainOptions {
+        runtime: Default::default(),
         audit_log: Default::default(),
         data_dir: directory.to_owned(),
         listen: ([127, 0, 0, 1], 0).into(),

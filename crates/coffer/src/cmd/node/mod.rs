@@ -1,5 +1,7 @@
 //! `coffer node`: the node alone, on any Kubernetes API server.
 
+pub(crate) mod settings;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -15,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cli::{Global, Node};
 use crate::client::Server;
+use crate::control_plane::listen::bind;
 use crate::exit::{Exit, Failure};
 use crate::signals::{self, Signals};
 use crate::{client, say};
@@ -22,6 +25,7 @@ use crate::{client, say};
 /// Runs until it is asked to end.
 pub(crate) async fn run(global: &Global, flags: &Node) -> Result<Exit, Failure> {
     let mut signals = Signals::listen()?;
+    let file = flags.config.as_deref().map(settings::read).transpose()?.unwrap_or_default();
     let Server { client, url } = client::connect(global).await?;
     // Absolute, as the pods' reports tell it and as mount points are named.
     let root = std::path::absolute(&flags.root_dir).map_err(Failure::problem)?;
@@ -30,13 +34,27 @@ pub(crate) async fn run(global: &Global, flags: &Node) -> Result<Exit, Failure> 
     let (started, place) = oneshot::channel();
     let mut config = config(client, name.clone(), root.clone(), Arc::default());
     config.started = Some(started);
-    let node = coffer_node::run(config, stop.clone());
+    let settings = settings::standalone(flags, file, &config).await?;
+    let runtime = settings.runtime.as_ref().map(coffer_node::Runtime::version);
+    if let Some(address) = flags.metrics_addr {
+        let listener = bind(address, "--metrics-addr").await?;
+        tokio::spawn(coffer_runtime::health::serve(
+            listener,
+            None,
+            Some(config.metrics.clone()),
+            stop.clone(),
+        ));
+    }
+    let node = coffer_node::run_with(config, settings, stop.clone());
     tokio::pin!(node);
     let told = async {
         if let Ok(place) = place.await {
             let (root, place) = (root.display(), place.describe());
             say(&format!("coffer: node {name} works for {url} until Ctrl-C; use -v for details"));
-            say(&format!("  its root directory is {root}; Secret volumes are {place}"));
+            say(&match &runtime {
+                Some(runtime) => format!("  its root directory is {root}; containers run on {runtime}"),
+                None => format!("  its root directory is {root}; Secret volumes are {place}"),
+            });
         }
         std::future::pending::<()>().await;
     };
@@ -46,8 +64,10 @@ pub(crate) async fn run(global: &Global, flags: &Node) -> Result<Exit, Failure> 
         () = signals.asked_to_end() => {
             stop.cancel();
             node.await.map_err(|error| failure(&url, &error))?;
-            // No container holds the files, and nobody would keep them current.
-            clear(&name, &root).await?;
+            if runtime.is_none() {
+                // No container holds the files, and nobody would keep them current.
+                clear(&name, &root).await?;
+            }
             signals::ended();
         }
     }
@@ -91,7 +111,7 @@ pub(crate) async fn clear(node_name: &str, root: &Path) -> Result<(), Failure> {
     }
 }
 
-fn memory_candidates() -> Vec<PathBuf> {
+pub(super) fn memory_candidates() -> Vec<PathBuf> {
     let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
     runtime.into_iter().chain([PathBuf::from("/dev/shm")]).collect()
 }

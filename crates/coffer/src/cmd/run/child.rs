@@ -1,0 +1,76 @@
+//! The command's process and its signals.
+//!
+//! With a controlling terminal it shares Coffer's process group, so that input and job control work. Otherwise
+//! it leads its own group, so that the signals which end it also reach its children.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::process::ExitStatusExt;
+
+use futures::StreamExt;
+use futures::stream::{BoxStream, poll_fn, select_all};
+use rustix::process::{Pid, Signal, getpgrp, kill_process, kill_process_group};
+use tokio::signal::unix::{SignalKind, signal};
+
+/// The signals that ask a command to end.
+pub(super) const ENDING: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::QUIT];
+const OTHERS: [Signal; 5] = [Signal::HUP, Signal::USR1, Signal::USR2, Signal::ALARM, Signal::WINCH];
+/// A terminal sends these to its whole foreground group.
+const FROM_TERMINAL: [Signal; 3] = [Signal::INT, Signal::QUIT, Signal::WINCH];
+
+/// Catches the signals to forward. Those that are ignored, as under `nohup`, stay ignored for the command too.
+pub(super) fn signals() -> io::Result<BoxStream<'static, Signal>> {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask =
+        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    let mut streams = Vec::new();
+    for number in ENDING
+        .into_iter()
+        .chain(OTHERS)
+        .filter(|number| mask.unwrap_or(0) & (1 << (number.as_raw() - 1)) == 0)
+    {
+        let mut caught = signal(SignalKind::from_raw(number.as_raw()))?;
+        streams.push(poll_fn(move |context| caught.poll_recv(context)).map(move |()| number).boxed());
+    }
+    Ok(select_all(streams).boxed())
+}
+
+pub(super) struct Child {
+    process: tokio::process::Child,
+    terminal: Option<File>,
+}
+
+impl Child {
+    pub(super) fn spawn(mut command: tokio::process::Command) -> io::Result<Self> {
+        let terminal = File::open("/dev/tty").ok();
+        if terminal.is_none() {
+            command.process_group(0);
+        }
+        Ok(Self { process: command.spawn()?, terminal })
+    }
+
+    /// The exit code, or 128 plus the number of the fatal signal.
+    pub(super) async fn wait(&mut self) -> io::Result<i32> {
+        let status = self.process.wait().await?;
+        Ok(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)))
+    }
+
+    /// Passes a signal on, unless the terminal has delivered it already.
+    pub(super) fn forward(&self, signal: Signal) {
+        let foreground = self
+            .terminal
+            .as_ref()
+            .is_some_and(|terminal| rustix::termios::tcgetpgrp(terminal) == Ok(getpgrp()));
+        if !(foreground && FROM_TERMINAL.contains(&signal)) {
+            self.send(signal);
+        }
+    }
+
+    pub(super) fn send(&self, signal: Signal) {
+        let Some(pid) = self.process.id().and_then(|id| Pid::from_raw(id.cast_signed())) else { return };
+        let group = self.terminal.is_none() && !OTHERS.contains(&signal);
+        if let Err(error) = if group { kill_process_group(pid, signal) } else { kill_process(pid, signal) } {
+            tracing::warn!(%error, "cannot signal the command");
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! `coffer run`: Secrets for a plain process.
+
+mod child;
+
+use std::collections::BTreeMap;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use coffer_node::manager::table::{Key, Kind};
+use coffer_node::process::{Directory, Request, Subscription, Values};
+use coffer_node::volume::mounter::RealMounter;
+use coffer_runtime::clock::SystemClock;
+use coffer_runtime::random::SystemRandom;
+use coffer_types::time::{Clock, Sleep};
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use rustix::process::Signal;
+
+use crate::cli::Global;
+use crate::cli::run::Run;
+use crate::client::{self, Server};
+use crate::exit::{Exit, Failure};
+use crate::say;
+use child::Child;
+
+/// Runs the command, and exits with its code.
+#[expect(clippy::exit, reason = "the code is the command's, not one of Coffer's")]
+pub(crate) async fn run(global: &Global, flags: &Run) -> Result<Exit, Failure> {
+    let code = Runner::start(global, flags).await?.supervise().await?;
+    std::process::exit(code)
+}
+
+struct Runner<'a> {
+    flags: &'a Run,
+    clock: Arc<SystemClock>,
+    subscription: Subscription,
+    values: Values,
+    directory: Option<Directory>,
+    signals: BoxStream<'static, Signal>,
+}
+
+impl<'a> Runner<'a> {
+    async fn start(global: &Global, flags: &'a Run) -> Result<Self, Failure> {
+        let kinds: BTreeMap<&String, &Kind> = flags.mount.iter().map(|(kind, name)| (name, kind)).collect();
+        if let Some((_, name)) = flags.mount.iter().find(|(kind, name)| kinds[name] != kind) {
+            return Err(Failure::usage(format!(
+                "--mount: secret/{name} and configmap/{name} would share a directory"
+            )));
+        }
+        let Server { client, url } = client::connect(global).await?;
+        let key = |(kind, name): &(Kind, String)| Key {
+            kind: *kind,
+            namespace: client.default_namespace().to_owned(),
+            name: name.clone(),
+        };
+        let mut request = Request::default();
+        request.env_from = flags.env_from.iter().map(key).collect();
+        request.mounts = flags.mount.iter().map(key).collect();
+        request.watch = flags.restart_on_change || !flags.mount.is_empty();
+        let clock = Arc::new(SystemClock::new());
+        let subscription = Subscription::start(client, clock.clone(), request).await.map_err(|error| {
+            let next = if matches!(error.code, 401 | 403) {
+                client::CHECK_CREDENTIALS
+            } else {
+                client::CHECK_SERVER
+            };
+            Failure::unreachable(format!("cannot read from {url}: {error}")).next(next)
+        })?;
+        let values = subscription.values().map_err(|error| {
+            Failure::unreachable(error).next("create it, or select its namespace with -n")
+        })?;
+        // From here on, no signal ends the process before its files are removed.
+        let signals = child::signals().map_err(Failure::problem)?;
+        let mut directory = (!flags.mount.is_empty()).then(create_directory).transpose()?;
+        if let Some(directory) = &mut directory {
+            directory.write(&values, clock.now()).map_err(Failure::problem)?;
+        }
+        Ok(Self { flags, clock, subscription, values, directory, signals })
+    }
+
+    async fn supervise(mut self) -> Result<i32, Failure> {
+        loop {
+            let mut command = tokio::process::Command::new(&self.flags.command[0]);
+            command.args(&self.flags.command[1..]);
+            for (name, value) in self.values.variables().map_err(Failure::problem)? {
+                command.env(name, std::ffi::OsStr::from_bytes(value.expose()));
+            }
+            command.envs(self.directory.as_ref().map(|directory| ("COFFER_SECRETS_DIR", directory.path())));
+            let child = match Child::spawn(command) {
+                Ok(child) => child,
+                Err(error) => {
+                    say(&format!("coffer: cannot run {}: {error}", self.flags.command[0].display()));
+                    // A shell's codes.
+                    return Ok(if error.kind() == std::io::ErrorKind::NotFound { 127 } else { 126 });
+                }
+            };
+            if let Some(code) = self.wait(child).await? {
+                return Ok(code);
+            }
+        }
+    }
+
+    /// Waits for the command's exit code; `None` if it was stopped for a restart.
+    async fn wait(&mut self, mut child: Child) -> Result<Option<i32>, Failure> {
+        let never = || -> Sleep { Box::pin(std::future::pending()) };
+        let (mut kill, mut restart, mut terminating) = (never(), false, false);
+        loop {
+            tokio::select! {
+                biased;
+                Some(signal) = self.signals.next() => {
+                    terminating |= signal == Signal::TERM;
+                    restart &= !child::ENDING.contains(&signal);
+                    child.forward(signal);
+                }
+                code = child.wait() => return Ok(Some(code.map_err(Failure::problem)?).filter(|_| !restart)),
+                () = &mut kill => {
+                    kill = never();
+                    child.send(Signal::KILL);
+                }
+                () = self.subscription.changed() => match self.update() {
+                    Ok(true) if self.flags.restart_on_change && !restart && !terminating => {
+                        say("coffer: a value changed; restarting the command");
+                        child.send(Signal::TERM);
+                        (kill, restart) = (self.clock.sleep(self.flags.grace_period), true);
+                    }
+                    Ok(_) => {}
+                    Err(error) => say(&format!("coffer: {error}; the command keeps its current values")),
+                },
+            }
+        }
+    }
+
+    /// Takes the newest values if they are usable. Returns whether they differ.
+    fn update(&mut self) -> Result<bool, String> {
+        let values = self.subscription.values()?;
+        if self.flags.restart_on_change {
+            values.variables()?;
+        }
+        if let Some(directory) = &mut self.directory {
+            directory.write(&values, self.clock.now())?;
+        }
+        Ok(std::mem::replace(&mut self.values, values) != self.values)
+    }
+}
+
+fn create_directory() -> Result<Directory, Failure> {
+    // systemd sets it for a unit with RuntimeDirectory=.
+    let unit = std::env::var_os("RUNTIME_DIRECTORY").and_then(|paths| std::env::split_paths(&paths).next());
+    let candidates: Vec<PathBuf> = unit.into_iter().chain(super::node::memory_candidates()).collect();
+    Directory::create(&candidates, &RealMounter, &SystemRandom::new())
+        .map_err(|error| Failure::problem(error).next("set XDG_RUNTIME_DIR to such a directory"))
+}

@@ -1,0 +1,90 @@
+//! `coffer run` against a running server.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use coffer_sim::peers::{Process, run, until};
+use k8s_openapi::api::core::v1::Secret;
+use kube::Api;
+use kube::api::{Patch, PatchParams};
+use rustix::process::Signal;
+use serde_json::json;
+
+use super::fixture::{Fixture, coffer};
+
+/// Prints its value and directory, reports SIGUSR1, and exits with 7 on SIGTERM or soon after its parent.
+const SERVICE: &str = r#"trap 'echo usr1' USR1; trap 'exit 7' TERM; echo "started $K in $COFFER_SECRETS_DIR"
+    while kill -0 $PPID; do sleep 0.2; done"#;
+
+fn command(fixture: &Fixture, flags: &str, script: &str) -> Command {
+    let mut command = coffer(fixture.path());
+    command
+        .args(["run", "--kubeconfig=data/kubeconfig"])
+        .args(flags.split(' '))
+        .args(["--", "/bin/sh", "-c", script]);
+    command
+}
+
+fn wait_for(process: &Process, text: &str) -> String {
+    until(text, || Some(process.log().split_once(text)?.1.split_once('\n')?.0.to_owned()))
+}
+
+#[test]
+fn a_command_gets_values_signals_and_restarts_and_leaves_no_files() {
+    let fixture = Fixture::new();
+    let mut up = Process::start(
+        "up",
+        coffer(fixture.path()).args(["up", "--data-dir=data", "--listen=127.0.0.1:0"]),
+        fixture.path(),
+    );
+    wait_for(&up, "is up");
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let secrets: Api<Secret> =
+        Api::default_namespaced(runtime.block_on(super::running::client(&fixture, false)));
+    let set = |name: &str, value: &str| {
+        let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": {"K": value}});
+        runtime
+            .block_on(secrets.patch(name, &PatchParams::apply("test"), &Patch::Apply(secret)))
+            .expect("applied");
+    };
+    for (name, value) in [("db", "one"), ("other", "a $b\n"), ("nul", "hidden\0")] {
+        set(name, value);
+    }
+    for (flags, script, code, expected) in [
+        ("--env-from secret/db --env-from Secret/other", r#"echo "[$K]"; exit 42"#, 42, "[a $b\n]"),
+        ("--mount secret/db", "cd $COFFER_SECRETS_DIR; stat -Lc %a . db/K; cat db/K", 0, "700\n400\none"),
+        ("--env-from db", "kill -9 $$", 137, ""),
+        ("--env-from secret/none", "true", 3, "secret \"none\" not found in namespace default"),
+        ("--env-from secret/nul", "true", 1, "variable K contains a NUL byte"),
+        ("--env-from pod/db", "true", 2, "expected secret/NAME"),
+    ] {
+        let output = run(&mut command(&fixture, flags, script));
+        let text = output.stdout + &output.stderr;
+        assert!(
+            output.code == code && text.contains(expected) && !text.contains("hidden"),
+            "{flags}: {text}"
+        );
+    }
+
+    let start = |name, flags| Process::start(name, &mut command(&fixture, flags, SERVICE), fixture.path());
+    let mut killed = start("killed", "--env-from db --mount db");
+    let left = PathBuf::from(wait_for(&killed, "started one in "));
+    let mut service = start("service", "--env-from db --mount db --restart-on-change");
+    let directory = PathBuf::from(wait_for(&service, "started one in "));
+    set("db", "two");
+    wait_for(&service, "started two");
+    until("the new file", || (std::fs::read(left.join("db/K")).ok()? == b"two").then_some(()));
+    assert!(!killed.log().contains("started two"));
+    killed.kill();
+    run(&mut command(&fixture, "--mount db", "true"));
+    assert!(!left.exists(), "the next run removes the files of a killed one");
+
+    runtime.block_on(secrets.delete("db", &Default::default())).expect("deleted");
+    wait_for(&service, "keeps its current values");
+    assert_eq!(std::fs::read(directory.join("db/K")).expect("kept"), b"two");
+    service.signal(Signal::USR1);
+    wait_for(&service, "usr1");
+    service.signal(Signal::TERM);
+    assert_eq!((service.wait(), directory.exists(), service.log().matches("started").count()), (7, false, 2));
+    up.terminate();
+}

@@ -20,7 +20,8 @@ const KUBELET_PORT: u16 = 10250;
 pub(super) fn read(path: &Path) -> Result<KubeletConfiguration, Failure> {
     let unreadable = |error| Failure::unreachable(format!("cannot read {}: {error}", path.display()));
     let directory = std::path::absolute(path).map_err(unreadable)?.with_file_name("");
-    let file = KubeletConfiguration::parse(&std::fs::read(path).map_err(unreadable)?, &directory)
+    let file = coffer_config::text::utf8(&std::fs::read(path).map_err(unreadable)?)
+        .and_then(|text| KubeletConfiguration::parse(text.expose(), &directory))
         .map_err(|error| Failure::problem(format!("{}: {error}", path.display())))?;
     if !file.ignored().is_empty() {
         say(&format!("coffer: these fields of --config have no effect: {}", file.ignored().join(", ")));

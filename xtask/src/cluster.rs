@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
+use crate::binaries::build_coffer;
 use crate::control_plane::{
     BINARY, ControlPlane, NODE, NODE_ADDRESS, Options, SERVICE, coffer, inside, program,
 };
-use crate::peers::{cache, cargo, install, module, root, run, stdout};
+use crate::peers::{cache, install, module, root, run, stdout};
 
 const CONTAINERD: &str = r#"version = 2
 root = "@RUN@/containers/root"
@@ -115,7 +116,7 @@ impl Cluster {
     /// Starts a cluster with a debug build of Coffer, or with the executable in [`BINARY`].
     pub(crate) fn start(setup: Setup<'_>) -> anyhow::Result<Self> {
         if std::env::var_os(BINARY).is_none() {
-            run(cargo().args(["build", "--package", "coffer"]))?;
+            build_coffer()?;
         }
         Self::start_with(setup, coffer()?)
     }

@@ -2,17 +2,16 @@
 
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 
+use crate::binaries::Suite;
 use crate::peers::{cache, cargo, install, module, run};
 
 /// Histories of concurrent clients under faults, each kind of run for so many minutes.
 pub(crate) fn linearizability(minutes: u32) -> anyhow::Result<()> {
     install(&["etcd"])?;
-    run(cargo()
-        .args(["test", "--package", "coffer-store", "--features", "peers", "--test", "peers"])
-        // One after the other: each has the machine to itself, and its line is seen.
-        .args(["linearizability::", "--", "--nocapture", "--test-threads=1"])
-        .env("COFFER_PEERS", cache()?)
-        .env("COFFER_LINEARIZABILITY_SECONDS", (u64::from(minutes) * 60).to_string()))
+    Suite::new("store/peers", &["linearizability::"])?
+        .serial()
+        .env("COFFER_LINEARIZABILITY_SECONDS", u64::from(minutes) * 60)
+        .run()
 }
 
 /// What cannot hold on etcd 3.4.23, which is what Debian has: it does not tell on request how far a watch is. etcd
@@ -45,12 +44,10 @@ pub(crate) fn etcd() -> anyhow::Result<()> {
     install(&versions.map(|(version, _)| version))?;
     for (version, skipped) in versions {
         eprintln!("xtask: {version}, without {skipped:?}");
-        run(cargo()
-            .args(["test", "--package", "coffer-store", "--features", "peers", "--test", "peers"])
-            .args(["--", "promises::", "registry_store::"])
-            .args(skipped.iter().flat_map(|name| ["--skip", name]))
-            .env("COFFER_PEERS", cache()?)
-            .env("COFFER_ETCD", version))?;
+        Suite::new("store/peers", &["promises::", "registry_store::"])?
+            .skip(skipped)
+            .env("COFFER_ETCD", version)
+            .run()?;
     }
     Ok(())
 }
@@ -58,34 +55,16 @@ pub(crate) fn etcd() -> anyhow::Result<()> {
 /// The replicator through 100,000 random operations, then the runbooks on two sites of each server.
 pub(crate) fn dr(servers: &[&str]) -> anyhow::Result<()> {
     install(&["etcd", "etcdctl", "kube-apiserver", "kubectl"])?;
-    run(cargo()
-        .args(["test", "--package", "coffer-keys", "--test", "it", "sync::"])
-        .env("COFFER_SYNC_OPERATIONS", "100000"))?;
-    servers.iter().try_for_each(|server| {
-        run(cargo()
-            .args(["test", "--package", "coffer", "--features", "peers", "--test", "peers"])
-            .args(["dr::", "--", "--nocapture"])
-            .env("COFFER_PEERS", cache()?)
-            .env("COFFER_DR_SERVER", server))
-    })
+    Suite::new("keys/it", &["sync::"])?.env("COFFER_SYNC_OPERATIONS", 100_000).run()?;
+    servers
+        .iter()
+        .try_for_each(|server| Suite::new("coffer/peers", &["dr::"])?.env("COFFER_DR_SERVER", server).run())
 }
 
 /// Restores 50 snapshots that were taken under write load.
 pub(crate) fn backup() -> anyhow::Result<()> {
     install(&["etcdctl"])?;
-    run(cargo()
-        .args([
-            "test",
-            "--package",
-            "coffer",
-            "--features",
-            "peers",
-            "--test",
-            "peers",
-            "snapshots_under_write_load",
-        ])
-        .env("COFFER_PEERS", cache()?)
-        .env("COFFER_SNAPSHOTS", "50"))
+    Suite::new("coffer/peers", &["snapshots_under_write_load"])?.env("COFFER_SNAPSHOTS", 50).run()
 }
 
 /// The Vault provider against HashiCorp Vault, in a network namespace that has only loopback.
@@ -101,23 +80,14 @@ pub(crate) fn vault() -> anyhow::Result<()> {
 /// Key rotation: the long simulation, then kube-apiserver with its reload period, and 10,000 Secrets.
 pub(crate) fn keys(seeds: u32) -> anyhow::Result<()> {
     install(&["etcd", "etcdctl", "kube-apiserver", "kubectl"])?;
-    run(cargo()
-        .args(["test", "--package", "coffer-keys", "--test", "it", "rotation::", "--", "--nocapture"])
-        .env("COFFER_SEEDS", seeds.to_string()))?;
-    run(cargo()
-        .args(["test", "--package", "coffer", "--features", "peers", "--test", "peers", "rotation::"])
-        .env("COFFER_PEERS", cache()?)
-        .env("COFFER_FULL_ROTATION", "1"))
+    Suite::new("keys/it", &["rotation::"])?.env("COFFER_SEEDS", seeds).run()?;
+    Suite::new("coffer/peers", &["rotation::"])?.env("COFFER_FULL_ROTATION", 1).run()
 }
 
 /// Programs that are built on client-go and controller-runtime, through so many changes each.
 pub(crate) fn clients(changes: u32) -> anyhow::Result<()> {
     install(&["clients", "etcd", "kube-apiserver", "kubectl"])?;
-    run(cargo()
-        .args(["test", "--package", "coffer", "--features", "peers", "--test", "peers"])
-        .args(["clients::", "--", "--nocapture", "--test-threads=1"])
-        .env("COFFER_PEERS", cache()?)
-        .env("COFFER_CLIENT_CHANGES", changes.to_string()))
+    Suite::new("coffer/peers", &["clients::"])?.serial().env("COFFER_CLIENT_CHANGES", changes).run()
 }
 
 /// The External Secrets Operator, unmodified, on coffer.
@@ -157,12 +127,10 @@ pub(crate) fn switch() -> anyhow::Result<()> {
 pub(crate) fn cel(seconds: u32) -> anyhow::Result<()> {
     install(&["cel"])?;
     let seed = RandomState::new().build_hasher().finish();
-    run(cargo()
-        .args(["test", "--package", "coffer-lang", "--features", "peers", "--test", "peers"])
-        .args(["differential::", "--", "--nocapture"])
-        .env("COFFER_PEERS", cache()?)
-        .env("COFFER_SEED", seed.to_string())
-        .env("COFFER_SECONDS", seconds.to_string()))
+    Suite::new("lang/peers", &["differential::"])?
+        .env("COFFER_SEED", seed)
+        .env("COFFER_SECONDS", seconds)
+        .run()
 }
 
 /// Every decoder for so many minutes.

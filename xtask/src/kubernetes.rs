@@ -6,8 +6,9 @@ use std::process::Stdio;
 
 use anyhow::Context;
 
+use crate::binaries::build_coffer;
 use crate::control_plane::{ControlPlane, NODE, Options, inside, program};
-use crate::peers::{cargo, install, root, run};
+use crate::peers::{install, root};
 
 /// The media types that the tests' clients speak.
 pub(crate) const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
@@ -29,7 +30,7 @@ pub(crate) fn conformance(group: Group, content_type: &str, focus: Option<&str>)
         peers.push("kube-controller-manager");
     }
     install(&peers)?;
-    run(cargo().args(["build", "--package", "coffer"]))?;
+    build_coffer()?;
     let directory = tempfile::tempdir()?;
     let options = Options { controllers: group == Group::Api, ..Options::default() };
     let plane = ControlPlane::start(directory.path(), &options)?;

@@ -2,6 +2,7 @@
 
 mod arrows;
 mod bench;
+mod binaries;
 mod citations;
 mod cluster;
 mod conformance;
@@ -57,7 +58,7 @@ Long suites:
   conformance etcd       Run the store's suites on etcd 3.4, 3.5, 3.6 and 3.7
   conformance dr [coffer|kube-apiserver]
                          Run the disaster-recovery runbooks on two sites under load (default: both servers)
-  conformance vault      the provider suite on HashiCorp Vault, with LDAP and AWS logins; needs micromamba
+  conformance vault      Run the provider suite on HashiCorp Vault, with LDAP and AWS logins; needs micromamba
   conformance kubernetes [--alone] [--json] [--focus EXPRESSION]
                          Run Kubernetes' API conformance tests; --alone omits kube-controller-manager,
                          and --json uses JSON instead of protobuf

@@ -42,7 +42,7 @@ pub(crate) fn module(folder: &str, name: &str) -> anyhow::Result<PathBuf> {
     Ok(PathBuf::from(String::from_utf8_lossy(&output.stdout).trim()))
 }
 
-/// Runs a command to its end and fails with its name.
+/// Runs a command to its end, by default in the checkout, and fails with its name.
 pub(crate) fn run(command: &mut Command) -> anyhow::Result<()> {
     let shown = format!(
         "{} {}",
@@ -50,7 +50,10 @@ pub(crate) fn run(command: &mut Command) -> anyhow::Result<()> {
         command.get_args().map(|argument| argument.to_string_lossy()).collect::<Vec<_>>().join(" ")
     );
     eprintln!("xtask: {shown}");
-    let status = command.current_dir(root()).status().with_context(|| format!("cannot start {shown}"))?;
+    if command.get_current_dir().is_none() {
+        command.current_dir(root());
+    }
+    let status = command.status().with_context(|| format!("cannot start {shown}"))?;
     anyhow::ensure!(status.success(), "{shown} ended with {status}");
     Ok(())
 }

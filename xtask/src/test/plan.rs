@@ -1,13 +1,7 @@
-//! Builds the test binaries and decides which of their tests run, and in what order.
-
-use std::path::{Path, PathBuf};
-use std::process::Command;
-
-use anyhow::Context as _;
-use serde_json::Value;
+//! Decides which tests run, and in what order.
 
 use super::runner::Job;
-use crate::peers::{cache, cargo, root, stdout};
+use crate::binaries::{self, Binary};
 
 /// Tests by binary (`folder/target`) and the start of their name.
 type Selection = &'static [(&'static str, &'static str)];
@@ -73,7 +67,7 @@ pub(super) fn jobs(tier: Tier, filters: &[&str]) -> anyhow::Result<Vec<Job>> {
                 filters.is_empty() || filters.iter().any(|filter| name.contains(filter))
             });
             if !tests.is_empty() {
-                jobs.push(binary.job(tier, tests, waits)?);
+                jobs.push(job(&binary, tier, tests, waits)?);
             }
         }
     }
@@ -81,20 +75,7 @@ pub(super) fn jobs(tier: Tier, filters: &[&str]) -> anyhow::Result<Vec<Job>> {
 }
 
 fn build(tier: Tier) -> anyhow::Result<Vec<Binary>> {
-    let messages = stdout(
-        cargo()
-            .args(["test", "--workspace", "--no-run", "--message-format=json-render-diagnostics"])
-            .args((tier != Tier::Quick).then_some("--all-features")),
-    )?;
-    let mut binaries = Vec::new();
-    for line in messages.lines() {
-        let message: Value = serde_json::from_str(line)?;
-        if message["profile"]["test"] == true {
-            binaries.push(
-                Binary::parse(&message).with_context(|| format!("unexpected output of cargo: {line}"))?,
-            );
-        }
-    }
+    let mut binaries = binaries::build(if tier == Tier::Quick { &[] } else { &["--all-features"] })?;
     binaries.retain(|binary| tier != Tier::Live || binary.needs_peers());
     // The longest start first, so that none runs alone at the end.
     binaries.sort_by_key(|binary| (!binary.needs_peers(), binary.name.clone()));
@@ -112,45 +93,14 @@ fn take(tests: &mut Vec<String>, binary: &str, selection: Selection) -> anyhow::
     Ok(taken)
 }
 
-struct Binary {
-    name: String,
-    executable: PathBuf,
-    package: PathBuf,
-}
-
-impl Binary {
-    fn parse(message: &Value) -> Option<Self> {
-        let package = Path::new(message["manifest_path"].as_str()?).parent()?;
-        Some(Self {
-            name: format!("{}/{}", package.file_name()?.display(), message["target"]["name"].as_str()?),
-            executable: message["executable"].as_str()?.into(),
-            package: package.to_owned(),
-        })
-    }
-
-    fn needs_peers(&self) -> bool {
-        self.name.ends_with("/peers")
-    }
-
-    fn tests(&self) -> anyhow::Result<Vec<String>> {
-        let list = stdout(Command::new(&self.executable).arg("--list"))?;
-        Ok(list.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
-    }
-
-    fn job(&self, tier: Tier, tests: &[String], waits: bool) -> anyhow::Result<Job> {
-        let threads = if waits { tests.len() } else { THREADS };
-        let mut command = Command::new(&self.executable);
-        command
-            .args([&format!("--test-threads={threads}"), "--exact"])
-            .args(tests)
-            .current_dir(&self.package)
-            .env("CARGO_MANIFEST_DIR", &self.package)
-            .env("COFFER_PEERS", root().join(cache()?))
-            // Short-lived Go programs, such as kubectl, spend much of their time collecting garbage.
-            .env("GOGC", "400")
-            .envs((tier == Tier::Live).then_some(("COFFER_LIVE", "1")));
-        Ok(Job { name: self.name.clone(), command, waits })
-    }
+fn job(binary: &Binary, tier: Tier, tests: &[String], waits: bool) -> anyhow::Result<Job> {
+    let threads = if waits { tests.len() } else { THREADS };
+    let mut command = binary.command()?;
+    command
+        .args([&format!("--test-threads={threads}"), "--exact"])
+        .args(tests)
+        .envs((tier == Tier::Live).then_some(("COFFER_LIVE", "1")));
+    Ok(Job { name: binary.name.clone(), command, waits })
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use crate::copies::SAME_REMOTE_KEY;
 use crate::gather::Subject;
 use crate::secret::Secret;
 use crate::text::{self, count};
-use crate::{AtRest, Consumer, Evidence, Life, Options, Search, Source, State, Verdict};
+use crate::{AtRest, Consumer, Evidence, Life, Options, Search, SearchResult, Source, State, Verdict};
 
 pub(crate) const SOURCE_VALUE: &str = "the source's value";
 pub(crate) const AT_REST: &str = "encryption at rest";
@@ -195,6 +195,10 @@ impl Judge<'_> {
         if let Some(error) = self.inventory.failure(&kinds::PODS) {
             found.undetermined.push(format!("the consumers are unknown: {error}"));
         }
+        let failed = failed(&self.inventory.searched).filter(|search| search.resource != kinds::PODS.plural);
+        found
+            .undetermined
+            .extend(failed.map(|it| format!("the list of {} failed: {}", it.resource, it.message)));
         let fixes: BTreeMap<_, _> = life.workloads.iter().map(|it| (&it.name, it.fix.as_str())).collect();
         for group in life.consumer_groups() {
             let Consumer { workload, kind, place, message, pod, .. } = group[0];
@@ -285,6 +289,11 @@ pub(crate) fn certificate(
         left => (left.unsigned_abs() < options.expiry_warning.as_secs())
             .then(|| (Verdict::Current, format!("the certificate expires in {}", text::span(left)))),
     }
+}
+
+/// The lists that ended in an error. Unlike a missing permission, that is not a scope which the caller chose.
+pub(crate) fn failed(searched: &[Search]) -> impl Iterator<Item = &Search> {
+    searched.iter().filter(|search| search.result == SearchResult::Failed)
 }
 
 /// The resources whose lists are incomplete.

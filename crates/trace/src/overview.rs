@@ -51,8 +51,13 @@ fn conclude(secrets: Vec<Row>, inventory: Inventory, namespace: &str) -> Overvie
             .to_vec();
     not_checked.extend(judge::unsearched(&searched));
     let verdicts: Vec<Verdict> = secrets.iter().map(|row| row.verdict).collect();
-    let verdict = verdicts.iter().copied().max().unwrap_or(Verdict::Current);
-    Overview { verdict, summary: judge::tally(&verdicts, &not_checked), not_checked, searched, secrets }
+    let mut verdict = verdicts.iter().copied().max().unwrap_or(Verdict::Current);
+    let mut summary = judge::tally(&verdicts, &not_checked);
+    if let Some(Search { resource, message, .. }) = judge::failed(&searched).next() {
+        verdict = verdict.max(Verdict::Unknown);
+        summary = format!("The list of {resource} failed: {message}. {summary}");
+    }
+    Overview { verdict, summary, not_checked, searched, secrets }
 }
 
 fn row(inventory: &Inventory, options: &Options, key: &ObjectKey, secret: Option<&Secret>) -> Row {
@@ -152,6 +157,37 @@ impl Row {
             if 0 < number {
                 self.note(verdict, format!("{} {}", count(number, "pod"), verdict.label(certain)));
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use coffer_runtime::clock::SystemClock;
+
+    use super::*;
+    use crate::gather::Subject;
+    use crate::{Life, SearchResult};
+
+    #[test]
+    fn a_failed_list_is_undetermined_and_a_forbidden_one_is_not_checked() {
+        let options = Options::new(Arc::new(SystemClock::new()));
+        for (result, expected) in
+            [(SearchResult::Failed, Verdict::Unknown), (SearchResult::Forbidden, Verdict::Current)]
+        {
+            let searched = vec![Search { resource: "externalsecrets", result, ..Search::default() }];
+            let mut inventory = Inventory::default();
+            inventory.searched.clone_from(&searched);
+            let subject =
+                Subject { key: ObjectKey::new("ns", "db"), secret: None, timeline: None, unreadable: false };
+            let life = Life { secret: Some(Default::default()), searched, ..Life::default() };
+            let life =
+                judge::Judge { subject: &subject, inventory: &inventory, options: &options }.conclude(life);
+            let overview = conclude(Vec::new(), inventory, "");
+            assert_eq!((life.verdict, overview.verdict), (expected, expected));
+            assert!([life.summary, overview.summary].iter().all(|line| line.ends_with("externalsecrets.")));
         }
     }
 }

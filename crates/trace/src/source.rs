@@ -15,7 +15,7 @@ use serde_json::{Value as Json, json};
 use crate::cluster::Inventory;
 use crate::cluster::object::{Object, filled, items, members, string};
 use crate::secret::Secret;
-use crate::{Entry, Options, Source, Verdict, text};
+use crate::{Entry, Options, Search, Source, Verdict, text};
 
 /// The annotation in which Coffer's operator records the version of each remote key at the last sync.
 const SOURCE_VERSIONS: &str = "coffer.dev/source-versions";
@@ -112,12 +112,14 @@ pub(crate) async fn check(
     key: &ObjectKey,
     secret: Option<&Secret>,
 ) -> Vec<Source> {
+    let hides_stores = |search: &Search| search.resource.ends_with("secretstores") && search.is_incomplete();
     let mut sources = Vec::new();
     for external in inventory.writers(key) {
         let mut source = Source { edited: external.was_edited(secret), ..external.source.clone() };
         source.provider = match inventory.stores.get(&store_key(&key.namespace, &source.store)) {
             Some(store) => store.description.clone(),
             None if source.store.is_empty() => String::new(),
+            None if inventory.searched.iter().any(hides_stores) => "not visible".to_owned(),
             None => "not found".to_owned(),
         };
         match query(client, options, external, secret.unwrap_or(&Secret::default())).await {

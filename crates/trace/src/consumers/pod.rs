@@ -62,6 +62,12 @@ impl Pod {
                 .iter()
                 .filter_map(move |it| Some((string(&it["name"]).to_owned(), run(it, is_init)?)))
         });
+        let containers: Vec<(String, Run)> = containers.collect();
+        let started = |container: &str| match containers.iter().find(|(name, _)| name == container) {
+            Some((_, Run::Running(at))) => Some(*at),
+            _ => None,
+        };
+        let uses = uses::of_running(&object.spec, started);
         Self {
             namespace: metadata.namespace.clone(),
             name: metadata.name.clone(),
@@ -75,8 +81,8 @@ impl Pod {
             restarted_at: second(&metadata.annotations[RESTARTED_AT]),
             silence: (lost || reporting["status"] == "Unknown")
                 .then(|| "its node no longer reports".to_owned()),
-            containers: containers.collect(),
-            uses: uses::of(&object.spec),
+            containers,
+            uses,
             report: report.and_then(|text| serde_json::from_str(text).ok()),
         }
     }

@@ -36,13 +36,16 @@ fn pod(kind: &str, created: i64, started: i64) -> Json {
 }
 
 /// The verdict on the pod's first use. `versions` starts with the newest.
-fn verdict_in(mut inventory: Inventory, pod: Json, versions: &[Json]) -> &'static str {
+fn verdict_in(inventory: Inventory, pod: Json, versions: &[Json]) -> &'static str {
+    verdict_with(&Options::new(Arc::new(SystemClock::new())), inventory, pod, versions)
+}
+
+fn verdict_with(options: &Options, mut inventory: Inventory, pod: Json, versions: &[Json]) -> &'static str {
     let versions: Vec<Secret> = serde_json::from_value(json!(versions)).unwrap();
     let timeline = versions.split_first().map(|(secret, earlier)| Timeline::new(secret, earlier));
     inventory.now = Timestamp::from_second(NOW).unwrap();
     inventory.add(&PODS, &serde_json::from_value(pod).unwrap());
-    let options = Options::new(Arc::new(SystemClock::new()));
-    let evaluator = Evaluator::new(&inventory, &options, &ObjectKey::new("", "s"), timeline.as_ref());
+    let evaluator = Evaluator::new(&inventory, options, &ObjectKey::new("", "s"), timeline.as_ref());
     let consumer = evaluator.infer(evaluator.uses[0].0, evaluator.uses[0].1);
     if consumer.state == State::Missing { "missing" } else { consumer.verdict.label(consumer.certain) }
 }
@@ -136,6 +139,19 @@ fn files_are_not_presumed_current_when_the_kubelet_does_not_update_them() {
         "message": "MountVolume.SetUp failed for volume \"v\" : configmap \"c\" not found"});
     inventory.add(&coffer_runtime::api::EVENTS, &serde_json::from_value(event).unwrap());
     assert_eq!(verdict_in(inventory, healthy, &secret), "unknown");
+}
+
+#[test]
+fn a_restarted_container_does_not_hide_an_older_reader_of_the_same_file() {
+    let options = Options { files_read_once: true, ..Options::new(Arc::new(SystemClock::new())) };
+    let secret = [version(500, json!({"a": NEW}))];
+    let mut pod = pod("file", 100, 900);
+    assert_eq!(verdict_with(&options, Inventory::default(), pod.clone(), &secret), "current");
+    pod["spec"]["initContainers"] =
+        json!([{"name": "older", "volumeMounts": [{"name": "v", "mountPath": "/v"}]}]);
+    pod["status"]["initContainerStatuses"] =
+        json!([{"name": "older", "state": {"running": {"startedAt": time(101)}}}]);
+    assert_eq!(verdict_with(&options, Inventory::default(), pod, &secret), "possibly stale");
 }
 
 #[test]

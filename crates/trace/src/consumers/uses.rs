@@ -35,7 +35,7 @@ impl Kind {
 pub(crate) struct Use {
     pub(crate) secret: String,
     pub(crate) kind: Kind,
-    /// For a volume, the first container that mounts all of it.
+    /// For a volume, the longest-running container that mounts all of it.
     pub(crate) container: String,
     pub(crate) volume: String,
     pub(crate) mount_path: String,
@@ -176,13 +176,20 @@ fn clean(path: &str) -> String {
 
 /// Every use in a pod spec.
 pub(crate) fn of(spec: &Json) -> Vec<Use> {
+    of_running(spec, |_| None)
+}
+
+/// Every use in a pod. `started` returns the start time of a container that is running.
+pub(crate) fn of_running(spec: &Json, started: impl Fn(&str) -> Option<i64>) -> Vec<Use> {
     let lists = ["containers", "initContainers", "ephemeralContainers"];
-    let containers: Vec<&Json> = lists.iter().flat_map(|list| items(&spec[*list])).collect();
+    let mut containers: Vec<&Json> = lists.iter().flat_map(|list| items(&spec[*list])).collect();
     let mut uses = Vec::new();
     for container in &containers {
         let base = Use { container: string(&container["name"]).to_owned(), ..Use::default() };
         split(&base, &variables(container), &mut uses);
     }
+    // Of the programs that read a file only once, the oldest has the oldest value.
+    containers.sort_by_key(|container| started(string(&container["name"])).unwrap_or(i64::MAX));
     for volume in items(&spec["volumes"]) {
         volume_uses(volume, &containers, &mut uses);
     }

@@ -14,7 +14,7 @@ use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::Evaluator;
 use crate::judge::Judge;
 use crate::secret::{Secret, Timeline};
-use crate::{AtRest, Evidence, Life, Options, ValueCopy, Verdict, copies, restart, source};
+use crate::{AtRest, Consumer, Evidence, Life, Options, ValueCopy, Verdict, copies, restart, source};
 
 /// The number of other Secrets with the same remote key that are compared, unless copies are followed.
 const MAX_SIBLINGS: usize = 20;
@@ -157,6 +157,12 @@ impl Tracer<'_> {
             usage.imports_all_keys() && !matches!(it.evidence, Evidence::NodeReport | Evidence::Pod)
         }) {
             life.not_checked.push("envFrom variables of keys removed earlier".to_owned());
+        }
+        // A kubelet serves an immutable Secret from its cache for as long as any of its pods names it.
+        let inferred =
+            |it: &Consumer| !matches!(it.evidence, Evidence::Exec | Evidence::NodeReport | Evidence::Pod);
+        if timeline.is_some_and(|secret| secret.immutable) && life.consumers.iter().any(inferred) {
+            life.not_checked.push("kubelets' caches of an immutable predecessor".to_owned());
         }
         life.workloads = restart::workloads(local, self.options, &life);
         life

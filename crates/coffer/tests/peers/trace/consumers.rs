@@ -34,10 +34,11 @@ pub(super) fn a_rotation_is_traced_per_key(ns: &Namespace<'_>) {
     );
     user.expect("trace db --verify", 4, &["not verified", "pods/exec"]);
 
-    ns.kubectl(r#"patch secret db -p {"data":{"a":null}}"#);
+    ns.kubectl(r#"patch secret db -p {"data":{"a":null},"immutable":true}"#);
     let waiting = json!({"name": "c", "state": {"waiting": {"reason": "CreateContainerConfigError"}}});
     ns.status("pod/web", json!({"containerStatuses": [waiting]}));
-    let text = ns.expect("trace db", 1, &["missing key a: a start or restart would fail"]);
+    let text =
+        ns.expect("trace db", 1, &["missing key a: a start or restart would fail", "immutable predecessor"]);
     assert!(!text.contains("restart it"), "{text}");
     ns.kubectl("delete secret db");
     let text = ns.expect("trace db", 1, &["pod other (environment c): missing the Secret"]);

@@ -49,6 +49,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use access::Credentials;
+pub use coffer_lang::regex::Pattern;
 pub use external_secret::offline::render_external_secret;
 pub use external_secret::sources::TemplateSources;
 pub use external_secret::validate::validate_external_secret;

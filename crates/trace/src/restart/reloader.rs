@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use regex::{Regex, RegexBuilder};
+use coffer_operator::Pattern;
 use serde_json::Value as Json;
 
 use crate::cluster::object::strings_with;
@@ -39,7 +39,7 @@ pub(super) enum Choice {
 /// A workload's annotations.
 pub(super) struct Policy {
     annotations: BTreeMap<String, String>,
-    patterns: OnceLock<Vec<Regex>>,
+    patterns: OnceLock<Vec<Pattern>>,
 }
 
 impl Policy {
@@ -77,11 +77,11 @@ impl Policy {
     }
 
     /// An invalid pattern matches nothing.
-    fn patterns(&self) -> &[Regex] {
+    fn patterns(&self) -> &[Pattern] {
         self.patterns.get_or_init(|| {
             let listed = self.get(RELOAD).split(',').map(str::trim).filter(|pattern| !pattern.is_empty());
             let compile =
-                |it| RegexBuilder::new(&format!("^(?:{it})$")).size_limit(MAX_PATTERN_BYTES).build().ok();
+                |it| Pattern::new(&format!("^(?:{it})$")).ok().filter(|it| it.size() <= MAX_PATTERN_BYTES);
             listed.take(MAX_PATTERNS).filter_map(compile).collect()
         })
     }
@@ -111,6 +111,7 @@ mod tests {
             (json!([{RELOAD: "other"}, {AUTO: "true"}]), Choice::Unstated),
             (json!([{RELOAD: "(, other, d.*"}]), Choice::Named),
             (json!([{RELOAD: "d"}]), Choice::Unstated),
+            (json!([{RELOAD: r"[\w-.]+"}]), Choice::Named),
             (json!([{SEARCH: "true"}]), Choice::Unstated),
             (json!([{SEARCH: "true"}, {}, {MATCH: "true"}]), Choice::IfUsed),
             (json!([{EXCLUDE: "a, db"}, {AUTO: "true"}]), Choice::Excluded),

@@ -4,6 +4,7 @@ use std::io::Read as _;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use coffer_operator::Pattern;
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{ObjectKey, SECRETS};
 use coffer_types::SecretBytes;
@@ -26,30 +27,45 @@ const MAX_RELEASE: u64 = 64 << 20;
 /// The other Secrets that receive one of this Secret's remote values, each with that value's name.
 pub(crate) fn siblings(inventory: &Inventory, key: &ObjectKey) -> Vec<(ObjectKey, String)> {
     let entries = |key: &ObjectKey| -> Vec<&Entry> {
-        inventory
-            .writers(key)
-            .iter()
-            .flat_map(|it| &it.source.entries)
-            .filter(|it| !it.path.is_empty())
-            .collect()
+        inventory.writers(key).iter().flat_map(|it| &it.source.entries).collect()
     };
     let backend = |store: &ObjectKey| inventory.stores.get(store).map(|store| store.backend);
-    let overlap = |ours: &Entry, theirs: &Entry, namespace: &str| {
-        let whole = ours.remote == ours.path || theirs.remote == theirs.path;
-        ours.path == theirs.path && (whole || ours.remote == theirs.remote) && {
-            let (ours, theirs) =
-                (store_key(&key.namespace, &ours.store), store_key(namespace, &theirs.store));
-            ours == theirs || backend(&ours).is_some_and(|ours| Some(ours) == backend(&theirs))
-        }
-    };
     let own = entries(key);
     let shared = |other: &ObjectKey| {
-        let theirs = entries(other)
-            .into_iter()
-            .find(|it| own.iter().any(|ours| overlap(ours, it, &other.namespace)))?;
-        Some((other.clone(), theirs.remote.clone()))
+        let mut pairs =
+            entries(other).into_iter().flat_map(|theirs| own.iter().map(move |ours| (*ours, theirs)));
+        let name = pairs.find_map(|(ours, theirs)| {
+            let stores = (store_key(&key.namespace, &ours.store), store_key(&other.namespace, &theirs.store));
+            let same =
+                stores.0 == stores.1 || backend(&stores.0).is_some_and(|it| Some(it) == backend(&stores.1));
+            if same { common_value(ours, theirs) } else { None }
+        })?;
+        Some((other.clone(), name.to_owned()))
     };
     inventory.externals.keys().filter(|other| *other != key).filter_map(shared).collect()
+}
+
+/// The name of a remote value that two entries of one store both read.
+fn common_value<'a>(ours: &'a Entry, theirs: &'a Entry) -> Option<&'a str> {
+    match (&ours.find, &theirs.find) {
+        (Some(one), Some(other)) => (one == other).then_some("the same search"),
+        (Some(find), None) => finds(find, &theirs.path).then_some(&*theirs.remote),
+        (None, Some(find)) => finds(find, &ours.path).then_some(&*ours.remote),
+        (None, None) => {
+            let [one, other] = [ours, theirs].map(|it| it.remote.strip_prefix(&it.path).unwrap_or_default());
+            let same_key =
+                !ours.path.is_empty() && ours.path.trim_matches('/') == theirs.path.trim_matches('/');
+            (same_key && (one == other || one.is_empty() || other.is_empty())).then_some(&*theirs.remote)
+        }
+    }
+}
+
+/// Whether a `find` can return `key`. Providers differ in whether the pattern sees the path.
+fn finds((path, pattern): &(String, String), key: &str) -> bool {
+    let below = key.trim_start_matches('/').strip_prefix(path.trim_matches('/')).filter(|_| !key.is_empty());
+    below.is_some_and(|below| {
+        Pattern::new(pattern).is_ok_and(|it| it.is_match(key) || it.is_match(below.trim_start_matches('/')))
+    })
 }
 
 /// The values that `kubectl apply` left in the Secret's own annotation.
@@ -164,4 +180,37 @@ fn compare(copy: ValueCopy, subject: &str, manifest: &Json, secret: Option<&Secr
         let message = format!("{subject} has an old value of {}", text::keys(&keys));
         ValueCopy { verdict: Verdict::Stale, message, keys, ..copy }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::cluster::kinds::EXTERNAL_SECRETS;
+
+    #[test]
+    fn secrets_that_name_or_find_the_same_remote_value_are_siblings() {
+        let extract = |key: &str, property: &str| json!({"extract": {"key": key, "property": property}});
+        let mut inventory = Inventory::default();
+        for (name, store, entry) in [
+            ("db", "s", extract("team/db", "a")),
+            ("found-by-name", "s", json!({"find": {"name": {"regexp": "db$"}}})),
+            ("found-by-path", "s", json!({"find": {"path": "team/"}})),
+            ("other-name", "s", json!({"find": {"path": "team", "name": {"regexp": "^api"}}})),
+            ("other-path", "s", json!({"find": {"path": "rivals"}})),
+            ("other-property", "s", extract("team/db", "b")),
+            ("other-store", "t", extract("team/db", "a")),
+            ("whole", "s", extract("/team/db", "")),
+        ] {
+            let object = json!({"metadata": {"name": name, "namespace": "ns"},
+                "spec": {"secretStoreRef": {"name": store}, "dataFrom": [entry]}});
+            inventory.add(&EXTERNAL_SECRETS, &serde_json::from_value(object).unwrap());
+        }
+        let names = |name: &str| {
+            Vec::from_iter(siblings(&inventory, &ObjectKey::new("ns", name)).into_iter().map(|it| it.0.name))
+        };
+        assert_eq!(names("db"), ["found-by-name", "found-by-path", "whole"]);
+        assert_eq!(names("found-by-path"), ["db", "other-property", "whole"]);
+    }
 }

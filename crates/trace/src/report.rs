@@ -132,6 +132,9 @@ pub struct Entry {
     /// The remote key, or "" for a search or a generator.
     #[serde(skip)]
     pub(crate) path: String,
+    /// The path and the name pattern of a `find` that has at least one of them.
+    #[serde(skip)]
+    pub(crate) find: Option<(String, String)>,
     /// Whether the ExternalSecret names a version.
     #[serde(skip)]
     pub(crate) pinned: bool,

@@ -61,20 +61,26 @@ async fn inspect(global: &Global, flags: &Inspect) -> Result<Exit, Failure> {
 }
 
 /// Describes the stored copy of one Secret, for a command that uses the kubeconfig for something else.
+/// Also returns whether its key exists only in a server's memory.
 pub(super) async fn secret(
     global: &Global,
     store: &StoreFlags,
     config: Option<&Path>,
     namespace: &str,
     name: &str,
-) -> Result<Explained, Failure> {
+) -> Result<(Explained, bool), Failure> {
     let reader = Reader::new(store, config).await?;
     let direct = Global { kubeconfig: None, context: None, ..global.clone() };
     let place = stored::open(if store.api_server { global } else { &direct }, store).await?;
     let key = |root: &str| format!("{root}secrets/{namespace}/{name}");
     for root in reader.roots() {
         if let Some((explained, _)) = reader.find(&place, &key(root)).await? {
-            return Ok(explained);
+            let drift = match &place {
+                Place::Server(server) => stored::drift(server).await?,
+                _ => None,
+            };
+            let lost = drift.is_some_and(|drift| drift.loses("secrets", &explained.provider, &explained.key));
+            return Ok((explained, lost));
         }
     }
     Err(missing(&key(&reader.root)))

@@ -175,14 +175,15 @@ impl Request<'_> {
         }
         let (namespace, config) = (self.server.client.default_namespace(), self.flags.config.as_deref());
         for name in &self.names {
-            let explained = super::inspect::secret(self.global, store, config, namespace, name).await?;
-            options.at_rest.insert(name.clone(), at_rest(explained));
+            let found = super::inspect::secret(self.global, store, config, namespace, name).await;
+            let (explained, only_in_memory) = found.map_err(super::stored::sanitized)?;
+            options.at_rest.insert(name.clone(), at_rest(explained, only_in_memory));
         }
         Ok(options)
     }
 }
 
-fn at_rest(explained: Explained) -> AtRest {
+fn at_rest(explained: Explained, only_in_memory: bool) -> AtRest {
     let readable = explained.readable();
     let Explained { provider, key, opened, .. } = explained;
     match opened {
@@ -190,7 +191,7 @@ fn at_rest(explained: Explained) -> AtRest {
         None => AtRest::Unverified { provider, key },
         Some(opened) => {
             let stale = !matches!(opened, Opened::Readable { stale: false, .. });
-            AtRest::Encrypted { provider, key, stale, readable, only_in_memory: false }
+            AtRest::Encrypted { provider, key, stale, readable, only_in_memory }
         }
     }
 }

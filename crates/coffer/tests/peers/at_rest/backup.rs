@@ -11,7 +11,7 @@ use kube::api::{Api, ListParams, PostParams};
 use parking_lot::Mutex;
 use serde_json::json;
 
-use super::{NEW, PASSWORD, check, config, object, write};
+use super::{NEW, OLD, PASSWORD, check, config, object, write};
 use crate::quiet;
 use crate::requests::client;
 
@@ -125,6 +125,11 @@ fn old_plaintext_is_purged_and_a_lost_store_is_restored() {
             ("test -e cut", 1, ""),
         ],
     );
+    write(at, "data/encryption.yaml", config("secrets", &[OLD]));
+    let trace = "coffer trace db --kubeconfig data/kubeconfig";
+    let warning = "only in the server's memory: do not restart";
+    check(at, &[(trace, 1, warning), (&format!("{trace} --data-dir data"), 1, warning)]);
+    write(at, "data/encryption.yaml", config("secrets", &[NEW]));
     for path in ["/coffer/v1/actions/snapshot", "/coffer/v1/actions/defrag"] {
         assert!(coffer.kubectl().run(&["get", "--raw", path]).stderr.contains("MethodNotAllowed"));
         let denied = coffer.kubectl().run(&["create", "--as=someone", "--raw", path, "-f", "/dev/null"]);

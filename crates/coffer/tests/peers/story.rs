@@ -168,6 +168,7 @@ fn a_stale_sub_path_and_a_silent_node_are_told() {
     });
     let told = coffer.ask(&["trace", "secret/db"]);
     assert_eq!(told.code, 1);
+    assert!(told.stdout.contains(&format!("pod far has volume v at {root}/")), "{}", told.stdout);
     assert!(
         told.stdout.contains("pod web (subPath app v/password) holds an older value: restart it"),
         "{}",
@@ -266,4 +267,7 @@ fn a_label_after_a_restart_leaves_the_environment_current() {
     until("the restarted node", || current(&coffer));
     coffer.kubectl().ok(&["label", "secret", "db", "team=a"]);
     assert!(current(&coffer).is_some(), "{}", coffer.trace("db"));
+    // Without the history, the verdict rests on the node alone.
+    assert_eq!(coffer.ask(&["defrag"]).code, 0);
+    until("the node's next report", || current(&coffer));
 }

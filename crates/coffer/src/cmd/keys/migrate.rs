@@ -11,7 +11,7 @@ use crate::cli::{Global, Migrate, Output};
 use crate::cmd::stored;
 use crate::exit::{Exit, Failure};
 use crate::print::progress::Progress as Bar;
-use crate::print::{self, columns};
+use crate::print::{self, columns, escaped};
 use crate::signals::Signals;
 use crate::{client, put};
 
@@ -49,8 +49,10 @@ pub(super) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failur
     put(&shown(&progress, global)?)?;
     match ended {
         None => Err(Failure::problem("interrupted before completion").next(go_on(flags))),
-        Some(Err(error @ Stopped::List { .. })) => Err(Failure::unreachable(error).next(go_on(flags))),
-        Some(Err(error)) => Err(Failure::problem(error).next(go_on(flags))),
+        Some(Err(error @ Stopped::List { .. })) => {
+            Err(stored::sanitized(Failure::unreachable(error)).next(go_on(flags)))
+        }
+        Some(Err(error)) => Err(stored::sanitized(Failure::problem(error)).next(go_on(flags))),
         Some(Ok(())) => {
             if let Some(file) = flags.checkpoint.as_deref() {
                 remove(file)?;
@@ -145,7 +147,8 @@ fn shown(progress: &Progress, global: &Global) -> Result<String, Failure> {
         Output::Name => Ok(progress
             .resources
             .iter()
-            .flat_map(|of| of.failed.iter().map(move |failed| format!("{}/{}\n", of.resource, failed.name)))
+            .flat_map(|of| of.failed.iter().map(move |failed| format!("{}/{}", of.resource, failed.name)))
+            .map(|name| escaped(&name) + "\n")
             .collect()),
     }
 }
@@ -162,11 +165,9 @@ fn table(progress: &Progress) -> String {
         };
         let counts = [of.done, of.rewritten, of.gone, of.failed.len() as u64].map(|count| count.to_string());
         rows.push([vec![of.resource.clone()], counts.to_vec(), vec![state.to_owned()]].concat());
-        failures.extend(
-            of.failed
-                .iter()
-                .map(|failed| vec![format!("{}/{}", of.resource, failed.name), failed.reason.clone()]),
-        );
+        failures.extend(of.failed.iter().map(|failed| {
+            vec![escaped(&format!("{}/{}", of.resource, failed.name)), escaped(&failed.reason)]
+        }));
     }
     let mut text = columns(&rows, "");
     if !failures.is_empty() {
@@ -174,4 +175,18 @@ fn table(progress: &Progress) -> String {
         text.push_str(&columns(&failures, "  "));
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_and_reasons_from_the_server_cannot_control_the_terminal() {
+        let mut progress = serde_json::json!(Progress::new("server", &["roles".to_owned()], false));
+        progress["resources"][0]["failed"] =
+            serde_json::json!([{"name": "a\u{1b}[2J", "reason": "b\r\u{9b}"}]);
+        let text = table(&serde_json::from_value(progress).expect("a checkpoint"));
+        assert!(text.ends_with("  roles/a\\u001b[2J   b\\u000d\\u009b\n"), "{text:?}");
+    }
 }

@@ -98,8 +98,8 @@ impl Chain {
         let data = DataDir::open(&options.data_dir)?;
         let listener = bind(options.listen, "--listen").await?;
         let address = listener.local_addr().map_err(Failure::problem)?;
-        let new_key = data.ensure_encryption(&*random)?;
         data.require_store(&options.etcd)?;
+        let new_key = data.ensure_encryption(&*random)?;
         let kv = store::open(&options.etcd, &data.store(), &clock).await?;
         let mut encryption = Configured::load(
             "--encryption-provider-config",

@@ -160,7 +160,8 @@ fn old_plaintext_is_purged_and_a_lost_store_is_restored() {
             (up, 1, "is not a readable store"),
             (&format!(": >data/store/store.db; {up}"), 1, "it is empty"),
             (&format!("rm data/store/store.db; {up}"), 1, "is missing"),
-            (&format!("rm -r data/store; {up}"), 1, "is missing"),
+            (&format!("rm -r data/store; mv data/encryption.yaml keys; {up}"), 1, "is missing"),
+            ("test ! -e data/encryption.yaml; mv keys data/encryption.yaml", 0, ""),
             ("coffer snapshot restore s.gz --data-dir data", 0, "restored"),
         ],
     );

@@ -137,7 +137,12 @@ def compare(moment: str, totals: Counter[str]) -> None:
     for verify in [[], ["--verify"]]:
         before = truth()
         reports = {user: coffer(user, "trace", "secret", *CHANGES, *verify)[1]["items"] for user in USERS}
+        rows = coffer("admin", "trace", "--all")[1]["secrets"]
         after = truth()
+        for name in (row["name"] for row in rows if row["verdict"] == "current"):
+            if any(before[name, use] == after[name, use] == "stale" for use in USES):
+                totals["FAILED"] += 1
+                print("FAILED: trace --all reports", name, "as current")
         for user, lives in reports.items():
             found = {(life["name"], it["container"]): it for life in lives for it in life["consumers"]}
             assert found.keys() == before.keys(), found.keys()

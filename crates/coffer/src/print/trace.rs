@@ -208,7 +208,7 @@ impl Page {
             cells(&[&first.workload, &group.len().to_string(), &usage, &keys, verdict, &first.message])
         });
         self.table("  ", &["WORKLOAD", "PODS", "USE", "KEYS", "VERDICT", "EVIDENCE"], rows.collect());
-        for it in life.consumers.iter().filter(|it| !it.path.is_empty()) {
+        for it in life.consumers.iter().filter(|it| it.kind == "file" && !it.path.is_empty()) {
             self.line(&format!("  pod {} has volume {} at {}", it.pod, it.place, it.path));
         }
         if life.consumers.is_empty() {

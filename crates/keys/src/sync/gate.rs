@@ -83,6 +83,10 @@ impl Gate {
                 let message = format!("the Standby has no identity provider to read plaintext {resource}");
                 Err(Problem { reason, message })
             }
+            _ if !encrypted && self.awaits_standby(resource) => unknown(format!(
+                "the Standby has not published whether it can read plaintext {resource}; \
+                 run `coffer keys run` and its agents there, or use --encryption-provider-config"
+            )),
             _ if !encrypted => Ok(()),
             (Some(writer), Some(standby)) if encrypts(standby, resource) => {
                 pair::admit(value, writer, standby)
@@ -96,6 +100,14 @@ impl Gate {
                 if standby.is_none() { "Standby" } else { "Active" }
             )),
         }
+    }
+
+    /// Whether the Standby's file is still unknown and may lack an identity provider for the resource.
+    fn awaits_standby(&self, resource: StoredResource<'_>) -> bool {
+        let managed = self.active.is_some() || self.standby.is_some();
+        let likely_encrypted = (managed && resource == StoredResource::SECRETS)
+            || self.active.as_ref().is_some_and(|active| encrypts(active, resource));
+        likely_encrypted && self.standby.as_ref().is_none_or(|standby| standby.resources.is_empty())
     }
 
     /// The plaintext, if the Standby's configuration is available and yields an object.

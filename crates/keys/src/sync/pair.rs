@@ -144,6 +144,14 @@ pub fn admit(value: &[u8], active: &Keyring, standby: &Keyring) -> Result<(), Pr
         let message = format!("the Active does not list {}", key_label(value));
         return Err(Problem { reason: Reason::KeyUnknown, message });
     }
+    // Two plugins can share a name without sharing a key.
+    if candidates.clone().any(|key| key.check_value.is_empty()) {
+        let message = format!(
+            "{} has no check value; use --assume-same-keys if the sites share the KMS",
+            key_label(value)
+        );
+        return Err(Problem { reason: Reason::KeyUnknown, message });
+    }
     match candidates.find(|key| !standby.holds(&key.prefix, &key.check_value)) {
         None => Ok(()),
         Some(key) => Err(mismatch(active, standby).unwrap_or_else(|| lacking(key, standby))),

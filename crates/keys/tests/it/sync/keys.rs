@@ -1,7 +1,7 @@
 //! No value reaches a Standby that cannot read it.
 
 use coffer_config::encryption::{Reload, Transformers, generate, parse};
-use coffer_keys::sync::pair::Reason;
+use coffer_keys::sync::pair::{Keyring, Reason, admit};
 use coffer_sim::SeededRandom;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
@@ -63,6 +63,8 @@ async fn unreadable_values_wait_in_order_until_the_standby_has_the_key() {
         (same(), json!({"keys": "garbled"}), PREFIX, Reason::KeyUnknown),
         (json!({"keys": []}), same(), PREFIX, Reason::KeyUnknown),
         (same(), same(), "plaintext", Reason::KeyNotLoaded),
+        (same(), json!({"keys": [], "resources": []}), "plaintext", Reason::KeyUnknown),
+        (same(), json!({"keys": "garbled"}), "plaintext", Reason::KeyUnknown),
     ] {
         let pair = paired(active, standby).await;
         drop(pair.synced().await);
@@ -80,6 +82,16 @@ async fn unreadable_values_wait_in_order_until_the_standby_has_the_key() {
         pair.catch_up(&running).await;
         assert!(running.replicator.check().await.expect("checked").consistent);
     }
+}
+
+#[test]
+fn kms_plugins_of_one_name_are_not_taken_for_one_key() {
+    const KMS: &str = "k8s:enc:kms:v2:vault:";
+    let both: Keyring =
+        serde_json::from_value(json!({"keys": [{"prefix": KMS, "loaded": true}]})).expect("a keyring");
+    let problem = admit(KMS.as_bytes(), &both, &both).expect_err("held");
+    assert_eq!(problem.reason, Reason::KeyUnknown);
+    assert!(problem.message.contains("--assume-same-keys"), "{problem}");
 }
 
 #[tokio::test]

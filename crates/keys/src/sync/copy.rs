@@ -27,11 +27,11 @@ struct FullCopy<'a> {
 
 pub(super) async fn run(writer: &Writer<'_>, revision: Revision) -> Result<(), Error> {
     let mut copy = FullCopy { writer, revision, dependents: Vec::new(), surplus: 0 };
-    for stage in writer.rules.stages() {
+    for (stage, is_last) in writer.rules.stages().into_iter().zip([false, true]) {
         for span in stage {
             copy.span(span).await?;
         }
-        copy.write_dependents().await?;
+        copy.write_dependents(is_last).await?;
     }
     if copy.surplus > 0 {
         let keys = copy.surplus;
@@ -79,10 +79,14 @@ impl FullCopy<'_> {
         None
     }
 
-    async fn write_dependents(&mut self) -> Result<(), Error> {
+    async fn write_dependents(&mut self, last_stage: bool) -> Result<(), Error> {
         let (link, revision) = (self.writer.link, self.revision);
-        while !self.dependents.is_empty() {
-            for keys in next_generation(&mut self.dependents).chunks(READS) {
+        loop {
+            let generation = next_generation(&mut self.dependents, last_stage);
+            if generation.is_empty() {
+                return Ok(());
+            }
+            for keys in generation.chunks(READS) {
                 let read = |start| {
                     link.range(Side::Source, RangeRequest { start, revision, ..RangeRequest::default() })
                 };
@@ -92,7 +96,6 @@ impl FullCopy<'_> {
                 write(self.writer, &changes).await?;
             }
         }
-        Ok(())
     }
 }
 

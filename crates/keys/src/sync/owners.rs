@@ -31,6 +31,9 @@ pub(super) struct Lineage {
 
 #[derive(prost::Message, Deserialize)]
 struct Owner {
+    #[prost(string, tag = "1")]
+    #[serde(default)]
+    kind: String,
     #[prost(string, tag = "4")]
     uid: String,
 }
@@ -50,12 +53,18 @@ impl Lineage {
     }
 }
 
-/// Removes and returns the keys whose owners are not waiting, or all keys if only cycles are left.
-pub(super) fn next_generation(waiting: &mut Vec<(Bytes, Lineage)>) -> Vec<Bytes> {
+/// Removes and returns the keys whose owners have been written.
+///
+/// ConfigMaps and Secrets belong to the last stage, so their dependents wait for it. So do cycles, which are
+/// then returned whole.
+pub(super) fn next_generation(waiting: &mut Vec<(Bytes, Lineage)>, last_stage: bool) -> Vec<Bytes> {
     let uids: HashSet<&str> = waiting.iter().map(|(_, lineage)| lineage.uid.as_str()).collect();
-    let free = |lineage: &Lineage| !lineage.owner_references.iter().any(|owner| uids.contains(&*owner.uid));
-    let ready: Vec<bool> = waiting.iter().map(|(_, lineage)| free(lineage)).collect();
-    let cycle = !ready.contains(&true);
+    let is_unwritten = |owner: &Owner| {
+        uids.contains(&*owner.uid) || (!last_stage && matches!(&*owner.kind, "ConfigMap" | "Secret"))
+    };
+    let ready: Vec<bool> =
+        waiting.iter().map(|(_, lineage)| !lineage.owner_references.iter().any(is_unwritten)).collect();
+    let cycle = last_stage && !ready.contains(&true);
     let mut ready = ready.into_iter();
     waiting.extract_if(.., |_| cycle || ready.next() == Some(true)).map(|(key, _)| key).collect()
 }

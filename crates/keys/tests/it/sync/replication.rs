@@ -105,8 +105,11 @@ async fn owners_are_copied_before_their_dependents() {
         // Protobuf: UID 2, owned by 1.
         ("deployments/shop/web", "k8s\0\x12\x0a\x0a\x08\x2a\x012\x6a\x03\x22\x011".to_owned()),
         ("b.io/machines/shop/m", owned("3", "2")),
-        ("a.io/cycles/shop/c", owned("4", "4")),
         ("configmaps/shop/opaque", "?".to_owned()),
+        // Protobuf: UID 5, owned by a ConfigMap.
+        ("jobs/shop/job", "k8s\0\x12\x15\x0a\x13\x2a\x015\x6a\x0e\x0a\x09ConfigMap\x22\x019".to_owned()),
+        ("b.io/results/shop/r", owned("6", "5")),
+        ("a.io/cycles/shop/c", owned("4", "4")),
     ];
     pair.source.write(objects.iter().map(|(path, value)| put(path, value)).collect()).await;
     pair.synced().await;

@@ -19,6 +19,9 @@ pub(super) struct Checkpoint {
     pub(super) complete: bool,
     /// Whether the target had the marker. If it is gone, the target has been promoted.
     pub(super) marked: bool,
+    /// The target's revision of the stored checkpoint; 0 for a new one.
+    #[serde(skip)]
+    pub(super) stored_at: Revision,
 }
 
 impl Checkpoint {
@@ -30,13 +33,23 @@ impl Checkpoint {
     pub(super) async fn read(link: &Link) -> Result<(Option<Self>, Revision), Error> {
         let request = RangeRequest { start: Self::key(link), ..RangeRequest::default() };
         let found = link.range(Side::Target, request).await?;
-        let stored = found.items.first().map(|item| serde_json::from_slice(&item.value)).transpose();
+        let stored = found.items.first().map(|item| {
+            serde_json::from_slice::<Self>(&item.value)
+                .map(|stored| Self { stored_at: item.mod_revision, ..stored })
+        });
+        let stored = stored.transpose();
         Ok((stored.map_err(|_| Error::NewSource("the checkpoint is damaged".to_owned()))?, found.revision))
     }
 
     pub(super) fn put(&self, link: &Link) -> Op {
         let value = serde_json::json!(self).to_string();
         Op::Put { key: Self::key(link), value: SharedValue(value.into()), lease: 0 }
+    }
+
+    /// Whether the marker was deleted after this checkpoint was stored, even if it exists again.
+    pub(super) async fn precedes_promotion(&self, link: &Link) -> Result<bool, Error> {
+        let marker = link.get(Side::Target, link.key(MARKER)).await?;
+        Ok(self.marked && marker.is_none_or(|marker| self.stored_at < marker.create_revision))
     }
 
     /// Fails unless the stores are still the pair that this checkpoint describes.

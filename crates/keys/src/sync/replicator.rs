@@ -136,7 +136,7 @@ impl Replicator {
             None => self.link.source_revision(0).await?,
         };
         let source = checkpoint::cluster_id(&self.link, Side::Source).await?;
-        Ok(Checkpoint { source, revision, complete: false, marked: false })
+        Ok(Checkpoint { source, revision, complete: false, marked: false, stored_at: 0 })
     }
 
     async fn claim(&self) -> Result<Revision, Error> {
@@ -146,7 +146,7 @@ impl Replicator {
     async fn stored_checkpoint(&self) -> Result<Option<Checkpoint>, Error> {
         let (Some(stored), _) = Checkpoint::read(&self.link).await? else { return Ok(None) };
         stored.verify(&self.link).await?;
-        if stored.marked && !checkpoint::has_marker(&self.link, Side::Target).await? {
+        if stored.precedes_promotion(&self.link).await? {
             return Err(Error::NewSource("the target was promoted after the last run".to_owned()));
         }
         Ok(Some(stored))

@@ -146,6 +146,8 @@ async fn stores_that_form_no_pair_are_rejected() {
     drop(pair.synced().await);
     pair.target.delete(MARKER).await;
     pair.start().fails_with("the target was promoted").await;
+    pair.target.put(MARKER, "").await;
+    pair.start().fails_with("the target was promoted").await;
     pair.target = pair.source.clone();
     pair.start().fails_with("the same etcd").await;
     pair.target = Store::new().await;

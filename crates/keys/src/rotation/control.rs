@@ -13,6 +13,7 @@ use serde_json::{Value as Json, json};
 pub use super::machine::Request;
 
 use super::kinds::{self, BUNDLES, CONFIG_NAME, CONFIGS, CRDS, DEFINITIONS, PAUSE, REQUEST, STATES, text};
+use super::role::{self, Role};
 use super::spec::Spec;
 use super::{Error, material};
 
@@ -86,6 +87,11 @@ async fn install_crds(api: &Api, clock: &dyn Clock) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+/// Reads the role from the marker. It needs no manager.
+pub async fn read_role(api: &Api) -> Result<Role, Error> {
+    Ok(role::read(api).await?.0)
 }
 
 /// Reads the root Secret. Returns `None` if it does not exist.

@@ -34,7 +34,7 @@ pub(super) async fn create(cluster: &Cluster<'_>, flags: &RootCreate) -> Result<
         ))
         .next("specify its file, or give a new root another --name"));
     }
-    if is_new && cluster.report_if_set_up().await?.is_some_and(|report| report.role == Some(Role::Standby)) {
+    if is_new && cluster.check(control::read_role(&cluster.api).await)? == Role::Standby {
         return Err(Failure::problem(format!(
             "{file} does not exist, and a Standby must not generate a root"
         ))

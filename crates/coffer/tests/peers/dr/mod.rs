@@ -121,6 +121,10 @@ fn a_missing_bundle_and_a_different_group_or_root_are_reported_before_ciphertext
     let rule = "ignore-prefix-file.txt=/registry/etcdkeyseedbundles.cluster.alauda.io/";
     book.ok(&format!("{KUBECTL} create configmap etcd-sync-ignore-text --from-literal={rule}"));
     for line in section("Pair").iter().filter(|line| !line.starts_with("coffer sync check")) {
+        if line.starts_with("coffer keys root create") {
+            let (code, output) = book.run(&line.replace("root.key", "absent.key"));
+            assert!(code == 1 && output.contains("a Standby must not generate a root"), "{output}");
+        }
         book.ok(line);
     }
     book.ok("coffer keys rotate --kubeconfig $ACTIVE");

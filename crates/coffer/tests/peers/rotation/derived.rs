@@ -135,7 +135,7 @@ fn become_standby(cluster: &mut Cluster) {
         assert!(replica.log().contains("the role changed from Active to Standby"));
     }
     cluster.managers.push(cluster.manager(""));
-    cluster.settle();
+    assert!(cluster.keys("status --wait", 4).contains("ReplicatorMissing"));
     assert!(cluster.keys("rotate", 1).contains("Standby"));
 }
 

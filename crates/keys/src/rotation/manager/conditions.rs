@@ -191,13 +191,7 @@ fn paired(observed: &Observed, view: &View<'_>, status: &Status) -> Option<Findi
         return Some(failed("ResourceUnmanaged", message));
     }
     if view.role == Role::Standby {
-        let Some(settings) = observed.config.spec.derivation() else {
-            return Some(failed("StrategyMismatch", "a Standby needs spec.keyStrategy: deterministic"));
-        };
-        let foreign = observed.derivation.newest.as_ref().filter(|seed| !seed.belongs_to(settings))?;
-        let message =
-            format!("the newest seed bundle, of group {:?}, has another group or dimension", foreign.group);
-        return Some(failed("GroupMismatch", message));
+        return following(observed);
     }
     let Some(standby) = view.peer else {
         let expected =
@@ -206,6 +200,25 @@ fn paired(observed: &Observed, view: &View<'_>, status: &Status) -> Option<Findi
     };
     let write = view.state.plan.write.as_ref().filter(|key| !standby.holds(&key.prefix, &key.check_value))?;
     Some(failed("StandbyNotReady", format!("the Standby has not loaded the write key {write}")))
+}
+
+/// The reason for which a Standby does not receive the Active's keys.
+fn following(observed: &Observed) -> Option<Finding> {
+    let Some(settings) = observed.config.spec.derivation() else {
+        return Some(failed("StrategyMismatch", "a Standby needs spec.keyStrategy: deterministic"));
+    };
+    if let Some(foreign) = observed.derivation.newest.as_ref().filter(|seed| !seed.belongs_to(settings)) {
+        let message =
+            format!("the newest seed bundle, of group {:?}, has another group or dimension", foreign.group);
+        return Some(failed("GroupMismatch", message));
+    }
+    if !observed.peer.replicating {
+        return Some(unknown(
+            "ReplicatorMissing",
+            "no replicator holds its Lease; start one with: coffer sync run",
+        ));
+    }
+    observed.peer.keyring.is_none().then(|| unknown("KeyUnknown", "the Active has not published its keys"))
 }
 
 fn unmanaged_resource<'a>(view: &View<'a>) -> Option<&'a String> {

@@ -61,7 +61,8 @@ pub(super) struct Peer {
     pub(super) local_namespaces: Vec<String>,
     /// Whether the Standby's report exists but is old or unreadable.
     pub(super) silent: bool,
-    replicating: bool,
+    /// Whether a replicator holds its Lease on this site.
+    pub(super) replicating: bool,
 }
 
 impl Observed {
@@ -82,6 +83,7 @@ impl Observed {
             Role::Active => Peer::standby(api, now).await?,
             Role::Standby => Peer::active(&marker),
         };
+        let peer = Peer { replicating: is_replicating(api, now).await?, ..peer };
         let bundles = derivation.bundles.iter().map(|bundle| Bundle {
             revision: bundle.revision,
             key: bundle.key.as_ref().map(|key| key.id.clone()).map_err(Problem::clone),
@@ -178,25 +180,24 @@ impl Peer {
     }
 
     async fn standby(api: &Api, now: Timestamp) -> Result<Self, ApiError> {
-        let lease: Json =
-            api.get(&LEASES, &ObjectKey::new(NAMESPACE, pair::LEASE)).await?.unwrap_or_default();
-        let duration = Duration::from_secs(lease["spec"]["leaseDurationSeconds"].as_u64().unwrap_or(0));
-        let replicating = !text(&lease, "/spec/holderIdentity").is_empty()
-            && is_recent(text(&lease, "/spec/renewTime").parse().ok(), now, duration);
         let object: Option<Json> =
             api.get(&CONFIG_MAPS, &ObjectKey::new(pair::NAMESPACE, pair::REPORT)).await?;
         let report =
             object.as_ref().and_then(|object| serde_json::from_str::<StandbyReport>(payload(object)).ok());
         Ok(match report.filter(|report| is_recent(report.observed_at.parse().ok(), now, STALE_AFTER)) {
-            Some(report) => Self {
-                keyring: Some(report.keyring),
-                problem: report.problem,
-                replicating,
-                ..Self::default()
-            },
-            None => Self { silent: object.is_some(), replicating, ..Self::default() },
+            Some(report) => {
+                Self { keyring: Some(report.keyring), problem: report.problem, ..Self::default() }
+            }
+            None => Self { silent: object.is_some(), ..Self::default() },
         })
     }
+}
+
+async fn is_replicating(api: &Api, now: Timestamp) -> Result<bool, ApiError> {
+    let lease: Json = api.get(&LEASES, &ObjectKey::new(NAMESPACE, pair::LEASE)).await?.unwrap_or_default();
+    let duration = Duration::from_secs(lease["spec"]["leaseDurationSeconds"].as_u64().unwrap_or(0));
+    Ok(!text(&lease, "/spec/holderIdentity").is_empty()
+        && is_recent(text(&lease, "/spec/renewTime").parse().ok(), now, duration))
 }
 
 fn payload(config_map: &Json) -> &str {

@@ -192,8 +192,14 @@ fn a_backup_whose_key_was_pruned_is_restored_with_the_root_alone() {
     assert_eq!(cluster.get(&format!("{SECRETS}/old"))["data"]["value"], "b2xk");
 
     cluster.kill_managers();
-    cluster.agents.push(cluster.agent(0));
-    cluster.status("the agent", |status| status["deployStatus"]["n0"]["highestRevision"] == rotations + 1);
+    // Only the node's history knows the revisions that followed the backup.
+    let aged = json!({"status": {"deployStatus": {"n0": {"observedAt": "2020-01-01T00:00:00Z"}}}});
+    let path = format!("{GROUP_PATH}/etcdencryptionconfigs/default/status");
+    cluster.send(0, "PATCH", &path, &aged).expect("an old report");
+    cluster.keys("rotate", 0);
     cluster.managers.push(cluster.manager(""));
-    assert!(cluster.keys("rotate --wait -o name", 0).starts_with(&format!("key_{}\n", rotations + 2)));
+    cluster.status("the old report", |status| status["message"].to_string().contains("a rotation is due"));
+    cluster.agents.push(cluster.agent(0));
+    cluster.status("the agent", |status| status["phase"] != "Blocked");
+    assert!(cluster.settle().starts_with(&format!("key_{}", rotations + 2)));
 }

@@ -95,6 +95,20 @@ pub(super) fn root_problem(observed: &Observed) -> Option<Problem> {
         .cloned()
 }
 
+/// The reason for which no revision may be chosen. A restored etcd has old reports, which lack later revisions.
+pub(super) fn outdated_reports(observed: &Observed) -> Option<Problem> {
+    let silent = silent_agents(observed).collect::<Vec<_>>().join(", ");
+    let message = format!("a rotation is due, but no agent has reported for {silent} in the last 5 minutes");
+    (!silent.is_empty()).then(|| Problem::new("AgentMissing", message))
+}
+
+fn silent_agents(observed: &Observed) -> impl Iterator<Item = &str> {
+    let reports = observed.members.reports.iter();
+    reports
+        .filter(|(_, report)| !is_recent(report.observed_at, observed.now, STALE_AFTER))
+        .map(|(name, _)| name.as_str())
+}
+
 fn deployed(observed: &Observed) -> Option<Finding> {
     let members = &observed.members;
     let broken = members.reports.iter().find(|(_, report)| {
@@ -104,12 +118,8 @@ fn deployed(observed: &Observed) -> Option<Finding> {
     if let Some((name, report)) = broken {
         return Some(failed(&format!("{:?}", report.state), format!("{name}: {}", report.message)));
     }
-    let silent = members
-        .reports
-        .iter()
-        .filter(|(_, report)| !is_recent(report.observed_at, observed.now, STALE_AFTER));
     let absent: Vec<&str> =
-        silent.map(|(name, _)| name).chain(&members.missing).map(String::as_str).collect();
+        silent_agents(observed).chain(members.missing.iter().map(String::as_str)).collect();
     match absent.as_slice() {
         [] => members.reports.is_empty().then(|| unknown("AgentMissing", "no agent has reported")),
         absent => Some(unknown("AgentMissing", format!("no agent reports for {}", absent.join(", ")))),

@@ -59,10 +59,13 @@ impl<'a> Leader<'a> {
     /// Performs one step. Returns the longest pause before the next.
     async fn reconcile(&mut self) -> Result<Duration, Error> {
         let Some(observed) = self.observe().await? else { return Ok(Duration::MAX) };
-        let mut step = self.machine.step(&observed.view());
-        if let (Step::Generate(_), Some(problem)) = (&step, conditions::root_problem(&observed)) {
-            step = problem.into();
-        }
+        let step = self.machine.step(&observed.view());
+        let obstacle = match step {
+            Step::Generate(_) => conditions::root_problem(&observed),
+            Step::Save(_, Event::Started(..)) => conditions::outdated_reports(&observed),
+            _ => None,
+        };
+        let mut step = obstacle.map_or(step, Step::from);
         let result = self.perform(&observed, &step).await;
         if let Err(error) = &result {
             step = Problem::new("StepFailed", error.to_string()).into();

@@ -9,6 +9,8 @@ mod recover;
 mod root;
 pub(super) mod serve;
 
+use rustix::process::{DumpableBehavior, Resource, Rlimit, set_dumpable_behavior, setrlimit};
+
 use crate::cli::rotation::Root;
 use crate::cli::{Global, KeysSubcommand};
 use crate::exit::{Exit, Failure};
@@ -16,6 +18,7 @@ use cluster::Cluster;
 
 /// Runs one of the commands about keys.
 pub(crate) async fn run(global: &Global, command: &KeysSubcommand) -> Result<Exit, Failure> {
+    forbid_core_dumps()?;
     let cluster = Cluster::connect(global);
     match command {
         KeysSubcommand::Init(flags) => init::run(&cluster.await?, flags).await,
@@ -35,4 +38,11 @@ pub(crate) async fn run(global: &Global, command: &KeysSubcommand) -> Result<Exi
         KeysSubcommand::Derive(flags) => derive::run(global, flags),
         KeysSubcommand::Migrate(flags) => migrate::run(global, flags).await,
     }
+}
+
+/// A crash must not write keys to disk. The limit alone does not stop a dump that is piped to a program.
+pub(super) fn forbid_core_dumps() -> Result<(), Failure> {
+    setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })
+        .and_then(|()| set_dumpable_behavior(DumpableBehavior::NotDumpable))
+        .map_err(|error| Failure::problem(format!("cannot disable core dumps: {error}")))
 }

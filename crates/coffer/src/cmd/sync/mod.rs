@@ -22,6 +22,7 @@ use crate::signals::{self, Signals};
 use crate::{client, put, say};
 
 pub(crate) async fn run(global: &Global, command: &SyncCommand) -> Result<Exit, Failure> {
+    super::keys::forbid_core_dumps()?;
     match command {
         SyncCommand::Run(flags) => run_until_signal(global, flags).await,
         SyncCommand::Check(flags) => check(global, flags).await,

@@ -217,6 +217,11 @@ impl Cluster {
             });
             shown += &(request(url, "GET", "/metrics", &[], "").expect("metrics").body + &log);
         }
+        for process in self.managers.iter().chain(&self.agents) {
+            let limits = std::fs::read_to_string(format!("/proc/{}/limits", process.id())).expect("limits");
+            let core = limits.lines().find_map(|line| line.strip_prefix("Max core file size"));
+            assert_eq!(Vec::from_iter(core.expect("a limit").split_whitespace()), ["0", "0", "bytes"]);
+        }
         shown.extend(self.servers.iter().map(Coffer::log));
         assert!(
             ["coffer_keys_revision ", "coffer_keys_agent_loaded ", "key rotation: Promoted"]

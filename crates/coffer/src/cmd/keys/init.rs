@@ -33,13 +33,17 @@ fn changes(flags: &Init) -> Json {
         .approval
         .as_deref()
         .map(|name| if name == "manual" { name.to_owned() } else { format!("{name}-approval") });
+    // An empty name would be a node that never reports.
+    let nodes = flags.nodes.as_ref().map(|names| {
+        names.iter().map(|name| name.trim()).filter(|name| !name.is_empty()).collect::<Vec<_>>()
+    });
     let fields = [
         ("resources", json!(flags.resources)),
         ("rotationInterval", json!(flags.rotation_interval)),
         ("keepRevisions", json!(flags.keep)),
         ("migration.qps", json!(flags.rate)),
         ("pruneDelay", json!(flags.prune_delay)),
-        ("nodes", json!(flags.nodes)),
+        ("nodes", json!(nodes)),
         ("keyStrategy", json!(flags.group.as_ref().map(|_| "deterministic"))),
         ("deterministic.replicationGroupID", json!(flags.group)),
         ("deterministic.dimension", json!(flags.dimension)),

@@ -320,3 +320,30 @@ fn nodes(config: &Config) -> Vec<Node> {
     };
     config.nodes().into_iter().chain(missing).map(describe).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::spec::Spec;
+    use super::super::status::Status;
+    use super::*;
+
+    #[test]
+    fn a_garbled_request_or_report_does_not_hide_the_rest() {
+        for request in ["", "--", "rollback/x/1"] {
+            let reports = json!({
+                "a": {"state": "Success", "loadedGeneration": 0},
+                "b": {"state": "Success", "loadedGeneration": 0, "rules": "garbled"},
+            });
+            let object = json!({
+                "metadata": {"annotations": {"coffer.dev/request": request}},
+                "status": {"deployStatus": reports},
+            });
+            let report = Report::of(&Config { object, spec: Spec::default(), status: Status::default() });
+            let states: Vec<DeployState> = report.nodes.iter().map(|node| node.state).collect();
+            assert_eq!(states, [DeployState::Success, DeployState::Processing]);
+            assert_eq!(report.pending_request, None);
+        }
+    }
+}

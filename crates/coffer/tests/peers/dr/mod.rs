@@ -13,6 +13,11 @@ use runbook::{Runbook, section};
 const CHECK: &str = "coffer sync check $SITES --wait 5m";
 const ROOT: &str = "etcd-derivation-root";
 
+/// Whether this is `cargo xtask conformance dr`.
+fn is_long() -> bool {
+    std::env::var_os("COFFER_DR_SERVER").is_some()
+}
+
 fn installed() -> Runbook {
     let mut book = Runbook::start();
     book.ok("kubectl --kubeconfig $ACTIVE create namespace shop");
@@ -70,7 +75,7 @@ fn lose_roots(book: &mut Runbook) {
 #[test]
 #[allow(clippy::print_stderr, reason = "the long run reports its progress")]
 fn the_runbooks_keep_all_secrets_readable_on_both_sites() {
-    let long = std::env::var_os("COFFER_DR_SERVER").is_some();
+    let long = is_long();
     let book = &mut installed();
     let root = book.active.secret(ROOT, "root-key");
     book.follow("Pair");
@@ -151,8 +156,36 @@ fn a_missing_bundle_and_a_different_group_or_root_are_reported_before_ciphertext
     book.ok(CHECK);
     assert_eq!(book.standby.stored_under("k8s:enc:aesgcm:v1:key_2:"), SECRETS);
     assert_eq!(book.ok("kubectl --kubeconfig $STANDBY get secrets -A").matches("kept-").count(), SECRETS);
+    if is_long() {
+        join_two_actives(book);
+    }
     let root = book.active.secret(ROOT, "root-key");
     book.assert_no_key_was_shown(&root);
+}
+
+/// Both sites are Active and encrypt everything with a `key_3` of their own. Then one becomes the Standby.
+fn join_two_actives(book: &mut Runbook) {
+    const WAIT: &str = "kubectl --kubeconfig $STANDBY wait eec/default --timeout=10m --for";
+    book.follow("Promote the Standby");
+    book.swap_roles();
+    let readers = [&book.active, &book.standby].map(|site| Client::start(site, Work::List));
+    book.ok("coffer keys rotate --kubeconfig $STANDBY --emergency");
+    book.follow("Rotate");
+    book.ok(&format!("{WAIT}=jsonpath={{.status.migration.revision}}=3"));
+    book.ok(&format!("{WAIT}=jsonpath={{.status.migration.state}}=Success"));
+    let [one, other] = [&book.active, &book.standby].map(|site| {
+        assert_eq!(site.stored_under("k8s:enc:aesgcm:v1:key_3:"), SECRETS);
+        site.secret("etcd-encryption-key-3", "key")
+    });
+    assert!(one != other, "the sites have the same key");
+
+    book.follow("Fail back");
+    book.ok(&format!("{WAIT}=condition=KeysIntact=False"));
+    assert!(book.run("coffer keys status --kubeconfig $STANDBY").1.contains("SeedBundleConflict"));
+    book.follow("Rotate");
+    book.ok(&format!("{WAIT}=condition=KeysIntact=True"));
+    assert_equal_sites(book);
+    assert!(readers.map(Client::finish).iter().all(|lists| 0 < *lists));
 }
 
 #[test]

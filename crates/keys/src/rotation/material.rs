@@ -158,8 +158,11 @@ impl KeySecret {
         Self { name, revision, id, secret, key_check_value, root_check_value: String::new(), seed: None }
     }
 
+    /// Omits deleted Secrets that a finalizer keeps, since deleting them again has no effect.
     pub(super) async fn list(api: &Api) -> Result<Vec<Self>, ApiError> {
-        Ok(kinds::list(api, &SECRETS, REVISION_LABEL).await?.iter().filter_map(Self::parse).collect())
+        let objects = kinds::list(api, &SECRETS, REVISION_LABEL).await?;
+        let live = objects.iter().filter(|object| object["metadata"]["deletionTimestamp"].is_null());
+        Ok(live.filter_map(Self::parse).collect())
     }
 
     fn parse(object: &Json) -> Option<Self> {

@@ -165,6 +165,10 @@ fn a_backup_whose_key_was_pruned_is_restored_with_the_root_alone() {
     cluster.etcd.kill();
     assert_eq!(run(Command::new("cp").arg("-a").args([&live, &backup])).code, 0);
     cluster.etcd.restart();
+    let finalizer = json!({"metadata": {"finalizers": ["example.com/backup"]}});
+    cluster
+        .send(0, "PATCH", &format!("{SYSTEM_SECRETS}/etcd-encryption-key-1"), &finalizer)
+        .expect("patched");
     for _ in 0..rotations {
         cluster.keys("rotate --wait", 0);
     }

@@ -51,6 +51,14 @@ fn rotate_under_load(book: &mut Runbook, rotations: u32) -> usize {
     writer.finish() * 3
 }
 
+/// No Standby loads a key in no time.
+fn assert_short_delay_is_reported(book: &mut Runbook) {
+    book.ok("coffer keys init --kubeconfig $ACTIVE --approval timed --approval-delay 0s");
+    let (code, output) = book.run("coffer keys status --kubeconfig $ACTIVE --wait");
+    let shown = ["Standby T_prep:", "ApprovalDelayTooShort"].iter().all(|part| output.contains(part));
+    assert!(code == 1 && shown, "{output}");
+}
+
 fn fail_over(book: &mut Runbook) {
     book.follow("Fail over");
     book.follow("Promote the Standby");
@@ -83,6 +91,7 @@ fn the_runbooks_keep_all_secrets_readable_on_both_sites() {
     let mut writes = rotate_under_load(book, if long { 3 } else { 1 });
     assert_equal_sites(book);
     eprintln!("both sites use key {}", book.active.revision());
+    assert_short_delay_is_reported(book);
 
     fail_over(book);
     book.ok("kubectl --kubeconfig $STANDBY -nshop create secret generic never-replicated");

@@ -140,7 +140,7 @@ fn change_role(view: &View<'_>) -> Option<Step> {
         view.save(Event::RoleChanged(view.role), |state| {
             state.failed_over_at = (state.role == Some(Role::Standby)).then_some(view.now);
             state.role = Some(view.role);
-            (state.target, state.unconfirmed) = (None, None);
+            (state.target, state.unconfirmed, state.preparation_millis) = (None, None, None);
             state.unmigrated = state.plan.write.is_some();
             state.withdrawn.clear();
         })

@@ -115,6 +115,10 @@ fn only_timed_approval_outruns_a_slow_standby() {
         pair.converge().expect("convergence");
         assert_eq!(0 < pair.held, outruns);
         assert!((540_000..660_000).contains(&pair.active.state.preparation_millis.expect("T_prep")));
+        pair.split();
+        pair.join(true);
+        pair.other.step();
+        assert_eq!(pair.other.state.preparation_millis, None);
     }
 }
 

@@ -16,7 +16,8 @@ use super::supervisor::Supervisor;
 use crate::agent::materialised::Materialised;
 use crate::agent::uses::{clean, select};
 use crate::cri::messages::Mount;
-use crate::env::{Environment, expand};
+use crate::env::Environment;
+use crate::env::limits::Budget;
 use crate::files::{tolerate_missing, wipe_and_remove};
 use crate::volume::atomic_writer::{AtomicWriter, DATA};
 use crate::volume::beneath;
@@ -133,11 +134,11 @@ impl Supervisor<'_> {
 /// The expanded subPath, or "". Errors do not show it, since it may come from a Secret.
 fn sub_path(mount: &VolumeMount, environment: &Environment) -> Result<String, String> {
     let missing = RefCell::new(BTreeSet::new());
-    let expanded = expand(mount.sub_path_expr.as_deref().unwrap_or_default(), |name| {
+    let expanded = Budget::default().expand(mount.sub_path_expr.as_deref().unwrap_or_default(), |name| {
         let value = environment.get(name).filter(|value| !value.is_empty());
         missing.borrow_mut().extend(value.is_none().then(|| name.to_owned()));
         value
-    });
+    })?;
     let missing: Vec<String> = missing.into_inner().into_iter().collect();
     if !missing.is_empty() {
         return Err(format!("missing value for {}", missing.join(", ")));

@@ -13,7 +13,7 @@ use crate::agent::Agent;
 use crate::agent::handle::PodHandle;
 use crate::cri::messages::{Empty, Enumerated, ExecSyncRequest, ExecSyncResponse, Id, StopContainerRequest};
 use crate::cri::{self, Client};
-use crate::env::expand;
+use crate::env::limits::Budget;
 
 pub(super) const POST_START_LIMIT: Duration = Duration::from_secs(3600);
 /// The least time between SIGTERM and SIGKILL, as in the kubelet.
@@ -130,7 +130,10 @@ impl Target {
             let Some(exec) = &probe.exec else {
                 return self.connect(probe, limit).await.map_or_else(Outcome::Failed, |()| Outcome::Passed);
             };
-            let cmd = self.expanded(exec.command.as_deref().unwrap_or_default());
+            let cmd = match self.expanded(exec.command.as_deref().unwrap_or_default()) {
+                Ok(words) => words,
+                Err(error) => return Outcome::Failed(error),
+            };
             let request = ExecSyncRequest { id: self.id.clone(), cmd, timeout: limit.as_secs() as i64 + 1 };
             match self.cri.call("/runtime.v1.RuntimeService/ExecSync", request, limit + cri::TIMEOUT).await {
                 Ok(ExecSyncResponse { exit_code: 0 }) => Outcome::Passed,
@@ -145,7 +148,7 @@ impl Target {
     }
 
     /// Expands the variables that have literal values.
-    fn expanded(&self, words: &[String]) -> Vec<String> {
+    fn expanded(&self, words: &[String]) -> Result<Vec<String>, String> {
         let literal = self
             .container
             .env
@@ -153,10 +156,9 @@ impl Target {
             .flatten()
             .filter_map(|one| Some((one.name.as_str(), one.value.clone()?.into())));
         let literal: std::collections::BTreeMap<&str, SecretBytes> = literal.collect();
-        words
-            .iter()
-            .map(|word| String::from_utf8_lossy(expand(word, |name| literal.get(name)).expose()).into())
-            .collect()
+        let mut budget = Budget::default();
+        let words = words.iter().map(|word| budget.expand(word, |name| literal.get(name)));
+        words.map(|word| word.map(|word| String::from_utf8_lossy(word.expose()).into())).collect()
     }
 
     async fn connect(&self, probe: &Probe, limit: Duration) -> Result<(), String> {

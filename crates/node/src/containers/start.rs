@@ -15,7 +15,7 @@ use crate::manager::Objects;
 use crate::volume::beneath;
 
 pub(super) const CONFIG_ERROR: &str = "CreateContainerConfigError";
-/// How much of an env file is read.
+/// The largest env file.
 const ENV_FILE_LIMIT: u64 = 1024 * 1024;
 
 impl Supervisor<'_> {
@@ -27,8 +27,9 @@ impl Supervisor<'_> {
     ) -> Result<(ContainerConfig, Vec<Use>), String> {
         let environment = self.environment(container, objects)?;
         let words = container.command.iter().chain(&container.args).flatten();
+        let mut budget = limits::Budget::default();
         let words: Vec<SecretBytes> =
-            words.map(|word| env::expand(word, |name| environment.get(name))).collect();
+            words.map(|word| budget.expand(word, |name| environment.get(name))).collect::<Result<_, _>>()?;
         limits::check(environment.variables(), &words, limits::DEFAULT_ARG_MAX)?;
         let mut command: Vec<String> =
             words.iter().map(|word| String::from_utf8_lossy(word.expose()).into()).collect();
@@ -190,12 +191,16 @@ impl Sources for PodSources<'_> {
         let volume = storage::empty_dir(self.supervisor.agent, &self.supervisor.pod, volume_name);
         let volume = volume
             .ok_or_else(|| format!("cannot find the volume {volume_name:?} referenced by FileKeyRef"))?;
-        let content = match beneath::read(&volume, path.trim_start_matches('/').as_ref(), ENV_FILE_LIMIT) {
+        let content = match beneath::read(&volume, path.trim_start_matches('/').as_ref(), ENV_FILE_LIMIT + 1)
+        {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound && *optional == Some(true) => {
                 return Ok(None);
             }
             content => content.map_err(|error| format!("cannot read env file {path:?}: {error}"))?,
         };
+        if ENV_FILE_LIMIT < content.len() as u64 {
+            return Err(format!("env file {path:?} is larger than {} MiB", ENV_FILE_LIMIT >> 20));
+        }
         let text = std::str::from_utf8(content.expose()).map_err(|_| "it is not UTF-8");
         let value = text.and_then(|text| env::file::value(text, key));
         Ok(value

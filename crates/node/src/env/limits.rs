@@ -8,6 +8,37 @@ const STRING_MAX: usize = 128 * 1024;
 pub(crate) const DEFAULT_ARG_MAX: usize = 2 * 1024 * 1024;
 const ADVICE: &str = "mount the value as a file instead";
 
+/// What one environment or command may copy while it is built, overwritten values included.
+const BUDGET: usize = 4 * DEFAULT_ARG_MAX;
+
+/// The bytes copied so far. References multiply them, so a small pod could otherwise exhaust the node's memory.
+#[derive(Default)]
+pub(crate) struct Budget(usize);
+
+impl Budget {
+    /// Counts one variable or argument.
+    pub(super) fn spend(&mut self, bytes: usize) -> Result<(), String> {
+        self.0 += bytes + size_of::<usize>();
+        if BUDGET < self.0 {
+            let size = BUDGET >> 20;
+            return Err(format!(
+                "the environment or arguments expand to more than {size} MiB, which exceeds ARG_MAX; {ADVICE}"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Expands the references in `text`, and counts the result.
+    pub(crate) fn expand<'a>(
+        &mut self,
+        text: &str,
+        lookup: impl Fn(&str) -> Option<&'a SecretBytes>,
+    ) -> Result<SecretBytes, String> {
+        let value = super::expand_within(text, BUDGET, lookup);
+        self.spend(value.len()).map(|()| value)
+    }
+}
+
 /// Checks that a process can start with these variables and arguments.
 pub(crate) fn check(
     variables: &[(String, SecretBytes)],

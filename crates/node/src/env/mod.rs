@@ -9,24 +9,34 @@ pub(crate) mod resources;
 pub(crate) mod services;
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use coffer_types::SecretBytes;
 use coffer_types::go::quote::go_quote;
 use k8s_openapi::api::core::v1::{Container, EnvVarSource, FileKeySelector, Pod};
 
+use crate::manager::table::Kind;
+use limits::Budget;
+
+type Data = BTreeMap<String, SecretBytes>;
+
 /// Variables in a stable order: as declared, a later one of the same name in the earlier one's place.
 #[derive(Default, Clone, PartialEq, Eq)]
-pub struct Environment(Vec<(String, SecretBytes)>);
+pub struct Environment {
+    variables: Vec<(String, SecretBytes)>,
+    /// The index of each name.
+    places: BTreeMap<String, usize>,
+}
 
 impl Environment {
     /// The variables.
     pub fn variables(&self) -> &[(String, SecretBytes)] {
-        &self.0
+        &self.variables
     }
 
     /// The value of one variable.
     pub fn get(&self, name: &str) -> Option<&SecretBytes> {
-        self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value)
+        self.places.get(name).map(|place| &self.variables[*place].1)
     }
 
     /// The names that no shell can use, since they are no C identifiers (field case N23).
@@ -36,13 +46,14 @@ impl Environment {
             bytes.next().is_some_and(|first| first == b'_' || first.is_ascii_alphabetic())
                 && bytes.all(|byte| byte == b'_' || byte.is_ascii_alphanumeric())
         };
-        self.0.iter().map(|(name, _)| name.as_str()).filter(|name| !plain(name)).collect()
+        self.variables.iter().map(|(name, _)| name.as_str()).filter(|name| !plain(name)).collect()
     }
 
     fn set(&mut self, name: &str, value: SecretBytes) {
-        match self.0.iter_mut().find(|(known, _)| known == name) {
+        let place = *self.places.entry(name.to_owned()).or_insert(self.variables.len());
+        match self.variables.get_mut(place) {
             Some((_, old)) => *old = value,
-            None => self.0.push((name.to_owned(), value)),
+            None => self.variables.push((name.to_owned(), value)),
         }
     }
 }
@@ -68,43 +79,56 @@ pub trait Sources {
 #[error("{0}")]
 pub struct EnvError(pub String);
 
+/// Reads each Secret and ConfigMap once.
+struct Reader<'a> {
+    sources: &'a dyn Sources,
+    read: BTreeMap<(Kind, String), Option<Data>>,
+}
+
+impl Reader<'_> {
+    /// `None` if the object is optional and absent.
+    fn data(&mut self, kind: Kind, name: &str, optional: Option<bool>) -> Result<Option<&Data>, EnvError> {
+        let data = match self.read.entry((kind, name.to_owned())) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let found = match kind {
+                    Kind::Secret => self.sources.secret(name),
+                    Kind::ConfigMap => self.sources.config_map(name),
+                };
+                new.insert(found.map_err(EnvError)?)
+            }
+        };
+        if data.is_none() && optional != Some(true) {
+            return Err(EnvError(format!("{} {name:?} not found", kind.name())));
+        }
+        Ok(data.as_ref())
+    }
+}
+
 /// Resolves the environment of `container`.
 pub fn resolve(pod: &Pod, container: &Container, sources: &dyn Sources) -> Result<Environment, EnvError> {
     let services = sources.services();
-    let mut environment = Environment::default();
+    let mut reader = Reader { sources, read: BTreeMap::new() };
+    let (mut environment, mut budget) = (Environment::default(), Budget::default());
     for source in container.env_from.iter().flatten() {
         let prefix = source.prefix.as_deref().unwrap_or_default();
-        if let Some(reference) = &source.config_map_ref {
-            let found = sources.config_map(&reference.name).map_err(EnvError)?;
-            match found {
-                Some(data) => {
-                    for (key, value) in data {
-                        environment.set(&format!("{prefix}{key}"), value);
-                    }
-                }
-                None if reference.optional == Some(true) => {}
-                None => return Err(EnvError(format!("configmap {:?} not found", reference.name))),
-            }
-        }
-        if let Some(reference) = &source.secret_ref {
-            match sources.secret(&reference.name).map_err(EnvError)? {
-                Some(data) => {
-                    for (key, value) in data {
-                        environment.set(&format!("{prefix}{key}"), value);
-                    }
-                }
-                None if reference.optional == Some(true) => {}
-                None => return Err(EnvError(format!("secret {:?} not found", reference.name))),
+        let map = source.config_map_ref.iter().map(|one| (Kind::ConfigMap, &one.name, one.optional));
+        let secret = source.secret_ref.iter().map(|one| (Kind::Secret, &one.name, one.optional));
+        for (kind, name, optional) in map.chain(secret) {
+            for (key, value) in reader.data(kind, name, optional)?.into_iter().flatten() {
+                budget.spend(prefix.len() + key.len() + value.len()).map_err(EnvError)?;
+                environment.set(&format!("{prefix}{key}"), value.clone());
             }
         }
     }
     for variable in container.env.iter().flatten() {
         let literal = variable.value.as_deref().unwrap_or_default();
         if !literal.is_empty() {
-            let value = expand(literal, |name| environment.get(name).or_else(|| services.get(name)));
-            environment.set(&variable.name, value);
+            let value = budget.expand(literal, |name| environment.get(name).or_else(|| services.get(name)));
+            environment.set(&variable.name, value.map_err(EnvError)?);
         } else if let Some(from) = &variable.value_from {
-            if let Some(value) = from_source(pod, container, from, sources)? {
+            if let Some(value) = from_source(pod, container, from, &mut reader)? {
+                budget.spend(value.len()).map_err(EnvError)?;
                 environment.set(&variable.name, value);
             }
         } else {
@@ -113,7 +137,7 @@ pub fn resolve(pod: &Pod, container: &Container, sources: &dyn Sources) -> Resul
     }
     for (name, value) in services {
         if environment.get(&name).is_none() {
-            environment.0.push((name, value));
+            environment.set(&name, value);
         }
     }
     Ok(environment)
@@ -124,37 +148,21 @@ fn from_source(
     pod: &Pod,
     container: &Container,
     from: &EnvVarSource,
-    sources: &dyn Sources,
+    reader: &mut Reader<'_>,
 ) -> Result<Option<SecretBytes>, EnvError> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     if let Some(field) = &from.field_ref {
         return Ok(Some(SecretBytes::from(pod_field(pod, &field.field_path)?)));
     }
-    if let Some(reference) = &from.config_map_key_ref {
-        let optional = reference.optional == Some(true);
-        let found = sources.config_map(&reference.name).map_err(EnvError)?;
-        let key = &reference.key;
-        return match found.map(|mut data| data.remove(key)) {
-            Some(Some(value)) => Ok(Some(value)),
-            Some(None) | None if optional => Ok(None),
-            Some(None) => {
-                Err(EnvError(format!("couldn't find key {key} in ConfigMap {namespace}/{}", reference.name)))
-            }
-            None => Err(EnvError(format!("configmap {:?} not found", reference.name))),
-        };
-    }
-    if let Some(reference) = &from.secret_key_ref {
-        let optional = reference.optional == Some(true);
-        let found = sources.secret(&reference.name).map_err(EnvError)?;
-        let key = &reference.key;
-        return match found.map(|mut data| data.remove(key)) {
-            Some(Some(value)) => Ok(Some(value)),
-            Some(None) | None if optional => Ok(None),
-            Some(None) => {
-                Err(EnvError(format!("couldn't find key {key} in Secret {namespace}/{}", reference.name)))
-            }
-            None => Err(EnvError(format!("secret {:?} not found", reference.name))),
-        };
+    let map =
+        from.config_map_key_ref.as_ref().map(|one| (Kind::ConfigMap, &one.name, &one.key, one.optional));
+    let secret = from.secret_key_ref.as_ref().map(|one| (Kind::Secret, &one.name, &one.key, one.optional));
+    if let Some((kind, name, key, optional)) = map.or(secret) {
+        let value = reader.data(kind, name, optional)?.and_then(|data| data.get(key));
+        if value.is_none() && optional != Some(true) {
+            return Err(EnvError(format!("couldn't find key {key} in {kind:?} {namespace}/{name}")));
+        }
+        return Ok(value.cloned());
     }
     if let Some(selector) = &from.resource_field_ref {
         return resources::field(pod, &container.name, selector)
@@ -163,7 +171,7 @@ fn from_source(
     }
     let selector =
         from.file_key_ref.as_ref().ok_or_else(|| EnvError("valueFrom has no known source".to_owned()))?;
-    match sources.file_key(selector).map_err(EnvError)? {
+    match reader.sources.file_key(selector).map_err(EnvError)? {
         None if selector.optional != Some(true) => Err(EnvError(format!(
             "environment variable key {:?} not found in file {:?}",
             selector.key, selector.path
@@ -220,10 +228,21 @@ pub(crate) fn volume_field(pod: &Pod, path: &str) -> Result<String, EnvError> {
 
 /// Expands `$(NAME)`; `$$` is `$`; what is unknown stays as it is; the result is not scanned again.
 pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a SecretBytes>) -> SecretBytes {
+    expand_within(text, usize::MAX, lookup)
+}
+
+/// [`expand`], which stops as soon as the result is longer than `limit`.
+fn expand_within<'a>(
+    text: &str,
+    limit: usize,
+    lookup: impl Fn(&str) -> Option<&'a SecretBytes>,
+) -> SecretBytes {
     let bytes = text.as_bytes();
+    // No search for a closing parenthesis goes further, so unclosed references take linear time.
+    let closed = text.rfind(')').map_or(0, |last| last + 1);
     let mut out = Vec::with_capacity(bytes.len());
     let mut index = 0;
-    while index < bytes.len() {
+    while index < bytes.len() && out.len() <= limit {
         if bytes[index] != b'$' || index + 1 == bytes.len() {
             out.push(bytes[index]);
             index += 1;
@@ -234,7 +253,7 @@ pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a SecretBytes>) 
                 out.push(b'$');
                 index += 2;
             }
-            b'(' => match bytes[index + 2..].iter().position(|byte| *byte == b')') {
+            b'(' => match bytes[index + 2..closed.max(index + 2)].iter().position(|byte| *byte == b')') {
                 Some(length) => {
                     let end = index + 2 + length;
                     match lookup(&text[index + 2..end]) {
@@ -381,6 +400,15 @@ mod tests {
     }
 
     #[test]
+    fn an_environment_that_multiplies_itself_is_cut_short() {
+        let message = "the environment or arguments expand to more than 8 MiB, which exceeds ARG_MAX; mount the value as a file instead";
+        let doubling = (0..64).map(|_| json!({"name": "A", "value": "$(A)$(A)"}));
+        check(json!({"env": doubling.collect::<Vec<_>>()}), Err(message));
+        let source = json!({"prefix": "P".repeat(1 << 16), "secretRef": {"name": "db"}});
+        check(json!({"envFrom": vec![source; 50]}), Err(message));
+    }
+
+    #[test]
     fn the_grammar_of_references() {
         let value = SecretBytes::from("v".to_owned());
         let cases = [
@@ -392,6 +420,7 @@ mod tests {
             ("$()", "$()"),
             ("$(A", "$(A"),
             ("$(A$(A)", "$(A$(A)"),
+            ("$(A)$($$$(", "v$($$("),
             ("$x$(A)", "$xv"),
             ("a$(A)b$(A)", "avbv"),
             ("$(A)$", "v$"),

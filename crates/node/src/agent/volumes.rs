@@ -23,9 +23,9 @@ use crate::volume::atomic_writer::{AtomicWriter, Written};
 use crate::volume::payload::Payload;
 use crate::volume::projected::{ProjectedSources, projected_payload};
 use crate::volume::source::{Source, fs_group};
-use crate::volume::tmpfs::{POD_FILES_LIMIT, RETIRED_VERSIONS};
+use crate::volume::tmpfs::{RETIRED_VERSIONS, check_pod_size};
 
-/// A file on a tmpfs occupies whole pages.
+/// A file on a tmpfs occupies whole pages. A directory counts as one.
 const PAGE: u64 = 4096;
 /// How long the directory of an old version stays for readers that are on their way to it (field case N17).
 const READERS_GRACE: Duration = Duration::from_secs(2);
@@ -212,12 +212,13 @@ fn create_volume(path: &Path) -> std::io::Result<()> {
 
 /// Counts a volume against its pod's limit.
 fn reserve(sizes: &mut BTreeMap<String, u64>, volume: &str, payload: &Payload) -> Result<(), String> {
-    let size: u64 =
+    let files: u64 =
         payload.values().map(|file| (file.content.len() as u64).max(1).next_multiple_of(PAGE)).sum();
+    let directories: BTreeSet<&str> =
+        payload.keys().flat_map(|path| path.match_indices('/').map(move |(end, _)| &path[..end])).collect();
+    let size = files + directories.len() as u64 * PAGE;
     let others: u64 = sizes.iter().filter(|(name, _)| *name != volume).map(|(_, size)| size).sum();
-    if POD_FILES_LIMIT < size + others {
-        return Err(format!("the pod's volumes exceed their limit of {} MiB", POD_FILES_LIMIT >> 20));
-    }
+    check_pod_size(size + others)?;
     sizes.insert(volume.to_owned(), size);
     Ok(())
 }

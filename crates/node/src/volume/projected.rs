@@ -8,10 +8,12 @@ use std::sync::Arc;
 
 use coffer_types::SecretBytes;
 use k8s_openapi::api::core::v1::{
-    DownwardAPIProjection, Pod, ProjectedVolumeSource, ServiceAccountTokenProjection, VolumeProjection,
+    DownwardAPIProjection, KeyToPath, Pod, ProjectedVolumeSource, ServiceAccountTokenProjection,
+    VolumeProjection,
 };
 
 use super::payload::{FileProjection, Payload, PayloadError, data_payload, file};
+use super::tmpfs::check_pod_size;
 use crate::data_object::DataObject;
 use crate::env;
 use crate::references::containers;
@@ -73,8 +75,9 @@ pub fn projected_payload(
     let default_mode = source.default_mode.ok_or_else(|| PayloadError::NoDefaultMode.to_string())?;
     let mut payload = Payload::new();
     let mut errors: Vec<String> = Vec::new();
+    let mut size = Size::default();
     for projection in source.sources.iter().flatten() {
-        match one(projection, default_mode, pod, sources) {
+        match one(projection, default_mode, pod, sources, &mut size) {
             // A later source wins.
             Ok(files) => payload.extend(files),
             Err(error) if errors.contains(&error) => {}
@@ -88,16 +91,37 @@ pub fn projected_payload(
     }
 }
 
+/// The bytes of a volume, counted before they are copied: a small pod can list one large key thousands of times.
+#[derive(Default)]
+struct Size(u64);
+
+impl Size {
+    fn add(&mut self, bytes: usize) -> Result<(), String> {
+        self.0 += bytes as u64;
+        check_pod_size(self.0)
+    }
+
+    fn add_keys(&mut self, object: Option<&DataObject>, items: &[KeyToPath]) -> Result<(), String> {
+        let Some(DataObject { data, binary_data, .. }) = object else { return Ok(()) };
+        let all = data.keys().chain(binary_data.keys()).filter(|_| items.is_empty());
+        let keys = all.chain(items.iter().map(|item| &item.key));
+        keys.filter_map(|key| data.get(key).or_else(|| binary_data.get(key)))
+            .try_for_each(|value| self.add(value.len()))
+    }
+}
+
 fn one(
     projection: &VolumeProjection,
     default_mode: i32,
     pod: &Pod,
     sources: &dyn ProjectedSources,
+    size: &mut Size,
 ) -> Result<Payload, String> {
     if let Some(secret) = &projection.secret {
         let optional = secret.optional == Some(true);
         let found = required(sources.secret(&secret.name)?, optional, "secret", &secret.name)?;
         let items = secret.items.as_deref().unwrap_or_default();
+        size.add_keys(found.as_deref(), items)?;
         return data_payload(found.as_deref(), items, default_mode, optional, PayloadError::MissingKey)
             .map_err(|error| error.to_string());
     }
@@ -105,6 +129,7 @@ fn one(
         let optional = map.optional == Some(true);
         let found = required(sources.config_map(&map.name)?, optional, "configmap", &map.name)?;
         let items = map.items.as_deref().unwrap_or_default();
+        size.add_keys(found.as_deref(), items)?;
         return data_payload(found.as_deref(), items, default_mode, optional, PayloadError::MissingConfigKey)
             .map_err(|error| error.to_string());
     }
@@ -116,7 +141,7 @@ fn one(
         return Ok(Payload::from([(token.path.clone(), FileProjection { owner, ..file(&content, mode) })]));
     }
     if let Some(downward) = &projection.downward_api {
-        return downward_payload(downward, default_mode, pod);
+        return downward_payload(downward, default_mode, pod, size);
     }
     Err("this node serves no clusterTrustBundle and podCertificate sources".to_owned())
 }
@@ -137,6 +162,7 @@ fn downward_payload(
     downward: &DownwardAPIProjection,
     default_mode: i32,
     pod: &Pod,
+    size: &mut Size,
 ) -> Result<Payload, String> {
     let mut payload = Payload::new();
     for item in downward.items.iter().flatten() {
@@ -147,6 +173,7 @@ fn downward_payload(
             (None, Some(selector)) => env::resources::field(pod, "", selector)?,
             (None, None) => return Err(format!("item {:?} has no source", item.path)),
         };
+        size.add(text.len())?;
         payload.insert(item.path.clone(), file(&SecretBytes::from(text), item.mode.unwrap_or(default_mode)));
     }
     Ok(payload)

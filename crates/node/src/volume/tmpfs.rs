@@ -55,11 +55,19 @@ pub struct NoMemory {
 pub const TMPFS_SIZE: u64 = 512 * 1024 * 1024;
 
 /// The limit on the current files of one pod's volumes, in bytes.
-pub(crate) const POD_FILES_LIMIT: u64 = 32 * 1024 * 1024;
+const POD_FILES_LIMIT: u64 = 32 * 1024 * 1024;
 /// How many old versions of a volume stay for slow readers while a new one is written.
 pub(crate) const RETIRED_VERSIONS: usize = 2;
 /// The size of a pod's own tmpfs: the old versions, the current one, the next one, and subPath copies.
 pub(crate) const POD_TMPFS_SIZE: u64 = POD_FILES_LIMIT * (RETIRED_VERSIONS as u64 + 3);
+
+/// Checks the size of a pod's volume files.
+pub(crate) fn check_pod_size(bytes: u64) -> Result<(), String> {
+    if POD_FILES_LIMIT < bytes {
+        return Err(format!("the pod's volumes exceed their limit of {} MiB", POD_FILES_LIMIT >> 20));
+    }
+    Ok(())
+}
 
 /// Chooses where volumes go: a tmpfs already at or mounted on `root`, else a directory below
 /// the first of `candidates` (the user's runtime directory, /dev/shm) that is on a tmpfs.

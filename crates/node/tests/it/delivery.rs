@@ -105,14 +105,21 @@ async fn config_maps_and_pod_fields_become_files_and_other_types_an_event() {
 async fn one_pod_cannot_fill_the_shared_tmpfs() {
     let world = World::new();
     world.secret("db", &[("k", &"x".repeat(1 << 20))]);
-    let mut greedy = with_volume("db");
-    greedy["volumes"][0]["secret"]["items"] =
-        (0..33).map(|n| json!({"key": "k", "path": n.to_string()})).collect();
-    world.pod("greedy", greedy);
+    // Copies that would take 4 GiB, and 10,000 directories.
+    let greedy = [("copies", 4096, 0), ("deep", 10, 1000)];
+    for (name, count, depth) in greedy {
+        let mut pod = with_volume("db");
+        pod["volumes"][0]["secret"]["items"] =
+            (0..count).map(|n| json!({"key": "k", "path": format!("{n}{}", "/d".repeat(depth))})).collect();
+        world.pod(name, pod);
+    }
     world.pod("web", with_volume("db"));
     let node = world.start();
-    world.until("the limit", || world.message("greedy").contains("limit of 32 MiB")).await;
-    assert_eq!((world.file("greedy", "v", "0"), first_value(&world, "web").await.len()), (None, 1 << 20));
+    for (name, ..) in greedy {
+        world.until("the limit", || world.message(name).contains("limit of 32 MiB")).await;
+        assert!(!world.pod_directory(name).join("volumes").exists(), "{name}");
+    }
+    assert_eq!(first_value(&world, "web").await.len(), 1 << 20);
     node.end().await;
 }
 

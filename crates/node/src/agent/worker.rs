@@ -144,9 +144,10 @@ impl Agent {
         let (directory, uid) = (self.pod_directory(uid), uid.to_owned());
         let logs = self.settings.runtime.as_ref().map(|_| storage::logs_root(self));
         let remove = move || {
-            logs.map_or(Ok(()), |logs| storage::remove_logs(&logs, &uid))?;
+            let Some(logs) = logs else { return wipe_and_remove(&directory) };
+            storage::remove_logs(&logs, &uid)?;
             // Last: after a restart, this directory is how the node finds a pod that the API no longer has.
-            wipe_and_remove(&directory)
+            storage::remove_mount_point(&directory)
         };
         blocking(remove).await.map_err(|error| error.to_string())
     }

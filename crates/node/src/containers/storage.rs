@@ -94,6 +94,17 @@ pub(crate) async fn release(agent: &Agent, uid: &str) -> Result<(), String> {
     blocking(release).await.map_err(|error| error.to_string())
 }
 
+/// Removes the directory on which a pod's tmpfs was mounted. Whatever is in it is not the node's, and stays.
+pub(crate) fn remove_mount_point(directory: &Path) -> io::Result<()> {
+    match fs::remove_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {
+            tracing::warn!("{} holds files of another program and is kept", directory.display());
+            Ok(())
+        }
+        removed => tolerate_missing(removed),
+    }
+}
+
 pub(crate) fn logs_root(agent: &Agent) -> PathBuf {
     agent.settings.file.pod_logs_dir.clone().unwrap_or_else(|| agent.config.root.join("logs"))
 }
@@ -111,4 +122,24 @@ pub(crate) fn remove_logs(root: &Path, uid: &str) -> io::Result<()> {
     let entries = fs::read_dir(root).into_iter().flatten().flatten();
     let mut own = entries.filter(|entry| entry.file_name().to_string_lossy().ends_with(&format!("_{uid}")));
     own.try_for_each(|entry| fs::remove_dir_all(entry.path()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_below_a_pods_mount_point_are_never_removed() {
+        let root = tempfile::tempdir().unwrap();
+        let (directory, file) = (root.path().join("uid"), root.path().join("uid/data"));
+        fs::create_dir(&directory).unwrap();
+        fs::write(&file, "kept").unwrap();
+        remove_mount_point(&directory).unwrap();
+        assert_eq!(fs::read_to_string(&file).unwrap(), "kept");
+        fs::remove_file(file).unwrap();
+        for _ in 0..2 {
+            remove_mount_point(&directory).unwrap();
+            assert!(!directory.exists());
+        }
+    }
 }

@@ -15,6 +15,8 @@ use crate::say;
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const KUBELET_PORT: u16 = 10250;
+/// Every kubelet creates it in its root directory, where its pods' persistent volumes are mounted too.
+const KUBELET_DIRECTORY: &str = "plugins_registry";
 
 /// Reads `--config`.
 pub(super) fn read(path: &Path) -> Result<KubeletConfiguration, Failure> {
@@ -39,6 +41,10 @@ pub(super) async fn standalone(
     let endpoint =
         flags.runtime.container_runtime_endpoint.as_ref().unwrap_or(&file.container_runtime_endpoint);
     if !endpoint.is_empty() {
+        if config.root.join(KUBELET_DIRECTORY).exists() {
+            return Err(Failure::usage(format!("{} is a kubelet's root directory", config.root.display()))
+                .next("select another with --root-dir"));
+        }
         let node_ip = flags.node_ip.or_else(coffer_node::default_address).unwrap_or(LOOPBACK);
         let address = (file.address.unwrap_or(node_ip), flags.port.or(file.port).unwrap_or(KUBELET_PORT));
         let server = Server::bind(address.into(), node_ip, &file).await.map_err(Failure::problem)?;

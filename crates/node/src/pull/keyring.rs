@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use coffer_types::codec::text;
 use serde_json::{Value as Json, json};
 
 use super::records::Grant;
@@ -34,7 +35,9 @@ impl Credential {
             .iter()
             .filter(|(_, value)| !value.is_empty())
             .map(|(name, value)| format!("{name:?}:{}", json!(value)));
-        sha256(format!("{{{}}}", set.collect::<Vec<_>>().join(",")).as_bytes())
+        let mut encoded = Vec::new();
+        text::compact(&mut encoded, format!("{{{}}}", set.collect::<Vec<_>>().join(",")).as_bytes());
+        sha256(&encoded)
     }
 
     /// Removes the password from a message that may quote a registry's response.
@@ -172,5 +175,8 @@ mod tests {
             of_entries(&json!({"r": {"username": "ada", "password": "smash", "email": "ada@example.com"}}))
                 .unwrap();
         assert_eq!(all[0].hash(), "353258b53f5e9a57b059eab3f05312fc35bbeb874f08ce101e7bf0bf46977423");
+        // Go's encoder escapes HTML characters.
+        let all = of_entries(&json!({"r": {"password": "a&b"}})).unwrap();
+        assert_eq!(all[0].hash(), sha256(br#"{"password":"a\u0026b"}"#));
     }
 }

@@ -110,7 +110,7 @@ impl Puller {
     ) -> Result<bool, String> {
         // Intents first: a pull that ends meanwhile writes its record before it removes its intent.
         let mut pulled = false;
-        for intent in self.records.intents() {
+        for intent in self.records.intents()? {
             pulled |= self.status(&intent).await?.is_some_and(|other| other.id == image.id);
         }
         let (file, record) = (&agent.settings.file, self.records.read(&image.id));
@@ -137,13 +137,23 @@ impl Puller {
             (format!("Secret {name:?}"), credentials)
         });
         let file = ["config.json", ".dockercfg"].into_iter().find_map(|name| {
-            let content = agent.config.files.read(&agent.config.root.join(name)).ok()?;
-            Some((format!("the node's {name}"), keyring::of_file(&content, name == ".dockercfg")))
+            let credentials = match agent.config.files.read(&agent.config.root.join(name)) {
+                Ok(content) => keyring::of_file(&content, name == ".dockercfg"),
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => return None,
+                Err(error) => Err(format!("cannot be read: {error}")),
+            };
+            Some((format!("the node's {name}"), credentials))
         });
         let mut unused = Vec::new();
         let keyrings = [secrets.collect(), Vec::from_iter(file), plugins];
         let mut credentials =
             keyrings.map(|origins| keyring::lookup(origins, &repository, &mut unused)).concat();
+        if let Some(next) = credentials.get(MAX_ATTEMPTS) {
+            unused.push(format!(
+                "{} and later matches exceed the limit of {MAX_ATTEMPTS} attempts",
+                next.label
+            ));
+        }
         credentials.truncate(MAX_ATTEMPTS);
         if credentials.is_empty() {
             credentials.push(Credential::default());
@@ -161,7 +171,7 @@ impl Puller {
         let _turn = self.turn.lock().await;
         let unrecorded = |error| format!("cannot record the pull: {error}");
         let before = self.status(name).await?.map(|image| image.id);
-        let interrupted = self.records.intents().iter().any(|intent| intent == name);
+        let interrupted = self.records.intents()?.iter().any(|intent| intent == name);
         self.records.begin(name).map_err(unrecorded)?;
         let mut errors = Vec::new();
         for credential in &candidates.credentials {

@@ -4,7 +4,7 @@
 //! a crash is not mistaken for a preloaded one. An unreadable record grants nothing.
 
 use std::io::{self, Write};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use coffer_types::time::{Timestamp, rfc3339};
@@ -141,11 +141,27 @@ impl Records {
     }
 
     /// The images whose pulls have begun and have no known result.
-    pub(super) fn intents(&self) -> Vec<String> {
-        let files = std::fs::read_dir(self.0.join("pulling")).into_iter().flatten().flatten();
-        let intents =
-            files.filter_map(|file| serde_json::from_slice::<Json>(&std::fs::read(file.path()).ok()?).ok());
-        intents.filter_map(|intent| intent["image"].as_str().map(str::to_owned)).collect()
+    pub(super) fn intents(&self) -> Result<Vec<String>, String> {
+        let directory = self.0.join("pulling");
+        let unreadable = |path: &Path, error: io::Error| format!("cannot read {}: {error}", path.display());
+        let files = match std::fs::read_dir(&directory) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            files => files.map_err(|error| unreadable(&directory, error))?,
+        };
+        let mut images = Vec::new();
+        for file in files {
+            let path = file.map_err(|error| unreadable(&directory, error))?.path();
+            let content = match std::fs::read(&path) {
+                // An unfinished write, or a pull that has just ended.
+                _ if path.extension().is_some() => continue,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                content => content.map_err(|error| unreadable(&path, error))?,
+            };
+            let intent: Json = serde_json::from_slice(&content).unwrap_or_default();
+            let damaged = || format!("{} is not an ImagePullIntent; remove it", path.display());
+            images.push(intent["image"].as_str().ok_or_else(damaged)?.to_owned());
+        }
+        Ok(images)
     }
 
     pub(super) fn begin(&self, image: &str) -> io::Result<()> {
@@ -164,7 +180,8 @@ impl Records {
 fn write(path: &Path, content: &Json) -> io::Result<()> {
     let (directory, next) = (path.parent().unwrap_or(path), path.with_extension("tmp"));
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-    let mut file = std::fs::File::create(&next)?;
+    let mut file =
+        std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&next)?;
     file.write_all(content.to_string().as_bytes())?;
     file.sync_all()?;
     std::fs::rename(next, path)?;
@@ -191,6 +208,19 @@ mod tests {
         let file = "pulled/sha256-b3c0cc4278800b03a308ceb2611161430df571ca733122f0a40ac8b9792a9064";
         std::fs::write(directory.path().join(file), "{").unwrap();
         assert_eq!(granted("r/a"), [false; 4]);
+    }
+
+    #[test]
+    fn a_damaged_intent_is_an_error_and_an_unfinished_one_is_none() {
+        let directory = tempfile::tempdir().unwrap();
+        let records = Records(directory.path().into());
+        assert_eq!(records.intents(), Ok(vec![]));
+        records.begin("r/a").unwrap();
+        let other = records.path("pulling", "r/b");
+        std::fs::write(other.with_extension("tmp"), "{").unwrap();
+        assert_eq!(records.intents(), Ok(vec!["r/a".to_owned()]));
+        std::fs::write(other, "{").unwrap();
+        assert!(records.intents().unwrap_err().contains("is not an ImagePullIntent"));
     }
 
     #[test]

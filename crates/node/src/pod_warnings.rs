@@ -2,8 +2,9 @@
 
 use k8s_openapi::api::core::v1::{Pod, Volume};
 
+use crate::agent::uses;
 use crate::references::containers;
-use crate::volume::source::unsupported;
+use crate::volume::source::{Source, unsupported};
 
 /// One warning: the event's reason and message.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,14 +22,16 @@ const DECIMAL_MISTAKES: [i32; 7] = [400, 440, 444, 600, 640, 644, 755];
 pub fn pod_warnings(pod: &Pod) -> Vec<PodWarning> {
     let mut warnings = Vec::new();
     let volumes: &[Volume] = pod.spec.as_ref().and_then(|spec| spec.volumes.as_deref()).unwrap_or_default();
-    let secret = |name: &str| volumes.iter().any(|volume| volume.name == name && volume.secret.is_some());
+    let sources: Vec<Source> = volumes.iter().filter_map(Source::of).collect();
     warnings.extend(
         unsupported(pod).into_iter().map(|message| PodWarning { reason: "UnsupportedVolume", message }),
     );
-    for volume in volumes {
-        let Some(source) = &volume.secret else { continue };
-        let items = source.items.iter().flatten().filter_map(|item| item.mode);
-        for mode in source.default_mode.into_iter().chain(items) {
+    for volume in &sources {
+        let items = volume.projections().iter().flat_map(|one| {
+            let secret = one.secret.iter().flat_map(|secret| secret.items.iter().flatten());
+            secret.chain(one.config_map.iter().flat_map(|map| map.items.iter().flatten()))
+        });
+        for mode in volume.projected.default_mode.into_iter().chain(items.filter_map(|item| item.mode)) {
             if DECIMAL_MISTAKES.contains(&mode) {
                 warnings.push(PodWarning {
                     reason: "SuspiciousFileMode",
@@ -42,13 +45,19 @@ pub fn pod_warnings(pod: &Pod) -> Vec<PodWarning> {
         }
     }
     for container in containers(pod) {
-        for mount in container.volume_mounts.iter().flatten().filter(|mount| secret(&mount.name)) {
-            let sub_path = mount.sub_path.as_deref().or(mount.sub_path_expr.as_deref()).unwrap_or_default();
-            if !sub_path.is_empty() {
+        for mount in container.volume_mounts.iter().flatten() {
+            let Some(volume) = sources.iter().find(|volume| volume.name == mount.name) else { continue };
+            let (kind, origin) = match volume.plugin {
+                "kubernetes.io~secret" => ("Secret", "Secret"),
+                "kubernetes.io~configmap" => ("ConfigMap", "ConfigMap"),
+                "kubernetes.io~downward-api" => ("downwardAPI", "pod"),
+                _ => ("projected", "volume's sources"),
+            };
+            if let Some(sub_path) = uses::sub_path(mount) {
                 warnings.push(PodWarning {
                     reason: "SubPathNeverUpdates",
                     message: format!(
-                        "container {:?} mounts {sub_path:?} of volume {:?} by subPath: that file will not follow changes of the Secret",
+                        "container {:?} mounts {sub_path:?} of volume {:?} by subPath: that file will not follow changes of the {origin}",
                         container.name, mount.name
                     ),
                 });
@@ -57,7 +66,7 @@ pub fn pod_warnings(pod: &Pod) -> Vec<PodWarning> {
                 warnings.push(PodWarning {
                     reason: "SecretVolumeIsReadOnly",
                     message: format!(
-                        "container {:?} requests a writable volume {:?}: Secret volumes are read-only",
+                        "container {:?} requests a writable volume {:?}: {kind} volumes are read-only",
                         container.name, mount.name
                     ),
                 });
@@ -106,6 +115,17 @@ mod tests {
             json!({"name": "v", "mountPath": "/v", "readOnly": false}),
             &["SecretVolumeIsReadOnly"],
         );
+        let map = json!({"name": "m", "items": [{"key": "k", "path": "k", "mode": 400}]});
+        for volume in [
+            json!({"name": "v", "configMap": map}),
+            json!({"name": "v", "projected": {"sources": [{"configMap": map}]}}),
+        ] {
+            check(
+                volume,
+                json!({"name": "v", "mountPath": "/v", "readOnly": false, "subPath": "k"}),
+                &["SuspiciousFileMode", "SubPathNeverUpdates", "SecretVolumeIsReadOnly"],
+            );
+        }
         check(
             json!({"name": "v", "emptyDir": {}}),
             json!({"name": "v", "mountPath": "/v", "readOnly": false, "subPath": "k"}),

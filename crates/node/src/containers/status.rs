@@ -8,6 +8,7 @@ use super::observed::Instance;
 use super::plan;
 use super::supervisor::Supervisor;
 use crate::agent::handle;
+use crate::volume::source::unsupported;
 
 impl Supervisor<'_> {
     /// The status as a strategic merge patch. `result` is the pod's final phase, once it has one.
@@ -65,7 +66,10 @@ impl Supervisor<'_> {
             waiting.map(|(reason, message)| json!({"waiting": {"reason": reason, "message": message}}));
         let mut states = waiting.into_iter().chain(runs.iter().map(|run| self.state(run)));
         let reason = if initialized { "ContainerCreating" } else { "PodInitializing" };
-        let state = states.next().unwrap_or_else(|| json!({"waiting": {"reason": reason}}));
+        // The event about an unsupported volume expires, while the pod keeps waiting.
+        let message = unsupported(&self.pod).join("; ");
+        let state =
+            states.next().unwrap_or_else(|| json!({"waiting": {"reason": reason, "message": message}}));
         let latest = runs.first().copied().cloned().unwrap_or_default();
         let mut status = json!({
             "name": container.name,

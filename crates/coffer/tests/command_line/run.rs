@@ -69,7 +69,7 @@ fn a_command_gets_values_signals_and_restarts_and_leaves_no_files() {
     let start = |name, flags| Process::start(name, &mut command(&fixture, flags, SERVICE), fixture.path());
     let mut killed = start("killed", "--env-from db --mount db");
     let left = PathBuf::from(wait_for(&killed, "started one in "));
-    let mut service = start("service", "--env-from db --mount db --restart-on-change");
+    let mut service = start("service", "--env-from db --mount db --mount other --restart-on-change");
     let directory = PathBuf::from(wait_for(&service, "started one in "));
     set("db", "two");
     wait_for(&service, "started two");
@@ -82,9 +82,14 @@ fn a_command_gets_values_signals_and_restarts_and_leaves_no_files() {
     runtime.block_on(secrets.delete("db", &Default::default())).expect("deleted");
     wait_for(&service, "keeps its current values");
     assert_eq!(std::fs::read(directory.join("db/K")).expect("kept"), b"two");
+    // A deleted Secret does not hold up the others.
+    set("other", "new");
+    until("another restart", || (service.log().matches("started two").count() == 2).then_some(()));
+    assert_eq!(std::fs::read(directory.join("other/K")).expect("written"), b"new");
     service.signal(Signal::USR1);
     wait_for(&service, "usr1");
     service.signal(Signal::TERM);
-    assert_eq!((service.wait(), directory.exists(), service.log().matches("started").count()), (7, false, 2));
+    assert_eq!((service.wait(), directory.exists(), service.log().matches("started").count()), (7, false, 3));
+    assert_eq!(service.log().matches("keeps its current values").count(), 1);
     up.terminate();
 }

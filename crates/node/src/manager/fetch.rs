@@ -89,14 +89,6 @@ impl ObjectManager {
         objects
     }
 
-    /// The values in memory, without any request.
-    pub(crate) fn cached(&self, keys: &BTreeSet<Key>) -> Objects {
-        Objects {
-            found: keys.iter().map(|key| ((key.kind, key.name.clone()), self.get(key))).collect(),
-            retry: false,
-        }
-    }
-
     /// The `type` of a registered Secret.
     pub(crate) fn secret_type(&self, secret: &DataObject) -> String {
         let key = Key::secret(&secret.namespace, &secret.name);

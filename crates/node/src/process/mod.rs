@@ -11,6 +11,7 @@ use coffer_types::SecretBytes;
 use coffer_types::time::{Clock, Sleep};
 use tokio::sync::mpsc::UnboundedReceiver;
 
+use crate::data_object::DataObject;
 use crate::env::limits;
 use crate::manager::table::Key;
 use crate::manager::{ObjectManager, Strategy};
@@ -54,6 +55,8 @@ impl Values {
 pub struct Subscription {
     request: Request,
     keys: BTreeSet<Key>,
+    /// The last version of each object, which outlives its deletion.
+    known: BTreeMap<Key, Arc<DataObject>>,
     manager: ObjectManager,
     changed: UnboundedReceiver<Key>,
     clock: Arc<dyn Clock>,
@@ -71,33 +74,35 @@ impl Subscription {
         let (manager, changed) = ObjectManager::with_strategy(client, clock.clone(), strategy);
         let keys: BTreeSet<Key> = request.env_from.iter().chain(&request.mounts).cloned().collect();
         manager.register("", keys.clone());
-        let subscription = Self { request, keys, manager, changed, poll: clock.sleep(POLL), clock };
+        let known = BTreeMap::new();
+        let subscription = Self { request, keys, known, manager, changed, poll: clock.sleep(POLL), clock };
         for key in &subscription.keys {
             subscription.manager.fetch(key).await?;
         }
         Ok(subscription)
     }
 
-    /// The newest values, or which object is missing.
-    pub fn values(&self) -> Result<Values, String> {
-        let objects = self.manager.cached(&self.keys);
-        let get = |key: &Key| {
-            objects
-                .required(key.kind, &key.name)
-                .map_err(|error| format!("{error} in namespace {}", key.namespace))
-        };
-        let mut values = Values { variables: BTreeMap::new(), volumes: BTreeMap::new() };
-        for key in &self.request.env_from {
-            values.variables.extend(get(key)?.data.clone());
+    /// The newest values, and a message for each object that is missing. Such an object keeps its last values,
+    /// so that it does not hold up the others.
+    pub fn values(&mut self) -> (Values, Vec<String>) {
+        let mut missing = Vec::new();
+        for key in &self.keys {
+            match self.manager.get(key) {
+                Ok(object) => drop(self.known.insert(key.clone(), object)),
+                Err(error) => missing.push(format!("{error} in namespace {}", key.namespace)),
+            }
         }
-        for key in &self.request.mounts {
-            let object = get(key)?;
+        let mut values = Values { variables: BTreeMap::new(), volumes: BTreeMap::new() };
+        for object in self.request.env_from.iter().filter_map(|key| self.known.get(key)) {
+            values.variables.extend(object.data.clone());
+        }
+        for object in self.request.mounts.iter().filter_map(|key| self.known.get(key)) {
             let files = object.data.clone().into_iter().chain(object.binary_data.clone());
             let files =
                 files.map(|(name, content)| (name, FileProjection { content, mode: 0o400, owner: None }));
-            values.volumes.insert(key.name.clone(), files.collect());
+            values.volumes.insert(object.name.clone(), files.collect());
         }
-        Ok(values)
+        (values, missing)
     }
 
     /// Completes when the values may have changed. It is safe to cancel.

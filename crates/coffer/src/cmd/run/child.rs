@@ -6,10 +6,14 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
+use std::time::Duration;
 
+use coffer_types::time::Clock;
 use futures::StreamExt;
 use futures::stream::{BoxStream, poll_fn, select_all};
-use rustix::process::{Pid, Signal, getpgrp, kill_process, kill_process_group};
+use rustix::process::{
+    Pid, Signal, WaitOptions, getpgrp, kill_process, kill_process_group, test_kill_process_group, waitpgid,
+};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The signals that ask a command to end.
@@ -17,6 +21,8 @@ pub(super) const ENDING: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::QUIT]
 const OTHERS: [Signal; 5] = [Signal::HUP, Signal::USR1, Signal::USR2, Signal::ALARM, Signal::WINCH];
 /// A terminal sends these to its whole foreground group.
 const FROM_TERMINAL: [Signal; 3] = [Signal::INT, Signal::QUIT, Signal::WINCH];
+/// How often a process group is checked for remaining members.
+const POLL: Duration = Duration::from_millis(20);
 
 /// Catches the signals to forward. Those that are ignored, as under `nohup`, stay ignored for the command too.
 pub(super) fn signals() -> io::Result<BoxStream<'static, Signal>> {
@@ -38,6 +44,8 @@ pub(super) fn signals() -> io::Result<BoxStream<'static, Signal>> {
 pub(super) struct Child {
     process: tokio::process::Child,
     terminal: Option<File>,
+    /// The process group, if the command leads one.
+    group: Option<Pid>,
 }
 
 impl Child {
@@ -46,12 +54,21 @@ impl Child {
         if terminal.is_none() {
             command.process_group(0);
         }
-        Ok(Self { process: command.spawn()?, terminal })
+        let process = command.spawn()?;
+        Ok(Self { group: pid(&process).filter(|_| terminal.is_none()), process, terminal })
     }
 
-    /// The exit code, or 128 plus the number of the fatal signal.
-    pub(super) async fn wait(&mut self) -> io::Result<i32> {
+    /// The exit code, or 128 plus the number of the fatal signal. With `whole_group`, it also waits for the
+    /// rest of the command's group. It is safe to cancel.
+    pub(super) async fn wait(&mut self, whole_group: bool, clock: &dyn Clock) -> io::Result<i32> {
         let status = self.process.wait().await?;
+        while let Some(group) =
+            self.group.filter(|group| whole_group && test_kill_process_group(*group).is_ok())
+        {
+            // As a container's first process, Coffer inherits the orphans and must reap them.
+            let _ = waitpgid(group, WaitOptions::NOHANG);
+            clock.sleep(POLL).await;
+        }
         Ok(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)))
     }
 
@@ -67,10 +84,17 @@ impl Child {
     }
 
     pub(super) fn send(&self, signal: Signal) {
-        let Some(pid) = self.process.id().and_then(|id| Pid::from_raw(id.cast_signed())) else { return };
-        let group = self.terminal.is_none() && !OTHERS.contains(&signal);
-        if let Err(error) = if group { kill_process_group(pid, signal) } else { kill_process(pid, signal) } {
+        let sent = match self.group.filter(|_| !OTHERS.contains(&signal)) {
+            Some(group) => kill_process_group(group, signal),
+            None => pid(&self.process).map_or(Ok(()), |pid| kill_process(pid, signal)),
+        };
+        if let Err(error) = sent {
             tracing::warn!(%error, "cannot signal the command");
         }
     }
+}
+
+/// `None` once the process has been reaped.
+fn pid(process: &tokio::process::Child) -> Option<Pid> {
+    Pid::from_raw(process.id()?.cast_signed())
 }

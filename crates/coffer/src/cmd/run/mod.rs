@@ -36,6 +36,8 @@ struct Runner<'a> {
     clock: Arc<SystemClock>,
     subscription: Subscription,
     values: Values,
+    /// Why the last update was incomplete. Each reason is printed once.
+    problems: Vec<String>,
     directory: Option<Directory>,
     signals: BoxStream<'static, Signal>,
 }
@@ -59,24 +61,28 @@ impl<'a> Runner<'a> {
         request.mounts = flags.mount.iter().map(key).collect();
         request.watch = flags.restart_on_change || !flags.mount.is_empty();
         let clock = Arc::new(SystemClock::new());
-        let subscription = Subscription::start(client, clock.clone(), request).await.map_err(|error| {
-            let next = if matches!(error.code, 401 | 403) {
-                client::CHECK_CREDENTIALS
-            } else {
-                client::CHECK_SERVER
-            };
-            Failure::unreachable(format!("cannot read from {url}: {error}")).next(next)
-        })?;
-        let values = subscription.values().map_err(|error| {
-            Failure::unreachable(error).next("create it, or select its namespace with -n")
-        })?;
+        let mut subscription =
+            Subscription::start(client, clock.clone(), request).await.map_err(|error| {
+                let next = if matches!(error.code, 401 | 403) {
+                    client::CHECK_CREDENTIALS
+                } else {
+                    client::CHECK_SERVER
+                };
+                Failure::unreachable(format!("cannot read from {url}: {error}")).next(next)
+            })?;
+        let (values, missing) = subscription.values();
+        if !missing.is_empty() {
+            return Err(
+                Failure::unreachable(missing.join("; ")).next("create it, or select its namespace with -n")
+            );
+        }
         // From here on, no signal ends the process before its files are removed.
         let signals = child::signals().map_err(Failure::problem)?;
         let mut directory = (!flags.mount.is_empty()).then(create_directory).transpose()?;
         if let Some(directory) = &mut directory {
             directory.write(&values, clock.now()).map_err(Failure::problem)?;
         }
-        Ok(Self { flags, clock, subscription, values, directory, signals })
+        Ok(Self { flags, clock, subscription, values, problems: missing, directory, signals })
     }
 
     async fn supervise(mut self) -> Result<i32, Failure> {
@@ -104,7 +110,7 @@ impl<'a> Runner<'a> {
     /// Waits for the command's exit code; `None` if it was stopped for a restart.
     async fn wait(&mut self, mut child: Child) -> Result<Option<i32>, Failure> {
         let never = || -> Sleep { Box::pin(std::future::pending()) };
-        let (mut kill, mut restart, mut terminating) = (never(), false, false);
+        let (mut kill, mut restart, mut terminating, mut killed) = (never(), false, false, false);
         loop {
             tokio::select! {
                 biased;
@@ -113,27 +119,40 @@ impl<'a> Runner<'a> {
                     restart &= !child::ENDING.contains(&signal);
                     child.forward(signal);
                 }
-                code = child.wait() => return Ok(Some(code.map_err(Failure::problem)?).filter(|_| !restart)),
+                // The next command must not overlap with children of this one, which may still hold its port.
+                code = child.wait(restart && !killed, &*self.clock) => {
+                    return Ok(Some(code.map_err(Failure::problem)?).filter(|_| !restart));
+                }
                 () = &mut kill => {
-                    kill = never();
+                    (kill, killed) = (never(), true);
                     child.send(Signal::KILL);
                 }
-                () = self.subscription.changed() => match self.update() {
-                    Ok(true) if self.flags.restart_on_change && !restart && !terminating => {
+                () = self.subscription.changed() => {
+                    if self.update() && self.flags.restart_on_change && !restart && !terminating {
                         say("coffer: a value changed; restarting the command");
                         child.send(Signal::TERM);
                         (kill, restart) = (self.clock.sleep(self.flags.grace_period), true);
                     }
-                    Ok(_) => {}
-                    Err(error) => say(&format!("coffer: {error}; the command keeps its current values")),
-                },
+                }
             }
         }
     }
 
     /// Takes the newest values if they are usable. Returns whether they differ.
-    fn update(&mut self) -> Result<bool, String> {
-        let values = self.subscription.values()?;
+    fn update(&mut self) -> bool {
+        let (values, mut problems) = self.subscription.values();
+        let changed = self.deliver(values).unwrap_or_else(|error| {
+            problems.push(error);
+            false
+        });
+        for problem in problems.iter().filter(|problem| !self.problems.contains(problem)) {
+            say(&format!("coffer: {problem}; the command keeps its current values"));
+        }
+        self.problems = problems;
+        changed
+    }
+
+    fn deliver(&mut self, values: Values) -> Result<bool, String> {
         if self.flags.restart_on_change {
             values.variables()?;
         }

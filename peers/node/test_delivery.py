@@ -139,9 +139,9 @@ def node_get(path, user=None):
     )
 
 
-def on_disk(directory):
+def on_disk(directory, values=(MARK,)):
     """The files with a secret value, including those that mounts hide and excluding those on mounts."""
-    patterns = "\n".join([MARK, base64.b64encode(MARK.encode()).decode(), registry.auth])
+    patterns = "\n".join([*values, base64.b64encode(MARK.encode()).decode(), registry.auth])
     script = 'mount --bind "$0" /mnt && cd /mnt && grep -rlF -D skip -e "$1" .'
     return output("unshare", "--mount", "sh", "-c", script, directory, patterns).split()
 
@@ -187,6 +187,10 @@ class Delivery(unittest.TestCase):
 
         for number, stop in enumerate([("node", signal.SIGTERM), ("node",), ("containerd",), ("apiserver",)], 2):
             with down(*stop):
+                if stop == ("apiserver",):
+                    # The node then starts without knowing any pod.
+                    os.kill(pid("node"), signal.SIGKILL)
+                    until(lambda: "volumes are kept as they are" in (CLUSTER / "node.log").read_text())
                 time.sleep(3)
                 self.assertEqual((process / "root/v/k").read_text(), f"{MARK}-{number}")
                 self.assertEqual(on_disk(CLUSTER / "kubelet"), [])
@@ -196,6 +200,8 @@ class Delivery(unittest.TestCase):
         stored = on_disk(CLUSTER / "containers")
         print("containerd stores the environment in", stored)
         self.assertEqual({pathlib.Path(path).name for path in stored}, {"meta.db", "config.json"})
+        never_variables = [LOGIN["password"], *(f"{MARK}-{number}" for number in range(2, 7))]
+        self.assertEqual(on_disk(CLUSTER / "containers", never_variables), [])
 
         os.kill(int(process.name), signal.SIGKILL)
         until(lambda: pod.first()["restartCount"] == 1 and all("current" in one for one in pod.consumers()))
@@ -243,7 +249,14 @@ class Delivery(unittest.TestCase):
         late = Pod("late", container(env=variable("late")))
         empty = [{"name": "v", "emptyDir": {}}]
         link = container("ln -s .. /v/link", ["v:/v"], name="init")
+        large = container("head -c 2000000 /dev/zero >/v/env", ["v:/v"], name="init")
+        from_file = {"fileKeyRef": {"volumeName": "v", "path": "env", "key": "A", "optional": True}}
+        reader = container(env=[{"name": "A", "valueFrom": from_file}])
+        nfs = Pod("nfs", container(mounts=["v:/v"]), volumes=[{"name": "v", "nfs": {"server": "s", "path": "/"}}])
         for pod, text in [
+            (nfs, "UnsupportedVolume"),
+            (Pod("file", reader, initContainers=[large], volumes=empty), "is larger than 1 MiB"),
+            (Pod("doubled", container(env=[{"name": "A", "value": "$(A)$(A)"}] * 64)), "more than 8 MiB"),
             (late, 'secret "late" not found'),
             (Pod("nul", container(env=variable("nul"))), "contains a NUL byte"),
             (Pod("long", container(env=variable("long"))), "128 KiB"),
@@ -253,6 +266,7 @@ class Delivery(unittest.TestCase):
             (Pod("link", container(mounts=["v:/v:link"]), initContainers=[link], volumes=empty), "out of the volume"),
         ]:
             pod.shows(text)
+        until(lambda: "has type nfs" in nfs.first()["state"]["waiting"]["message"])
         secret("late", k=MARK)
         late.reaches("Running")
 
@@ -319,6 +333,35 @@ class Delivery(unittest.TestCase):
             call("DELETE", web.path)
             self.assertEqual(first + logs.communicate(timeout=120)[0], "up\nhook\n")
         dead.reaches("Failed").shows("Liveness probe failed")
+
+    def test_a_restart_by_coffer_run_waits_for_a_wrappers_children(self):
+        secret("db", k=f"{MARK}-1")
+        # The wrapper dies at SIGTERM. Its child takes a second to stop.
+        child = "trap 'sleep 1; echo stopped; exit' TERM; echo started ${k#*-}; while :; do sleep 0.1; done"
+        command = [
+            COFFER,
+            "run",
+            "--env-from=secret/db",
+            "--restart-on-change",
+            "--",
+            "sh",
+            "-c",
+            'sh -c "$0"; :',
+            child,
+        ]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, start_new_session=True) as run:
+            try:
+                self.assertEqual(run.stdout.readline(), "started 1\n")
+                rotate("db", k=f"{MARK}-2")
+                self.assertEqual([run.stdout.readline() for _ in range(2)], ["stopped\n", "started 2\n"])
+            finally:
+                run.terminate()
+            self.assertEqual((run.stdout.read(), run.wait()), ("stopped\n", 128 + signal.SIGTERM))
+
+    def test_a_kubelets_root_directory_is_refused(self):
+        (CLUSTER / "other/plugins_registry").mkdir(parents=True)
+        flags = [f"--container-runtime-endpoint=unix://{CLUSTER}/containerd.sock", "--node-ip=127.0.0.1"]
+        self.assertIn("is a kubelet's root", output(COFFER, "node", f"--root-dir={CLUSTER}/other", *flags))
 
     def test_up_runs_containers_and_calls_credential_plugins(self):
         version = "credentialprovider.kubelet.k8s.io/v1"

@@ -11,11 +11,7 @@ use super::EtcdFlags;
 #[derive(Debug, Clone, Args)]
 #[command(group = clap::ArgGroup::new("store").args(["etcd_servers", "snapshot", "data_dir", "api_server"]))]
 #[command(mut_arg("etcd_prefix", |argument| argument.conflicts_with("api_server")))]
-#[command(
-    mut_arg("etcd_cafile", for_etcd),
-    mut_arg("etcd_certfile", for_etcd),
-    mut_arg("etcd_keyfile", for_etcd)
-)]
+#[command(mut_args(for_etcd))]
 pub(crate) struct StoreFlags {
     #[command(flatten)]
     pub(crate) etcd: EtcdFlags,
@@ -37,6 +33,9 @@ pub(crate) struct StoreFlags {
 
 /// The flags that a certificate flag needs may come from the environment instead.
 fn for_etcd(argument: Arg) -> Arg {
+    if !["etcd_cafile", "etcd_certfile", "etcd_keyfile"].contains(&argument.get_id().as_str()) {
+        return argument;
+    }
     argument.requires(Resettable::<clap::Id>::Reset).conflicts_with_all([
         "snapshot",
         "data_dir",

@@ -4,6 +4,7 @@
 //! share one HTTP [`client`] and the [`credentials`] code. No error contains a secret value, and only
 //! a service's own "not found" response counts as absent.
 
+pub mod catalog;
 pub mod client;
 pub mod contract;
 pub mod credentials;

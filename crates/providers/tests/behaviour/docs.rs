@@ -1,10 +1,11 @@
 //! Generates the field reference of each page in `docs/providers`, and the index.
 //!
-//! The text above [`MARKER`] is written by hand. `COFFER_UPDATE=1` rewrites the rest.
+//! The text above [`MARKER`] is written by hand, except for the paragraph that starts with [`WITNESS`].
+//! `COFFER_UPDATE=1` rewrites the rest.
 
 use std::path::{Path, PathBuf};
 
-use coffer_providers::registry;
+use coffer_providers::{catalog, registry};
 use coffer_sim::golden;
 use serde_json::Value as Json;
 
@@ -16,27 +17,40 @@ const WITNESS: &str = "Tested against:";
 fn pages_match_the_specs() {
     let mut problems = Vec::new();
     let mut index =
-        "## Stores\n\n| Key in `spec.provider` | Capabilities | Tested against |\n|---|---|---|\n".to_owned();
+        "## Stores\n\n| Key in `spec.provider` | Can | `status.capabilities` | Tested against |\n|---|---|---|---|\n".to_owned();
+    let (stores, generators) = (catalog::stores(), catalog::generators());
     for entry in registry::stores() {
         let (key, capabilities) = (entry.provider.key(), entry.provider.capabilities().as_str());
         let file = format!("{}.md", key.to_lowercase());
-        let witness =
-            page(&file, &format!("spec.provider.{key}"), (entry.schema)().as_value(), &mut problems);
-        index += &format!("| [`{key}`]({file}) | {capabilities} | {witness} |\n");
+        let listed = stores.iter().find(|listed| listed.name == key).unwrap();
+        let witness = listed.tested_against.as_deref().unwrap();
+        let operations: Vec<_> = listed.operations.iter().map(|operation| operation.as_str()).collect();
+        page(&file, &format!("spec.provider.{key}"), (entry.schema)().as_value(), witness, &mut problems);
+        index += &format!("| [`{key}`]({file}) | {} | {capabilities} | {witness} |\n", operations.join(", "));
     }
+    index += &missing(&stores);
     index += "\n## Generators\n\n| Kind | Tested against |\n|---|---|\n";
     for entry in registry::generators() {
         let kind = entry.generator.kind();
         let file = format!("generator-{}.md", kind.to_lowercase());
-        let witness = page(&file, "spec", (entry.schema)().as_value(), &mut problems);
+        let listed = generators.iter().find(|listed| listed.name == kind).unwrap();
+        let witness = listed.tested_against.as_deref().unwrap();
+        page(&file, "spec", (entry.schema)().as_value(), witness, &mut problems);
         index += &format!("| [`{kind}`]({file}) | {witness} |\n");
     }
-    update("README.md", &index, &mut problems);
+    index += &missing(&generators);
+    update("README.md", &index, None, &mut problems);
     assert!(problems.is_empty(), "{problems:#?}");
 }
 
-/// Checks one page and returns what it says the provider was tested against.
-fn page(file: &str, root: &str, schema: &Json, problems: &mut Vec<String>) -> String {
+fn missing(entries: &[catalog::Entry]) -> String {
+    let missing = entries.iter().filter(|entry| entry.status == catalog::Status::NotImplemented);
+    let names: Vec<_> = missing.map(|entry| format!("`{}`", entry.name)).collect();
+    format!("\nNot implemented: {}.\n", names.join(", "))
+}
+
+/// Checks one page.
+fn page(file: &str, root: &str, schema: &Json, witness: &str, problems: &mut Vec<String>) {
     let rows = rows(schema, "");
     let undocumented = rows.iter().filter(|row| row.ends_with("|  |\n"));
     problems.extend(undocumented.map(|row| format!("{file}: no doc comment: {row}")));
@@ -48,28 +62,28 @@ fn page(file: &str, root: &str, schema: &Json, problems: &mut Vec<String>) -> St
             rows.concat()
         )
     };
-    let introduction = update(file, &reference, problems);
-    let witness = introduction.split("\n\n").find_map(|paragraph| paragraph.split_once(WITNESS));
-    if witness.is_none() {
-        problems.push(format!("{file}: no paragraph with {WITNESS:?}"));
-    }
-    cell(witness.unwrap_or_default().1)
+    update(file, &reference, Some(witness), problems);
 }
 
-/// Compares or rewrites the generated part of a file, and returns the hand-written part.
-fn update(file: &str, generated: &str, problems: &mut Vec<String>) -> String {
+/// Compares or rewrites the generated part of a file.
+fn update(file: &str, generated: &str, witness: Option<&str>, problems: &mut Vec<String>) {
     let Ok(current) = std::fs::read_to_string(path(file)) else {
         problems.push(format!("{file} is missing"));
-        return String::new();
+        return;
     };
-    let introduction = current.split(MARKER).next().unwrap().trim_end();
+    let mut introduction = current.split(MARKER).next().unwrap().trim_end().to_owned();
+    if let Some(witness) = witness {
+        match current.split("\n\n").find(|paragraph| paragraph.starts_with(WITNESS)) {
+            Some(old) => introduction = introduction.replacen(old, &format!("{WITNESS} {witness}"), 1),
+            None => problems.push(format!("{file}: no paragraph starts with {WITNESS:?}")),
+        }
+    }
     let expected = format!("{introduction}\n\n{MARKER}\n\n{generated}");
     if golden::updating() {
         std::fs::write(path(file), expected).unwrap();
     } else if current != expected {
         problems.push(format!("{file} is stale; run this test with COFFER_UPDATE=1"));
     }
-    introduction.to_owned()
 }
 
 fn rows(schema: &Json, prefix: &str) -> Vec<String> {

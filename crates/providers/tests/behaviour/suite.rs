@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use coffer_http::HttpsError;
+use coffer_providers::catalog::{self, Operation};
 use coffer_providers::contract::{Clients, ProviderContext, ProviderError, SecretWriter, Validation};
 use coffer_providers::registry;
 use coffer_sim::mocks::Response;
@@ -25,6 +26,15 @@ const MIN_CREDENTIAL_LENGTH: usize = 12;
 pub(crate) async fn run(world: &World, subject: &dyn Subject) {
     subject.seed("existing", VALUE);
     let suite = Suite { world, subject };
+    let listed = catalog::stores().into_iter().find(|entry| entry.name == subject.key()).unwrap();
+    for (feature, operation) in
+        [(Feature::Read, Operation::Read), (Feature::Find, Operation::Find), (Feature::Push, Operation::Push)]
+    {
+        assert!(
+            !suite.has(feature) || listed.operations.contains(&operation),
+            "the catalog lacks {operation:?}"
+        );
+    }
     let clients = suite.open().await;
     assert!(matches!(clients.reader.validate().await.unwrap(), Validation::Ready | Validation::Unknown));
     if suite.has(Feature::Read) {

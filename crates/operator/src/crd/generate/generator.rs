@@ -70,3 +70,8 @@ pub(super) struct StateStatus {
     /// Ready reports whether the last reconcile succeeded.
     conditions: Option<Vec<Condition>>,
 }
+
+#[test]
+fn the_catalog_lists_the_same_kinds() {
+    assert!(coffer_providers::catalog::generators().iter().map(|entry| entry.name).eq(kinds()));
+}

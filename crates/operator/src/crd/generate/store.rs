@@ -1,5 +1,6 @@
 //! The schema of SecretStore and ClusterSecretStore.
 
+use coffer_providers::catalog;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use super::common::{Condition, LabelSelector};
@@ -53,15 +54,7 @@ pub(super) struct Status {
 
 fn providers(_: &mut SchemaGenerator) -> Schema {
     let mut members: serde_json::Map<_, _> =
-        UPSTREAM.split_whitespace().map(|key| (key.to_owned(), super::unimplemented())).collect();
+        catalog::stores().into_iter().map(|entry| (entry.name.to_owned(), super::unimplemented())).collect();
     members.extend(super::store_schemas());
     json_schema!({"type": "object", "minProperties": 1, "maxProperties": 1, "properties": members})
 }
-
-/// Every provider of the External Secrets Operator.
-const UPSTREAM: &str = "
-    akeyless aws azurekv barbican beyondtrust beyondtrustworkloadcredentials bitwardensecretsmanager chef
-    cloudrusm conjur crd delinea doppler dvls fake fortanix gcpsm github gitlab ibm infisical
-    keepersecurity kubernetes nebiusmysterybox ngrok onboardbase onepassword onepasswordSDK openBao oracle
-    ovh passbolt passworddepot previder pulumi scaleway secretserver senhasegura vault volcengine webhook
-    yandexcertificatemanager yandexlockbox";

@@ -1,0 +1,212 @@
+//! Every store and generator of the External Secrets Operator: whether this build has it, and how it was verified.
+//!
+//! `coffer providers` and the "Tested against" text of the pages in `docs/providers` come from here.
+
+use serde::Serialize;
+
+use crate::registry;
+
+/// Every key in `spec.provider` of the External Secrets Operator 2.9.
+const UPSTREAM_STORES: &str = "
+    akeyless aws azurekv barbican beyondtrust beyondtrustworkloadcredentials bitwardensecretsmanager chef
+    cloudrusm conjur crd delinea doppler dvls fake fortanix gcpsm github gitlab ibm infisical
+    keepersecurity kubernetes nebiusmysterybox ngrok onboardbase onepassword onepasswordSDK openBao oracle
+    ovh passbolt passworddepot previder pulumi scaleway secretserver senhasegura vault volcengine webhook
+    yandexcertificatemanager yandexlockbox";
+
+/// Every kind of generator of the External Secrets Operator 2.9.
+const UPSTREAM_GENERATORS: &str = "
+    ACRAccessToken BeyondtrustWorkloadCredentialsDynamicSecret CloudsmithAccessToken ECRAuthorizationToken
+    Fake GCRAccessToken GithubAccessToken GitlabDeployToken Grafana MFA Password QuayAccessToken SSHKey
+    STSSessionToken UUID VaultDynamicSecret Webhook";
+
+/// Name, operations, best witness and details of an implementation.
+type Row = (&'static str, &'static [Operation], Witness, &'static str);
+
+const ALL: &[Operation] = &[Operation::Read, Operation::Find, Operation::Push];
+const GENERATE: &[Operation] = &[Operation::Generate];
+
+#[rustfmt::skip]
+const STORES: &[Row] = &[
+    ("aws", ALL, Witness::Emulator,
+        "moto 5.2.5 with signature and policy checks, and compared with ESO 0.16.2 on moto; mocks for certificate \
+        export and the operator's own credentials."),
+    ("azurekv", ALL, Witness::Mock,
+        "a mock that verifies credentials, and compared with ESO 0.16.2 on that mock (without managed identity and \
+        `useAzureSDK`)."),
+    ("bitwardensecretsmanager", ALL, Witness::Mock, "a mock of the SDK server, shared with ESO 0.16.2."),
+    ("doppler", ALL, Witness::Mock, "a mock, shared with ESO 0.16.2 except for OIDC and single-secret requests."),
+    ("fake", ALL, Witness::Local, "the behaviour suite; no server is involved."),
+    ("gcpsm", ALL, Witness::Emulator,
+        "drongo 0.8.0 for reads and pushes; a mock for logins, filters, paging and regional secrets."),
+    ("github", &[Operation::Push], Witness::Mock,
+        "a mock that verifies signatures and decrypts values, shared with ESO 0.16.2."),
+    ("kubernetes", ALL, Witness::RealServer, "real kube-apiserver."),
+    ("onepassword", ALL, Witness::Mock, "a mock of the Connect server, shared with ESO 0.16.2."),
+    ("openBao", &[Operation::Read, Operation::Find], Witness::RealServer, "real OpenBao."),
+    ("vault", ALL, Witness::RealServer,
+        "real OpenBao in CI, and real Vault with `cargo xtask conformance vault` (`ldap` with OpenLDAP, `iam` with \
+        moto). The `gcp` login and Enterprise consistency headers have request checks only."),
+    ("webhook", &[Operation::Read, Operation::Push], Witness::Mock,
+        "a mock that verifies NTLMv2 in place of a Windows server, shared with ESO 0.16.2."),
+];
+
+#[rustfmt::skip]
+const GENERATORS: &[Row] = &[
+    ("ECRAuthorizationToken", GENERATE, Witness::Emulator,
+        "moto 5.2.5 with signature checks; a fixed response for ECR Public."),
+    ("Fake", GENERATE, Witness::Local, "the operator's own tests."),
+    ("MFA", GENERATE, Witness::Local, "the vectors of RFC 6238 and of ESO."),
+    ("Password", GENERATE, Witness::Local, "checks of composition, distribution and encoding; no external program."),
+    ("SSHKey", GENERATE, Witness::Local,
+        "OpenSSH's `ssh-keygen`, which reads each key type, signs with it and verifies."),
+    ("STSSessionToken", GENERATE, Witness::Emulator, "moto 5.2.5 with signature checks."),
+    ("UUID", GENERATE, Witness::Local, "a check of the format; no external program."),
+    ("VaultDynamicSecret", GENERATE, Witness::RealServer,
+        "the token and KV endpoints of real OpenBao in CI, and of real Vault with `cargo xtask conformance vault`."),
+    ("Webhook", GENERATE, Witness::Mock, "a mock, shared with ESO 0.16.2."),
+];
+
+/// A store or generator.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Entry {
+    /// The key in `spec.provider`, or the kind of the generator.
+    pub name: &'static str,
+    /// Whether this build has it.
+    pub status: Status,
+    /// What a store reports in `status.capabilities`. As in ESO, `doppler` reports `ReadOnly` and can push.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub capabilities: Option<&'static str>,
+    /// What it can do. Empty unless it is implemented.
+    pub operations: &'static [Operation],
+    /// The best thing that it was tested against.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub witness: Option<Witness>,
+    /// The details of its tests, in Markdown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tested_against: Option<String>,
+}
+
+/// Whether a build has a store or generator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Status {
+    /// It can be used.
+    Available,
+    /// Its Cargo feature is off.
+    NotBuilt,
+    /// Only ESO has it.
+    NotImplemented,
+}
+
+/// Something that a store or generator can do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Operation {
+    /// `data` and `dataFrom.extract`.
+    Read,
+    /// `dataFrom.find`.
+    Find,
+    /// PushSecret.
+    Push,
+    /// `generatorRef`.
+    Generate,
+}
+
+impl Operation {
+    /// Its name, as in JSON.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::Find => "find",
+            Self::Push => "push",
+            Self::Generate => "generate",
+        }
+    }
+}
+
+/// What an implementation was tested against.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Witness {
+    /// The server that it is written for.
+    RealServer,
+    /// Another project's imitation of the service.
+    Emulator,
+    /// This project's imitation, which can share a misunderstanding with the client.
+    Mock,
+    /// It uses no service.
+    Local,
+}
+
+impl Witness {
+    /// A few words for a table.
+    pub fn summary(self) -> &'static str {
+        match self {
+            Self::RealServer => "the real server",
+            Self::Emulator => "an emulator; never run against the real service",
+            Self::Mock => "a mock; never run against the real service",
+            Self::Local => "local tests; it uses no service",
+        }
+    }
+}
+
+/// All stores, sorted by key.
+pub fn stores() -> Vec<Entry> {
+    let built = crate::all();
+    let entries = UPSTREAM_STORES.split_whitespace().map(|key| {
+        let provider = built.iter().find(|provider| provider.key() == key);
+        let capabilities = provider.map(|provider| provider.capabilities().as_str());
+        Entry { capabilities, ..entry(key, STORES, provider.is_some()) }
+    });
+    entries.collect()
+}
+
+/// All generators, sorted by kind.
+pub fn generators() -> Vec<Entry> {
+    let kinds = UPSTREAM_GENERATORS.split_whitespace();
+    kinds.map(|kind| entry(kind, GENERATORS, registry::generator(kind).is_some())).collect()
+}
+
+fn entry(name: &'static str, rows: &[Row], built: bool) -> Entry {
+    let row = rows.iter().find(|row| row.0 == name).copied();
+    let status = match row {
+        _ if built => Status::Available,
+        Some(_) => Status::NotBuilt,
+        None => Status::NotImplemented,
+    };
+    let tested_against = row.map(|(_, _, witness, details)| match witness {
+        Witness::Emulator | Witness::Mock => format!("{details} Never run against the real service."),
+        Witness::RealServer | Witness::Local => details.to_owned(),
+    });
+    let (operations, witness) = (row.map(|row| row.1).unwrap_or_default(), row.map(|row| row.2));
+    Entry { name, status, capabilities: None, operations, witness, tested_against }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn everything_that_is_built_in_is_listed_with_its_witness() {
+        let lists =
+            [(stores(), 43, registry::stores().len()), (generators(), 17, registry::generators().len())];
+        for (entries, upstream, built) in lists {
+            assert_eq!(entries.len(), upstream);
+            let available: Vec<_> =
+                entries.iter().filter(|entry| entry.status == Status::Available).collect();
+            assert_eq!(available.len(), built);
+            for entry in available {
+                assert!(entry.witness.is_some() && !entry.operations.is_empty(), "{}", entry.name);
+            }
+        }
+    }
+
+    #[test]
+    fn a_disabled_feature_differs_from_a_missing_implementation() {
+        assert_eq!(entry("aws", STORES, false).status, Status::NotBuilt);
+        assert_eq!(entry("akeyless", STORES, false).status, Status::NotImplemented);
+    }
+}

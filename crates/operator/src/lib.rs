@@ -18,6 +18,7 @@ mod generator;
 mod hash;
 pub mod key_changes;
 mod metrics;
+pub mod notify;
 mod object;
 mod options;
 pub mod plan;
@@ -27,6 +28,7 @@ mod secret;
 mod shared;
 pub mod source;
 mod store;
+pub mod store_check;
 mod watches;
 pub mod webhook;
 mod wire;
@@ -188,6 +190,9 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
         _ if !synced => Ended::Shutdown,
         election => {
             tracing::info!("the operator's caches are filled");
+            if let Some(endpoint) = shared.options.notifications.clone() {
+                tasks.spawn(endpoint.start(shared.clone(), end.clone()));
+            }
             config.synced.cancel();
             match election {
                 None => {

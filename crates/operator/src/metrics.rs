@@ -22,6 +22,7 @@ pub(crate) struct Metrics {
     pub(crate) external_secret: KindMetrics,
     pub(crate) secret_store: KindMetrics,
     pub(crate) cluster_secret_store: KindMetrics,
+    pub(crate) notifications: crate::notify::Metrics,
     sync_calls: Arc<Family>,
     sync_errors: Arc<Family>,
     provider_calls: Arc<Family>,
@@ -38,6 +39,7 @@ impl Metrics {
                 "clustersecretstore_status_condition",
                 "clustersecretstore_reconcile_duration",
             ),
+            notifications: crate::notify::Metrics::new(registry),
             sync_calls: registry.counter(
                 "externalsecret_sync_calls_total",
                 "Total number of sync calls",

@@ -40,6 +40,8 @@ pub struct Options {
     pub record_key_changes: bool,
     /// A further controller, which runs while this operator is the leader.
     pub leader_task: Option<LeaderTask>,
+    /// The notification endpoint that this operator serves, whether or not it is the leader.
+    pub notifications: Option<Arc<crate::notify::Endpoint>>,
     /// Whether a store may log in with the token of the pod that this process runs in.
     pub(crate) pod_token: bool,
 }
@@ -59,6 +61,7 @@ impl Default for Options {
             template_right_delimiter: "}}".to_owned(),
             record_key_changes: false,
             leader_task: None,
+            notifications: None,
             pod_token: true,
         }
     }

@@ -108,7 +108,7 @@ async fn within<T>(
 }
 
 /// Nobody asks a tool for metrics.
-struct Uncounted;
+pub(crate) struct Uncounted;
 
 impl Calls for Uncounted {
     fn observe(&self, _: &'static str, _: &'static str, _: bool) {}

@@ -30,8 +30,9 @@ impl Child {
         if group != kind.parent.group || owner["kind"] != kind.parent.kind {
             return None;
         }
-        // The ExternalSecret controller writes this one, so it is not the parent's to remove.
+        // The ExternalSecret controller writes these, so they are not the parent's to remove.
         meta.annotations.remove(SOURCE_VERSIONS);
+        meta.annotations.remove(crate::notify::ANNOTATION);
         Some(Box::new(Self {
             parent: owner["name"].as_str()?.to_owned(),
             deleting: meta.is_deleting(),
@@ -69,6 +70,7 @@ impl Child {
 pub(super) fn desired(kind: &Kind, parent: &Meta, spec: &Spec, name: &str) -> Json {
     let mut annotations = spec.metadata.annotations.clone();
     annotations.remove(SOURCE_VERSIONS);
+    annotations.remove(crate::notify::ANNOTATION);
     if kind.is_external_secret() {
         annotations.remove(FORCE_SYNC);
         annotations

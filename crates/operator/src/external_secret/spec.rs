@@ -292,6 +292,13 @@ impl ExternalSecret {
         }
     }
 
+    /// The annotations that a target without a template receives.
+    pub(crate) fn inherited_annotations(&self) -> BTreeMap<String, String> {
+        let mut annotations = self.annotations.clone();
+        annotations.remove(crate::notify::ANNOTATION);
+        annotations
+    }
+
     /// Name of the Secret.
     pub(crate) fn target(&self) -> ObjectKey {
         let name = self.spec.as_ref().map_or("", |spec| spec.target.name.as_str());

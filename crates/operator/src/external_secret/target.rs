@@ -77,7 +77,7 @@ pub(crate) fn content(
         return Ok(Rendered {
             data: fetched,
             labels: owner.labels.clone(),
-            annotations: owner.annotations.clone(),
+            annotations: owner.inherited_annotations(),
         });
     };
     template.check(true)?;

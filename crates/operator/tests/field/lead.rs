@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::world::{ES, SECRETS, World, external_secret, seconds, shown};
 
-fn election(identity: &str) -> Option<ElectionConfig> {
+pub(crate) fn election(identity: &str) -> Option<ElectionConfig> {
     Some(ElectionConfig {
         lease: ObjectKey::new("ns", "operator"),
         identity: identity.to_owned(),

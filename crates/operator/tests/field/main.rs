@@ -9,6 +9,7 @@ mod generators;
 mod handover;
 mod lead;
 mod memory;
+mod notifications;
 mod outage;
 mod plan;
 mod push_entries;

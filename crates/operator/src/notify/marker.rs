@@ -1,0 +1,134 @@
+//! Collects the ExternalSecrets that notifications concern, and annotates each once per burst.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_runtime::api::ObjectKey;
+use coffer_runtime::queue::{Outcome, QueueConfig, Work, WorkQueue};
+use futures::StreamExt as _;
+use parking_lot::Mutex;
+use serde::de::IgnoredAny;
+use serde_json::json;
+use tokio_util::sync::CancellationToken;
+
+use super::message::Change;
+use super::{ANNOTATION, matching};
+use crate::external_secret::spec::ExternalSecret;
+use crate::shared::{EXTERNAL_SECRETS, FIELD_MANAGER, Shared};
+
+/// Requests to the API server at once.
+const CONCURRENT: usize = 8;
+/// The time for pending annotations at shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) struct Marker {
+    shared: Arc<Shared>,
+    delay: Duration,
+    queue: Arc<WorkQueue<ObjectKey, ()>>,
+    /// What was accepted and is not being written. `None` once nothing more is accepted.
+    pending: Mutex<Option<BTreeSet<ObjectKey>>>,
+}
+
+/// The ExternalSecrets that read a changed key.
+pub(super) struct Counts {
+    /// Those that will refresh.
+    pub(super) matched: usize,
+    /// Those whose spec does not allow it.
+    pub(super) skipped: usize,
+}
+
+impl Marker {
+    pub(super) fn new(shared: Arc<Shared>, delay: Duration) -> Self {
+        let config = QueueConfig { per_lane: CONCURRENT, ..QueueConfig::default() };
+        let queue = Arc::new(WorkQueue::new(config, shared.clock.clone()));
+        Self { shared, delay, queue, pending: Mutex::new(Some(BTreeSet::new())) }
+    }
+
+    /// Schedules the readers of `changes`. `None` during shutdown.
+    pub(super) fn accept(&self, changes: &[Change]) -> Option<Counts> {
+        let shared = &self.shared;
+        // Copied first, so that matching does not block the watch.
+        let mut readers = shared.caches.external_secrets.select("", |_, object| Some(object.clone()));
+        readers.retain(|object| {
+            matching::reads(object, changes, &|key| shared.store(key)) && shared.manages(object)
+        });
+        let mut pending = self.pending.lock();
+        let pending = pending.as_mut()?;
+        let mut counts = Counts { matched: 0, skipped: 0 };
+        for object in readers {
+            if !self.may_refresh(&object) {
+                counts.skipped += 1;
+                self.count("skipped");
+                continue;
+            }
+            counts.matched += 1;
+            if !pending.insert(object.key.clone()) {
+                self.count("collapsed");
+            }
+            self.queue.add_after(object.key.clone(), (), self.delay);
+        }
+        Some(counts)
+    }
+
+    pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        self.queue.clone().run(stop, move |work| self.clone().work(work)).await;
+    }
+
+    /// Stops accepting, and writes what is pending without delay.
+    pub(super) async fn drain(&self) {
+        let pending = self.pending.lock().take().unwrap_or_default();
+        let writes = futures::stream::iter(pending).for_each_concurrent(CONCURRENT, |key| async move {
+            self.annotate(&key).await;
+        });
+        tokio::select! {
+            biased;
+            () = writes => {}
+            () = self.shared.clock.sleep(DRAIN_TIMEOUT) => {
+                tracing::warn!("some notifications were not recorded; their ExternalSecrets refresh at the interval");
+            }
+        }
+    }
+
+    async fn work(self: Arc<Self>, Work { key, cancelled, .. }: Work<ObjectKey>) -> Outcome {
+        // Removed first: a notification that arrives during the write needs another one.
+        let is_pending = self.pending.lock().as_mut().is_some_and(|pending| pending.remove(&key));
+        if !is_pending || cancelled.run_until_cancelled(self.annotate(&key)).await == Some(true) {
+            return Outcome::Done;
+        }
+        if let Some(pending) = self.pending.lock().as_mut() {
+            pending.insert(key);
+        }
+        Outcome::Retry
+    }
+
+    /// Returns whether nothing is left to do.
+    async fn annotate(&self, key: &ObjectKey) -> bool {
+        let object = self.shared.caches.external_secrets.get(key);
+        let Some(object) = object.filter(|object| self.may_refresh(object)) else { return true };
+        let now = self.shared.clock.now().to_string();
+        let patch = json!({"metadata": {"uid": object.uid, "annotations": {ANNOTATION: now}}});
+        let response: Result<IgnoredAny, _> =
+            self.shared.api.merge_patch(&EXTERNAL_SECRETS, key, "", &patch, FIELD_MANAGER).await;
+        match response {
+            Ok(_) => self.count("requested"),
+            Err(error) if error.is_not_found() => {}
+            Err(error) => {
+                self.count("error");
+                let (name, namespace) = (&key.name, &key.namespace);
+                tracing::warn!(name, namespace, %error, "cannot record a notification in an ExternalSecret");
+                return false;
+            }
+        }
+        true
+    }
+
+    fn may_refresh(&self, object: &ExternalSecret) -> bool {
+        let now = self.shared.clock.now();
+        !object.deleting && object.spec.as_ref().is_ok_and(|spec| matching::may_refresh(spec, now))
+    }
+
+    fn count(&self, result: &str) {
+        self.shared.metrics.notifications.refreshes.increment(&[result]);
+    }
+}

@@ -1,0 +1,144 @@
+//! Authentication of senders with shared tokens from a file.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use coffer_providers::contract::Environment;
+use coffer_types::SecretBytes;
+use http::Request;
+
+/// Failed attempts are not throttled, so a token must be too long to guess.
+const MIN_LENGTH: usize = 32;
+const MAX_TOKENS: usize = 16;
+/// The file is read at most this often.
+const RELOAD: Duration = Duration::from_secs(5);
+
+/// The accepted tokens, which follow their file.
+pub(super) struct TokenFile {
+    path: String,
+    environment: Arc<dyn Environment>,
+    /// When the file was read, and its tokens. There are none while it is unusable.
+    current: tokio::sync::Mutex<(Duration, Vec<SecretBytes>)>,
+}
+
+impl TokenFile {
+    pub(super) async fn open(
+        path: String,
+        environment: Arc<dyn Environment>,
+        now: Duration,
+    ) -> Result<Self, String> {
+        let tokens = read(&*environment, &path).await?;
+        Ok(Self { path, environment, current: tokio::sync::Mutex::new((now, tokens)) })
+    }
+
+    /// Whether `request` has an accepted token. `None` while the file is unusable.
+    pub(super) async fn accepts(&self, request: &Request<bytes::Bytes>, now: Duration) -> Option<bool> {
+        let mut current = self.current.lock().await;
+        if current.0 + RELOAD <= now {
+            let tokens = read(&*self.environment, &self.path).await;
+            let tokens = tokens.inspect_err(|error| tracing::warn!(%error, "notifications are refused"));
+            *current = (now, tokens.unwrap_or_default());
+        }
+        (!current.1.is_empty()).then(|| is_authorized(&current.1, request))
+    }
+}
+
+async fn read(environment: &dyn Environment, path: &str) -> Result<Vec<SecretBytes>, String> {
+    let content =
+        environment.read_file(path).await.map_err(|error| format!("cannot read {path}: {error}"))?;
+    parse(content.expose()).map_err(|why| format!("{path}: {why}"))
+}
+
+fn parse(content: &[u8]) -> Result<Vec<SecretBytes>, String> {
+    let content = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content);
+    let lines = (1_usize..).zip(content.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii));
+    let mut tokens = Vec::new();
+    for (number, line) in lines.filter(|(_, line)| !line.is_empty()) {
+        // These need no escaping in a URL's query or password.
+        let is_plain = line.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-._~".contains(byte));
+        if line.len() < MIN_LENGTH || !is_plain {
+            return Err(format!(
+                "line {number} is not a token of at least {MIN_LENGTH} ASCII letters, digits and characters of -._~"
+            ));
+        }
+        tokens.push(SecretBytes::new(line.to_vec()));
+    }
+    match tokens.len() {
+        1..=MAX_TOKENS => Ok(tokens),
+        count => Err(format!("expected 1 to {MAX_TOKENS} tokens, found {count}")),
+    }
+}
+
+fn is_authorized<B>(tokens: &[SecretBytes], request: &Request<B>) -> bool {
+    // Either place suffices: Pub/Sub may send a header of its own beside the query.
+    let presented = [from_header(request), from_query(request)];
+    // `SecretBytes` compares in constant time.
+    let matches = presented.iter().flatten().flat_map(|one| tokens.iter().filter(move |token| *token == one));
+    0 < matches.count()
+}
+
+/// A bearer token, or the password of Basic authentication.
+fn from_header<B>(request: &Request<B>) -> Option<SecretBytes> {
+    let header = request.headers().get(http::header::AUTHORIZATION)?.to_str().ok()?;
+    let (scheme, value) = header.split_once(' ')?;
+    match scheme.to_ascii_lowercase().as_str() {
+        "bearer" => Some(value.trim().to_owned().into()),
+        "basic" => {
+            let pair = SecretBytes::new(BASE64_STANDARD.decode(value.trim()).ok()?);
+            let password = pair.expose().splitn(2, |byte| *byte == b':').nth(1)?.to_vec();
+            Some(password.into())
+        }
+        _ => None,
+    }
+}
+
+fn from_query<B>(request: &Request<B>) -> Option<SecretBytes> {
+    let token = request.uri().query()?.split('&').find_map(|pair| pair.strip_prefix("token="))?;
+    Some(token.to_owned().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ONE: &str = "0123456789abcdef0123456789abcdef";
+    const TWO: &str = "another-token_that.is~long-enough";
+
+    #[test]
+    fn a_file_has_one_long_token_per_line() {
+        for (content, expected) in [
+            (ONE.to_owned(), Some(1)),
+            (format!("\u{feff}{ONE} \r\n\r\n{TWO}\r\n"), Some(2)),
+            (format!("{ONE}\n").repeat(MAX_TOKENS), Some(MAX_TOKENS)),
+            (format!("{ONE}\n").repeat(MAX_TOKENS + 1), None),
+            (" \n".to_owned(), None),
+            (ONE[1..].to_owned(), None),
+            (format!("{TWO}\n{ONE}+/="), None),
+        ] {
+            let tokens = parse(content.as_bytes());
+            assert_eq!(tokens.as_ref().ok().map(Vec::len), expected, "{content:?}");
+            assert!(!tokens.err().unwrap_or_default().contains("abcdef"));
+        }
+    }
+
+    #[test]
+    fn a_token_is_accepted_as_bearer_password_or_parameter() {
+        let tokens = parse(format!("{ONE}\n{TWO}").as_bytes()).unwrap();
+        let basic = |pair: String| format!("Basic {}", BASE64_STANDARD.encode(pair));
+        for (query, header, expected) in [
+            (String::new(), format!("Bearer {ONE}"), true),
+            (String::new(), format!("bearer {TWO}"), true),
+            (String::new(), basic(format!("anyone:{ONE}")), true),
+            (format!("a=b&token={TWO}"), "Bearer a.google.jwt".to_owned(), true),
+            (String::new(), String::new(), false),
+            ("token=".to_owned(), "Bearer ".to_owned(), false),
+            (format!("token={ONE}0"), format!("Bearer {}", &ONE[..31]), false),
+            (format!("my_token={ONE}"), basic(format!("{ONE}:")), false),
+            (String::new(), format!("Digest {ONE}"), false),
+        ] {
+            let request = Request::post(format!("/notify?{query}")).header("authorization", &header);
+            assert_eq!(is_authorized(&tokens, &request.body(()).unwrap()), expected, "{query} {header}");
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Tests one store step by step, with the provider code that the operator runs.
+//!
+//! The store's credentials are read with the caller's permissions. Nothing is written, and no value or credential
+//! leaves this module.
+
+mod judge;
+mod observe;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_providers::contract::{
+    Access, Ambient, Clients, Context, Provider, ProviderContext, ProviderError, RemoteKey, RetrySettings,
+    Scope, Validation,
+};
+use coffer_runtime::api::{Api, Resource};
+use coffer_types::random::Random;
+use coffer_types::time::Clock;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use serde::Serialize;
+use serde_json::Value as Json;
+
+use self::judge::{Attempt, Ending};
+use self::observe::Log;
+use crate::access::{Credentials, Recording};
+use crate::source::Uncounted;
+use crate::store::spec::Store;
+
+/// The resource of SecretStores.
+pub const SECRET_STORES: Resource = crate::shared::SECRET_STORES;
+/// The resource of ClusterSecretStores.
+pub const CLUSTER_SECRET_STORES: Resource = crate::shared::CLUSTER_SECRET_STORES;
+
+/// The key that is read when a provider's own validation does not contact the store. It need not exist.
+const PROBE_KEY: &str = "coffer-store-check";
+/// The time for all steps. It exceeds the HTTP client's limit for connecting, whose error is more precise.
+const TIMEOUT: Duration = Duration::from_secs(20);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What a check works with.
+pub struct Config {
+    /// Time.
+    pub clock: Arc<dyn Clock>,
+    /// Randomness.
+    pub random: Arc<dyn Random>,
+    /// The network, and the caller's environment.
+    pub ambient: Ambient,
+    /// Whether the store may use that environment and the machine's cloud identity.
+    pub ambient_credentials: bool,
+    /// Where a ClusterSecretStore's references without a namespace resolve.
+    pub namespace: String,
+}
+
+/// The steps, in order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum StepName {
+    /// The provider exists and accepts its settings.
+    Spec,
+    /// The Secrets, ConfigMaps and ServiceAccounts that the spec names are usable.
+    Credentials,
+    /// The server responds.
+    Connection,
+    /// The TLS handshake succeeds.
+    Tls,
+    /// The server accepts the credentials.
+    Login,
+}
+
+/// The result of a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Status {
+    /// It works.
+    Passed,
+    /// It does not work.
+    Failed,
+    /// It could not be established.
+    Unknown,
+    /// It does not apply to this store.
+    Skipped,
+    /// The check ended before it.
+    NotRun,
+}
+
+/// One step.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct Step {
+    /// Which step.
+    pub name: StepName,
+    /// Its result.
+    pub status: Status,
+    /// What was found, or the cause.
+    pub detail: String,
+    /// What to do next. Empty unless the step failed or is unknown.
+    pub fix: String,
+}
+
+/// The result of a check.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct Report {
+    /// SecretStore or ClusterSecretStore.
+    pub kind: &'static str,
+    /// Empty for a ClusterSecretStore.
+    pub namespace: String,
+    /// The store's name.
+    pub name: String,
+    /// The key in `spec.provider`.
+    pub provider: String,
+    /// Passed, failed or unknown.
+    pub status: Status,
+    /// The step that failed or is unknown.
+    pub step: Option<StepName>,
+    /// All five steps.
+    pub steps: Vec<Step>,
+    /// Findings that do not affect the status.
+    pub warnings: Vec<String>,
+}
+
+/// Checks `object`, a SecretStore or ClusterSecretStore as the API returns it. `client` reads its
+/// credentials. `None` if the object has no name.
+pub fn run(client: kube::Client, config: Config, object: &Json) -> BoxFuture<'static, Option<Report>> {
+    let store = Store::parse(object, object["kind"] == CLUSTER_SECRET_STORES.kind);
+    let credentials = Credentials::new(Api::new(client), Arc::default()).with_pod_token(false);
+    let access = Arc::new(Recording::new(Arc::new(credentials)));
+    async move { Some(check(&config, access, &store?).await) }.boxed()
+}
+
+async fn check(config: &Config, access: Arc<dyn Access>, store: &Store) -> Report {
+    let key = &store.key;
+    let namespace = if key.cluster { &config.namespace } else { &key.namespace };
+    let scope = Scope { cluster: key.cluster, store: key.name.clone(), namespace: namespace.clone() };
+    let (log, mut warnings) = (Log::default(), Vec::new());
+    let ending = match validate_spec(store, &scope, &mut warnings) {
+        Err(why) => Ending::InvalidSpec(why),
+        Ok((provider, spec)) => {
+            let base = Context {
+                access: log.access(access),
+                clock: config.clock.clone(),
+                random: config.random.clone(),
+                calls: Arc::new(Uncounted),
+                retry: Some(RetrySettings { max_retries: Some(0), interval: None }),
+            };
+            let context =
+                ProviderContext::new(scope, base, log.ambient(&config.ambient, config.ambient_credentials));
+            let ending = attempt(&*provider, &spec, &context, &log).await;
+            if context.is_per_namespace() {
+                warnings
+                    .push(format!("the result holds only for namespace {namespace}; select another with -n"));
+            }
+            ending
+        }
+    };
+    let provider = store.provider.as_ref().map(|(key, _)| key.clone()).unwrap_or_default();
+    let attempt = Attempt {
+        provider: &provider,
+        events: &log.events(),
+        ending,
+        ambient_credentials: config.ambient_credentials,
+    };
+    let mut steps = judge::steps(&attempt);
+    steps.iter_mut().for_each(|step| step.detail = log.redact(&step.detail));
+    let stop = steps.iter().find(|step| matches!(step.status, Status::Failed | Status::Unknown));
+    let (status, step) = stop.map_or((Status::Passed, None), |step| (step.status, Some(step.name)));
+    let unready =
+        store.conditions.iter().find(|condition| condition.kind == "Ready" && condition.status == "False");
+    if let Some(condition) = unready.filter(|_| status == Status::Passed) {
+        warnings.push(format!("the operator last reported the store as not ready: {}", condition.message));
+    }
+    let (kind, namespace, name) = (key.kind(), key.namespace.clone(), key.name.clone());
+    Report { kind, namespace, name, provider, status, step, steps, warnings }
+}
+
+fn validate_spec(
+    store: &Store,
+    scope: &Scope,
+    warnings: &mut Vec<String>,
+) -> Result<(Arc<dyn Provider>, Json), String> {
+    store.check_conditions()?;
+    store.refresh_interval.clone()?;
+    let (key, spec) = store.provider.clone()?;
+    let provider = coffer_providers::registry::store(&key);
+    let provider =
+        provider.ok_or_else(|| format!("this build has no provider {key:?}; see coffer providers"))?;
+    warnings.extend(provider.check(&spec, scope).map_err(|error| error.to_string())?);
+    Ok((provider, spec))
+}
+
+/// Logs in and out again.
+async fn attempt(provider: &dyn Provider, spec: &Json, context: &ProviderContext, log: &Log) -> Ending {
+    let (clock, mut opened) = (context.clock(), None);
+    let ending = tokio::select! {
+        result = log_in(provider, spec, context, log, &mut opened) => result.unwrap_or_else(Ending::Error),
+        () = clock.sleep(TIMEOUT) => {
+            Ending::Error(ProviderError::Retryable(format!("no response within {} s", TIMEOUT.as_secs())))
+        }
+    };
+    log.freeze();
+    if let Some(clients) = opened {
+        tokio::select! {
+            () = clients.reader.close() => {}
+            () = clock.sleep(CLOSE_TIMEOUT) => {}
+        }
+    }
+    ending
+}
+
+async fn log_in(
+    provider: &dyn Provider,
+    spec: &Json,
+    context: &ProviderContext,
+    log: &Log,
+    opened: &mut Option<Clients>,
+) -> Result<Ending, ProviderError> {
+    let reader = opened.insert(provider.open(spec, context).await?).reader.clone();
+    match reader.validate().await? {
+        Validation::Undetermined(why) => return Ok(Ending::Undetermined(why)),
+        Validation::Ready if !judge::needs_probe(provider.address(spec).as_deref(), &log.events()) => {
+            return Ok(Ending::Valid);
+        }
+        Validation::Ready | Validation::Unknown => {}
+    }
+    let key = RemoteKey { key: PROBE_KEY.to_owned(), ..RemoteKey::default() };
+    Ok(Ending::Probed(reader.fetch(&key).await.err()))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,198 @@
+//! Records what a provider asks of the cluster and the network.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use coffer_http::{Answer, HttpsError, Network, Options, Transport};
+use coffer_providers::contract::{Access, Ambient, SecretMap, ServiceAccount, StaticEnvironment};
+use coffer_types::SecretBytes;
+use parking_lot::Mutex;
+
+/// Replaces the clouds' metadata services unless the caller opts in. Requests to it are never sent.
+pub(super) const NO_METADATA: &str = "metadata.invalid";
+/// Shorter values are not redacted, because they would match ordinary words.
+const MIN_REDACTED_LENGTH: usize = 8;
+/// What Go servers and nginx respond to plain HTTP on a TLS port.
+const WANTS_TLS: [&str; 2] = ["HTTP request to an HTTPS server", "plain HTTP request was sent to HTTPS port"];
+
+/// One thing that a provider did. A result is `None` until there is one.
+#[derive(Debug, Clone)]
+pub(super) enum Event {
+    /// It read an object of the cluster.
+    Lookup { object: String, result: Option<Result<(), String>> },
+    /// Its CA bundle or client certificate is unusable.
+    InvalidTls,
+    /// It sent a request to `host`, which includes the port if the URL has one.
+    Request { https: bool, host: String, result: Option<Result<Response, HttpsError>> },
+}
+
+/// What is kept of a response.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Response {
+    pub(super) status: u16,
+    pub(super) wants_tls: bool,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Log(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    /// In the order in which they ended, or else began.
+    events: Vec<(usize, Event)>,
+    next: usize,
+    frozen: bool,
+    credentials: Vec<SecretBytes>,
+}
+
+/// Something that reports to a [`Log`].
+struct Observed<T: ?Sized> {
+    inner: Arc<T>,
+    log: Log,
+}
+
+impl Log {
+    pub(super) fn access(&self, inner: Arc<dyn Access>) -> Arc<dyn Access> {
+        Arc::new(Observed { inner, log: self.clone() })
+    }
+
+    /// Without `credentials`, a store that somebody else wrote cannot obtain the caller's cloud identity.
+    pub(super) fn ambient(&self, ambient: &Ambient, credentials: bool) -> Ambient {
+        let network = Arc::new(Observed { inner: ambient.network.clone(), log: self.clone() });
+        if credentials {
+            return Ambient { network, environment: ambient.environment.clone() };
+        }
+        let variables = [
+            ("AWS_EC2_METADATA_DISABLED", "true".to_owned()),
+            ("GCE_METADATA_HOST", NO_METADATA.to_owned()),
+            ("AZURE_POD_IDENTITY_AUTHORITY_HOST", format!("http://{NO_METADATA}")),
+        ];
+        let variables = variables.map(|(name, value)| (name.to_owned(), value)).into();
+        Ambient {
+            network,
+            environment: Arc::new(StaticEnvironment { variables, ..StaticEnvironment::default() }),
+        }
+    }
+
+    pub(super) fn events(&self) -> Vec<Event> {
+        self.0.lock().events.iter().map(|(_, event)| event.clone()).collect()
+    }
+
+    /// Ignores all further events.
+    pub(super) fn freeze(&self) {
+        self.0.lock().frozen = true;
+    }
+
+    /// Removes every credential that was read. Providers' errors have none, but a server can echo one.
+    pub(super) fn redact(&self, text: &str) -> String {
+        let state = self.0.lock();
+        let values = state.credentials.iter().filter_map(|value| std::str::from_utf8(value.expose()).ok());
+        let mut values: Vec<&str> =
+            values.map(str::trim).filter(|value| MIN_REDACTED_LENGTH <= value.len()).collect();
+        values.sort_by_key(|value| std::cmp::Reverse(value.len()));
+        values.into_iter().fold(text.to_owned(), |text, value| text.replace(value, "[redacted]"))
+    }
+
+    /// Appends `event` in place of the one numbered `pending`, and returns its number.
+    fn record(&self, pending: Option<usize>, event: Event) -> Option<usize> {
+        let mut state = self.0.lock();
+        if state.frozen {
+            return None;
+        }
+        let number = state.next;
+        state.next += 1;
+        state.events.retain(|(other, _)| Some(*other) != pending);
+        state.events.push((number, event));
+        Some(number)
+    }
+
+    async fn lookup<T>(
+        &self,
+        object: String,
+        read: impl Future<Output = Result<T, String>>,
+    ) -> Result<T, String> {
+        let pending = self.record(None, Event::Lookup { object: object.clone(), result: None });
+        let found = read.await;
+        let result = Some(found.as_ref().map(|_| ()).map_err(String::clone));
+        self.record(pending, Event::Lookup { object, result });
+        found
+    }
+}
+
+#[async_trait]
+impl Access for Observed<dyn Access> {
+    async fn secret(&self, namespace: &str, name: &str) -> Result<Arc<SecretMap>, String> {
+        let data =
+            self.log.lookup(format!("Secret {namespace}/{name}"), self.inner.secret(namespace, name)).await?;
+        self.log.0.lock().credentials.extend(data.values().cloned());
+        Ok(data)
+    }
+
+    async fn config_map(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, String> {
+        self.log.lookup(format!("ConfigMap {namespace}/{name}"), self.inner.config_map(namespace, name)).await
+    }
+
+    async fn service_account_token(
+        &self,
+        namespace: &str,
+        name: &str,
+        audiences: &[String],
+        seconds: i64,
+    ) -> Result<SecretBytes, String> {
+        let request = self.inner.service_account_token(namespace, name, audiences, seconds);
+        let token = self.log.lookup(format!("ServiceAccount {namespace}/{name}"), request).await?;
+        self.log.0.lock().credentials.push(token.clone());
+        Ok(token)
+    }
+
+    async fn pod_token(&self) -> Result<SecretBytes, String> {
+        self.log.lookup(POD_TOKEN.to_owned(), self.inner.pod_token()).await
+    }
+
+    async fn secret_labels(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, String> {
+        self.log.lookup(format!("Secret {namespace}/{name}"), self.inner.secret_labels(namespace, name)).await
+    }
+
+    async fn service_account(&self, namespace: &str, name: &str) -> Result<ServiceAccount, String> {
+        self.log
+            .lookup(format!("ServiceAccount {namespace}/{name}"), self.inner.service_account(namespace, name))
+            .await
+    }
+}
+
+/// The `object` of a lookup of the operator's own token.
+pub(super) const POD_TOKEN: &str = "the token of the operator's pod";
+
+impl Network for Observed<dyn Network> {
+    fn transport(&self, options: Options) -> Result<Arc<dyn Transport>, HttpsError> {
+        let inner = self.inner.transport(options).inspect_err(|_| {
+            self.log.record(None, Event::InvalidTls);
+        })?;
+        Ok(Arc::new(Observed { inner, log: self.log.clone() }))
+    }
+}
+
+#[async_trait]
+impl Transport for Observed<dyn Transport> {
+    async fn round_trip(&self, request: http::Request<Vec<u8>>) -> Result<Answer, HttpsError> {
+        let uri = request.uri();
+        let https = uri.scheme_str() == Some("https");
+        let port = uri.port_u16().map(|port| format!(":{port}")).unwrap_or_default();
+        let host = format!("{}{port}", uri.host().unwrap_or_default());
+        let pending = self.log.record(None, Event::Request { https, host: host.clone(), result: None });
+        let answer = if host == NO_METADATA {
+            Err(HttpsError::Invalid("the metadata service is not used".to_owned()))
+        } else {
+            self.inner.round_trip(request).await
+        };
+        let result = Some(answer.as_ref().map(summary).map_err(HttpsError::clone));
+        self.log.record(pending, Event::Request { https, host, result });
+        answer
+    }
+}
+
+fn summary(answer: &Answer) -> Response {
+    let says = |text: &&str| answer.body.expose().windows(text.len()).any(|window| window == text.as_bytes());
+    Response { status: answer.status, wants_tls: answer.status == 400 && WANTS_TLS.iter().any(says) }
+}

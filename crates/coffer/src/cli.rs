@@ -19,6 +19,7 @@ pub(crate) mod run;
 pub(crate) mod serving;
 pub(crate) mod shared;
 pub(crate) mod storage;
+pub(crate) mod store;
 pub(crate) mod sync;
 pub(crate) mod template;
 pub(crate) mod trace;
@@ -124,6 +125,11 @@ pub(crate) enum Command {
     Webhook(operator::Webhook),
     /// Issue and renew the webhook's certificate
     Certcontroller(operator::Certcontroller),
+    /// List the providers and generators, what they can do and how they were tested
+    Providers,
+    /// Test a SecretStore or ClusterSecretStore
+    #[command(subcommand)]
+    Store(store::StoreCommand),
     /// Run the node agent, with the kubelet's flags
     Node(Node),
     /// Run a command with Secrets as environment variables or files

@@ -95,10 +95,42 @@ pub(crate) struct Operator {
     pub(crate) restarts: super::RestartFlags,
 
     #[command(flatten)]
+    pub(crate) notifications: NotificationFlags,
+
+    #[command(flatten)]
     pub(crate) election: ElectionFlags,
 
     #[command(flatten)]
     pub(crate) process: ProcessFlags,
+}
+
+/// The operator's notification endpoint.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct NotificationFlags {
+    /// Address of /notify, which refreshes the ExternalSecrets that read a changed key. Off by default
+    #[arg(long, value_name = "ADDR", requires = "notification_token_file")]
+    pub(crate) notification_addr: Option<ListenAddress>,
+
+    /// File with the tokens that senders of notifications may use, one per line; changes apply without a restart
+    #[arg(long, value_name = "FILE", requires = "notification_addr")]
+    pub(crate) notification_token_file: Option<String>,
+
+    /// Serve notifications over HTTPS with this certificate chain; changes apply without a restart
+    #[arg(long, value_name = "FILE", requires_all = ["notification_addr", "notification_tls_key_file"])]
+    pub(crate) notification_tls_cert_file: Option<PathBuf>,
+
+    /// Private key of --notification-tls-cert-file
+    #[arg(long, value_name = "FILE", requires = "notification_tls_cert_file")]
+    pub(crate) notification_tls_key_file: Option<PathBuf>,
+
+    /// Notifications that each replica accepts per second
+    #[arg(long, value_name = "N", default_value_t = 50, requires = "notification_addr",
+        value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    pub(crate) notification_rate: u32,
+
+    /// Time for which notifications about an ExternalSecret are collected before it refreshes
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = go_duration, requires = "notification_addr")]
+    pub(crate) notification_delay: Duration,
 }
 
 /// The subcommands of `coffer operator`.

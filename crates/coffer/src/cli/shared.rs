@@ -19,6 +19,8 @@ const ACTING: &[(&[&str], &[&str])] = &[
     (&["operator", "plan"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
     (&["webhook"], &["kubeconfig", "context", "verbose"]),
     (&["certcontroller"], &["kubeconfig", "context", "verbose"]),
+    (&["providers"], &["output"]),
+    (&["store", "check"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
     (&["node"], &["kubeconfig", "context", "verbose"]),
     (&["run"], &["namespace", "kubeconfig", "context", "verbose"]),
     (&["template"], &["output"]),

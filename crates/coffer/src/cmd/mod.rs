@@ -11,8 +11,10 @@ mod keys;
 mod kms_plugin;
 mod node;
 mod operator;
+mod providers;
 mod restart;
 mod run;
+mod store;
 mod stored;
 mod sync;
 mod template;
@@ -32,6 +34,8 @@ pub(crate) async fn run(cli: Cli) -> Result<Exit, Failure> {
         Command::Operator(flags) => operator::run(&cli.global, &flags).await,
         Command::Webhook(flags) => operator::webhook::run(&cli.global, &flags).await,
         Command::Certcontroller(flags) => operator::certcontroller::run(&cli.global, &flags).await,
+        Command::Providers => providers::run(&cli.global),
+        Command::Store(command) => store::run(&cli.global, &command).await,
         Command::Node(flags) => node::run(&cli.global, &flags).await,
         Command::Run(flags) => run::run(&cli.global, &flags).await,
         Command::Trace(flags) => trace::run(&cli.global, &flags).await,

@@ -101,3 +101,39 @@ fn a_reader_that_goes_away_is_no_error() {
         assert_eq!((ran.code, ran.stderr.as_str()), (0, ""), "{arguments:?}");
     }
 }
+
+#[test]
+fn providers_are_listed_without_a_cluster() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let list = |format: &str| {
+        let ran = run(coffer(directory.path()).args(["providers", "-o", format]));
+        assert_eq!((ran.code, ran.stderr.as_str()), (0, ""));
+        ran.stdout
+    };
+    let rows: Vec<String> =
+        list("table").lines().map(|row| row.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
+    for row in [
+        "github available push a mock; never run against the real service",
+        "openBao available read, find the real server",
+        "akeyless not implemented",
+        "Grafana not implemented",
+    ] {
+        assert!(rows.iter().any(|found| found == row), "{row}: {rows:#?}");
+    }
+    let json: serde_json::Value = serde_json::from_str(&list("json")).expect("JSON");
+    let (akeyless, aws) = (&json["providers"][0], &json["providers"][1]);
+    assert_eq!(
+        *akeyless,
+        serde_json::json!({"name": "akeyless", "status": "notImplemented", "operations": []})
+    );
+    assert_eq!(
+        [&aws["status"], &aws["capabilities"], &aws["witness"]],
+        ["available", "ReadWrite", "emulator"]
+    );
+    assert!(
+        aws["testedAgainst"]
+            .as_str()
+            .is_some_and(|text| text.ends_with("Never run against the real service."))
+    );
+    assert!(list("name").starts_with("provider/aws\n"));
+}

@@ -38,6 +38,7 @@ mod requests;
 mod rotation;
 mod storage_flags;
 mod stored_forms;
+mod stores;
 mod story;
 mod trace;
 mod trip;

@@ -2,6 +2,7 @@
 
 pub(super) mod certcontroller;
 mod install;
+mod notify;
 mod plan;
 pub(super) mod process;
 mod start;
@@ -41,11 +42,16 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
     let configuration = client::configuration(&Global { namespace, ..global.clone() })?;
     let election = election(&flags.election, &configuration.namespace)?;
     let Server { client, url } = start::connect(&configuration, &SystemClock::new()).await?;
-    let (mut config, options) = settings(global, flags, client.clone());
+    let (mut config, mut options) = settings(global, flags, client.clone());
     config.leader_election = election;
     let (clock, synced) = (config.clock.clone(), config.synced.clone());
     process.health.add("caches", move || synced.is_cancelled());
-    let endpoints = process.listen(config.metrics.clone(), flags.live_addr, "--live-addr").await?;
+    let mut endpoints = process.listen(config.metrics.clone(), flags.live_addr, "--live-addr").await?;
+    if let Some((endpoint, url)) = notify::listen(&flags.notifications, &config, process.stop.clone()).await?
+    {
+        options.notifications = Some(endpoint);
+        endpoints += &format!(", notifications {url}");
+    }
     if flags.install_crds {
         let served = if flags.unsafe_serve_v1beta1 { Old::Served } else { Old::Stored };
         install(&client, &url, &*clock, served).await?;

@@ -1,0 +1,26 @@
+//! The flags of `coffer store`.
+
+use clap::{Args, Subcommand};
+
+/// The subcommands of `coffer store`.
+#[derive(Debug, Clone, Subcommand)]
+pub(crate) enum StoreCommand {
+    /// Test a store's spec, credentials, connection, TLS and login, and name the step that fails
+    Check(Check),
+}
+
+/// `coffer store check`.
+#[derive(Debug, Clone, Args)]
+#[command(
+    after_help = "The check runs on this machine, and reads the store's credentials with your permissions.\n\n\
+    Exit codes: 0 the store works, 1 a step failed, 3 the store cannot be read, 4 a step is unknown."
+)]
+pub(crate) struct Check {
+    /// The store, such as vault, secretstore/vault or css/vault. Without a kind, a SecretStore goes first
+    #[arg(value_name = "[KIND/]NAME", required = true, num_args = 1..=2)]
+    pub(crate) store: Vec<String>,
+
+    /// Let a store without credentials of its own use your cloud credentials. Only for stores that you trust
+    #[arg(long)]
+    pub(crate) ambient_credentials: bool,
+}

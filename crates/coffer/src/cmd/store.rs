@@ -1,0 +1,176 @@
+//! `coffer store check`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_operator::store_check::{
+    self, CLUSTER_SECRET_STORES, Config, Report, SECRET_STORES, Status, StepName,
+};
+use coffer_providers::contract::Ambient;
+use coffer_runtime::api::{Api, ObjectKey, Resource};
+use coffer_runtime::clock::SystemClock;
+use coffer_runtime::random::SystemRandom;
+use coffer_types::time::Clock;
+use serde_json::Value as Json;
+
+use crate::cli::store::StoreCommand;
+use crate::cli::{Global, Output};
+use crate::client::{self, CHECK_CREDENTIALS, CHECK_SERVER, Server};
+use crate::exit::{Exit, Failure};
+use crate::print::{Paint, columns, document, escaped};
+use crate::{environment, put};
+
+/// The time for reading the store from the API server.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+pub(crate) async fn run(global: &Global, command: &StoreCommand) -> Result<Exit, Failure> {
+    let StoreCommand::Check(flags) = command;
+    let (kinds, name) = parse(&flags.store).map_err(|why| {
+        Failure::usage(escaped(&why))
+            .next("write it as: coffer store check [secretstore/|clustersecretstore/]NAME")
+    })?;
+    let server = client::connect(global).await?;
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+    let object = tokio::select! {
+        object = find(&server, &kinds, name) => object?,
+        () = clock.sleep(TIMEOUT) => {
+            let message = format!("{} did not respond within {} s", server.url, TIMEOUT.as_secs());
+            return Err(Failure::unreachable(message).next(CHECK_SERVER));
+        }
+    };
+    let config = Config {
+        namespace: server.client.default_namespace().to_owned(),
+        random: Arc::new(SystemRandom::new()),
+        ambient: Ambient::system(environment::variables(), clock.clone()),
+        ambient_credentials: flags.ambient_credentials,
+        clock,
+    };
+    let report = store_check::run(server.client.clone(), config, &object).await;
+    let report = report.ok_or_else(|| Failure::unreachable(format!("{} returned no store", server.url)))?;
+    put(&match global.output {
+        Output::Table => table(&report, Paint::new(global.color)),
+        Output::Name => escaped(&format!("{}/{}", report.kind.to_lowercase(), report.name)) + "\n",
+        format => document(&report, format)?,
+    })?;
+    Ok(match report.status {
+        Status::Passed => Exit::Done,
+        Status::Failed => Exit::Problem,
+        Status::Unknown | Status::Skipped | Status::NotRun => Exit::Undetermined,
+    })
+}
+
+/// The kinds to try and the name, from kubectl's `NAME`, `KIND/NAME` or `KIND NAME`.
+fn parse(words: &[String]) -> Result<(Vec<Resource>, &str), String> {
+    let (kind, name) = match words {
+        [kind, name] => (Some(kind.as_str()), name.as_str()),
+        [word] => word.split_once('/').map_or((None, word.as_str()), |(kind, name)| (Some(kind), name)),
+        _ => return Err("name one store".to_owned()),
+    };
+    let is_name = name.starts_with(|first: char| first.is_ascii_alphanumeric()) && !name.contains('/');
+    if !is_name {
+        return Err(format!("{name:?} is not the name of a store"));
+    }
+    let Some(kind) = kind else { return Ok((vec![SECRET_STORES, CLUSTER_SECRET_STORES], name)) };
+    let lower = kind.to_lowercase();
+    match lower.trim_end_matches(".external-secrets.io").trim_end_matches(".v1") {
+        "ss" | "secretstore" | "secretstores" => Ok((vec![SECRET_STORES], name)),
+        "css" | "clustersecretstore" | "clustersecretstores" => Ok((vec![CLUSTER_SECRET_STORES], name)),
+        _ => Err(format!("{kind:?} is not a kind of store")),
+    }
+}
+
+async fn find(server: &Server, kinds: &[Resource], name: &str) -> Result<Json, Failure> {
+    let (api, namespace) = (Api::new(server.client.clone()), server.client.default_namespace());
+    let mut absent = Vec::new();
+    for kind in kinds {
+        match api.get::<Json>(kind, &ObjectKey::new(namespace, name)).await {
+            Ok(Some(object)) => return Ok(object),
+            Ok(None) if kind.namespaced => {
+                absent.push(format!("no {} {name:?} in namespace {namespace}", kind.kind))
+            }
+            Ok(None) => absent.push(format!("no {} {name:?}", kind.kind)),
+            Err(error) => {
+                let earlier: String = absent.iter().map(|text| format!("there is {text}, and ")).collect();
+                let message =
+                    format!("{earlier}{} {name:?} cannot be read from {}: {error}", kind.kind, server.url);
+                return Err(Failure::unreachable(escaped(&message)).next(match error.code {
+                    401 => CHECK_CREDENTIALS,
+                    403 => "ask an administrator for this permission, or select another user with --context",
+                    _ => CHECK_SERVER,
+                }));
+            }
+        }
+    }
+    Err(Failure::unreachable(escaped(&format!("there is {}", absent.join(" and "))))
+        .next("list the stores with: kubectl get secretstores,clustersecretstores --all-namespaces"))
+}
+
+fn table(report: &Report, paint: Paint) -> String {
+    let mut rows = vec![["STEP", "RESULT", "DETAIL"].map(str::to_owned).to_vec()];
+    for step in &report.steps {
+        let status = match step.status {
+            Status::Passed => "passed",
+            Status::Failed => "failed",
+            Status::Unknown => "unknown",
+            Status::Skipped => "skipped",
+            Status::NotRun => "not run",
+        };
+        rows.push(vec![label(step.name).to_owned(), status.to_owned(), line(&step.detail)]);
+    }
+    let mut text = columns(&rows, "") + "\n";
+    for warning in &report.warnings {
+        text += &format!("Warning: {}\n", line(warning));
+    }
+    let place = if report.namespace.is_empty() { String::new() } else { format!("{}/", report.namespace) };
+    let store = escaped(&format!("{} {place}{}", report.kind, report.name));
+    let Some(step) = report.steps.iter().find(|step| Some(step.name) == report.step) else {
+        return text + &paint.green(&format!("{store} works from this machine.")) + "\n";
+    };
+    let verdict = match step.status {
+        Status::Failed => paint.red(&format!("{store} fails at the {} step.", label(step.name))),
+        _ => paint.bold(&format!("{store} could not be checked at the {} step.", label(step.name))),
+    };
+    format!("{text}{verdict}\n  {}\n", line(&step.fix))
+}
+
+fn label(step: StepName) -> &'static str {
+    match step {
+        StepName::Spec => "spec",
+        StepName::Credentials => "credentials",
+        StepName::Connection => "connection",
+        StepName::Tls => "TLS",
+        StepName::Login => "login",
+    }
+}
+
+/// Text from a manifest or a server, as one line that is safe for a terminal.
+fn line(text: &str) -> String {
+    escaped(&text.split_whitespace().collect::<Vec<_>>().join(" "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stores_are_named_as_in_kubectl() {
+        for (line, expected) in [
+            ("a", "SecretStore ClusterSecretStore"),
+            ("ss/a", "SecretStore"),
+            ("SecretStore a", "SecretStore"),
+            ("secretstores.v1.external-secrets.io/a", "SecretStore"),
+            ("css a", "ClusterSecretStore"),
+            ("clustersecretstore.external-secrets.io/a", "ClusterSecretStore"),
+            ("secret/a", ""),
+            ("b a", ""),
+            ("ss/", ""),
+            ("ss/..", ""),
+            ("ss ss/a", ""),
+        ] {
+            let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+            let (kinds, name) = parse(&words).unwrap_or((Vec::new(), "a"));
+            let kinds: Vec<&str> = kinds.iter().map(|kind| kind.kind).collect();
+            assert_eq!((kinds.join(" ").as_str(), name), (expected, "a"), "{line}");
+        }
+    }
+}

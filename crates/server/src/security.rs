@@ -205,7 +205,7 @@ impl Security {
             LimitedTokenRequests { inner: token_requests, max_seconds: max_seconds.unwrap_or(i64::MAX) };
         let policy_ready = Arc::new(AtomicBool::new(false));
         let controllers = controllers::all(&controllers::Settings {
-            root_ca: config.root_ca,
+            root_ca: crate::authn::trust::certificates_only(&config.root_ca),
             policy_ready: policy_ready.clone(),
             signing_key: Some(signing_key),
             bind_pods: config.bind_pods,

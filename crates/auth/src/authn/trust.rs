@@ -64,9 +64,21 @@ fn merge_certificates(data: &mut Value, key: &str, own: &X509, now: Timestamp) {
         x509_parser::parse_x509_certificate(der)
             .is_ok_and(|(_, ca)| now.as_second() - GRACE_SECONDS < ca.validity().not_after.timestamp())
     };
-    let blocks: Vec<Pem> = all.into_iter().filter(current).map(|der| Pem::new("CERTIFICATE", der)).collect();
+    data.set(&[key], encode(all.into_iter().filter(current)));
+}
+
+/// Removes private keys from a PEM file. A file of certificates is returned unchanged, because
+/// kube-controller-manager publishes the same file and would overwrite any other spelling.
+pub fn certificates_only(pem: &str) -> String {
+    if pem.split("-----BEGIN ").skip(1).all(|block| block.starts_with("CERTIFICATE-----")) {
+        return pem.to_owned();
+    }
+    encode(X509::certificates(pem.as_bytes()))
+}
+
+fn encode(certificates: impl IntoIterator<Item = Vec<u8>>) -> String {
     let config = EncodeConfig::new().set_line_ending(LineEnding::LF);
-    data.set(&[key], blocks.iter().map(|block| pem::encode_config(block, config)).collect::<String>());
+    certificates.into_iter().map(|der| pem::encode_config(&Pem::new("CERTIFICATE", der), config)).collect()
 }
 
 fn merge_list(data: &mut Value, key: &str, own: &[String]) -> Result<(), Status> {
@@ -86,4 +98,22 @@ fn union<T: Clone + PartialEq>(mut all: Vec<T>, more: &[T]) -> Vec<T> {
         }
     }
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_published_bundle_has_no_key_and_is_otherwise_unchanged() {
+        let block =
+            |label: &str, body: &str| format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n");
+        let (first, second) = (block("CERTIFICATE", "AAAA"), block("CERTIFICATE", "BBBB"));
+        for label in ["PRIVATE KEY", "RSA PRIVATE KEY", "ENCRYPTED PRIVATE KEY"] {
+            let key = block(label, "a2V5");
+            assert_eq!(certificates_only(&format!("{key}{first}{key}{second}")), format!("{first}{second}"));
+        }
+        let commented = format!("# Cluster CA\n{first}").replace('\n', "\r\n");
+        assert_eq!(certificates_only(&commented), commented);
+    }
 }

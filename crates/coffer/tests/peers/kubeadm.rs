@@ -130,7 +130,16 @@ fn hardening_flags_take_effect() {
     let policy = "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata}]}";
     std::fs::write(cluster.pki.path("policy"), policy).expect("written");
     std::fs::write(cluster.pki.path("audit.log"), vec![b'\n'; 1 << 20]).expect("written");
-    let mut server = cluster.start("hardened", HARDENING);
+    let read = |name| std::fs::read_to_string(cluster.pki.path(name)).expect("a PEM file");
+    std::fs::write(cluster.pki.path("with-key.pem"), read("ca.crt") + &read("apiserver.key"))
+        .expect("written");
+    let mut server = cluster.start("hardened", &format!("{HARDENING} --client-ca-file=with-key.pem"));
+    let published = until("the published CA", || {
+        let output =
+            cluster.kubectl().run(&["get", "configmap/kube-root-ca.crt", r"-ojsonpath={.data.ca\.crt}"]);
+        (output.code == 0).then_some(output.stdout)
+    });
+    assert!(published == read("ca.crt"), "only the certificate is published");
     let output = cluster.kubectl().run(&["get", "--raw", "/.well-known/openid-configuration", "-v=8"]);
     assert!(output.stdout.contains(&format!("https://api.example:{}/", cluster.port)), "{output:?}");
     assert!(output.stderr.contains("Strict-Transport-Security: max-age=60; includeSubDomains"), "{output:?}");

@@ -62,7 +62,7 @@ pub fn parse(bytes: &[u8], stat: Stat<'_>) -> Result<AuthorizationConfiguration,
         .filter_map(|(index, entry)| reader.authorizer(entry, &path.index(index)))
         .collect();
     Rejected::unless_empty(reader.errors)?;
-    let errors: Vec<_> = entries.iter().zip(&authorizers).filter_map(unusable).collect();
+    let errors: Vec<_> = entries.iter().filter_map(unusable).map(|(_, message)| message).collect();
     if errors.is_empty() {
         Ok(AuthorizationConfiguration { authorizers })
     } else {
@@ -70,18 +70,18 @@ pub fn parse(bytes: &[u8], stat: Stat<'_>) -> Result<AuthorizationConfiguration,
     }
 }
 
-/// The rules that kube-apiserver adds to those of the file format.
-fn unusable((entry, authorizer): (&Value, &Authorizer)) -> Option<String> {
-    let (name, expected) = (entry.str_at(&["name"]), authorizer.name());
-    if name != expected {
-        return Some(format!(
-            "expected name {expected} for authorizer {} instead of {name}",
-            authorizer.type_name()
-        ));
+/// Applies the rules that a server adds to those of the file format. Returns the entry's field and the error.
+pub(crate) fn unusable(entry: &Value) -> Option<(&'static str, String)> {
+    let (name, type_name) = (entry.str_at(&["name"]), entry.str_at(&["type"]));
+    if let Some(expected) = Authorizer::built_in(type_name).map(|built_in| built_in.name()) {
+        let message = format!("expected name {expected} for authorizer {type_name} instead of {name}");
+        return (name != expected).then_some(("name", message));
     }
-    (entry.str_at(&["webhook", "connectionInfo", "type"]) == "InClusterConfig").then(|| {
-        format!("authorizer {name}: an API server cannot use InClusterConfig; set the type to KubeConfigFile")
-    })
+    let message = format!(
+        "authorizer {name}: an API server cannot use InClusterConfig; set the type to KubeConfigFile"
+    );
+    (entry.str_at(&["webhook", "connectionInfo", "type"]) == "InClusterConfig")
+        .then_some(("webhook.connectionInfo.type", message))
 }
 
 struct Reader<'a> {

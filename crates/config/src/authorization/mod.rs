@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub(crate) use self::file::API_VERSIONS;
 pub use self::file::parse;
+pub(crate) use self::file::{API_VERSIONS, unusable};
 pub use self::flags::Flags;
 use crate::expression::Expression;
 

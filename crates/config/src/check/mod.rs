@@ -65,7 +65,11 @@ impl Checker<'_> {
             }
             "AuthorizationConfiguration" => self.authorization(report, bytes, tree)?,
             "EgressSelectorConfiguration" => {
-                for (path, error) in egress::validate(&egress::SCHEMA.decode(bytes)?, self.stat) {
+                let errors = egress::validate(&egress::SCHEMA.decode(bytes)?, self.stat);
+                if errors.is_empty() {
+                    report.warn("", warnings::egress(tree));
+                }
+                for (path, error) in errors {
                     report.error(&path, error.to_string());
                 }
             }
@@ -125,11 +129,12 @@ impl Checker<'_> {
                     report.error(&path, error.to_string());
                 }
             }
-            Err(Rejected::Other(message)) => {
-                let is_named =
-                    |item: &Value| message.contains(&format!("for authorizer {} ", item.str_at(&["type"])));
-                let index = tree.items_at(&["authorizers"]).iter().position(is_named).unwrap_or_default();
-                report.error(&format!("authorizers[{index}].name"), message);
+            Err(Rejected::Other(_)) => {
+                for (index, entry) in tree.items_at(&["authorizers"]).iter().enumerate() {
+                    if let Some((field, message)) = authorization::unusable(entry) {
+                        report.error(&format!("authorizers[{index}].{field}"), message);
+                    }
+                }
             }
             Err(rejected) => return Err(rejected),
         }

@@ -40,7 +40,6 @@ pub(super) fn encryption(config: &EncryptionConfiguration) -> Vec<Warning> {
 
 pub(super) fn authorization(tree: &Value) -> Vec<Warning> {
     const FAILS_OPEN: &str = "this webhook fails open: while it is unavailable, a later authorizer can allow requests that it would deny";
-    const IN_CLUSTER: &str = "an API server cannot start with InClusterConfig; use KubeConfigFile";
     let authorizers = tree.items_at(&["authorizers"]);
     let last_allowing =
         authorizers.iter().rposition(|authorizer| authorizer.str_at(&["type"]) != "AlwaysDeny");
@@ -51,8 +50,6 @@ pub(super) fn authorization(tree: &Value) -> Vec<Warning> {
                 "type",
                 "AlwaysAllow lets every user read all Secrets, unless an earlier authorizer denies it",
             ))
-        } else if webhook.str_at(&["connectionInfo", "type"]) == "InClusterConfig" {
-            Some(("webhook.connectionInfo.type", IN_CLUSTER))
         } else {
             let fails_open = webhook.str_at(&["failurePolicy"]) == "NoOpinion" && Some(index) < last_allowing;
             fails_open.then_some(("webhook.failurePolicy", FAILS_OPEN))
@@ -63,11 +60,25 @@ pub(super) fn authorization(tree: &Value) -> Vec<Warning> {
 pub(super) fn authentication(tree: &Value) -> Vec<Warning> {
     const UNPREFIXED: &str =
         "without a prefix or userValidationRules, this issuer can grant the group system:masters";
-    each(tree, "jwt", |_, issuer| {
+    const EGRESS: &str = "coffer apiserver does not start with egressSelectorType";
+    let mut warnings = each(tree, "jwt", |_, issuer| {
         let groups = issuer.at(&["claimMappings", "groups"])?;
         let is_unprefixed = !groups.str_at(&["claim"]).is_empty() && groups.str_at(&["prefix"]).is_empty();
         let is_unchecked = issuer.items_at(&["userValidationRules"]).is_empty();
         (is_unprefixed && is_unchecked).then_some(("claimMappings.groups.prefix", UNPREFIXED))
+    });
+    warnings.extend(each(tree, "jwt", |_, issuer| {
+        let is_set = !issuer.str_at(&["issuer", "egressSelectorType"]).is_empty();
+        is_set.then_some(("issuer.egressSelectorType", EGRESS))
+    }));
+    warnings
+}
+
+pub(super) fn egress(tree: &Value) -> Vec<Warning> {
+    const PROXY: &str = "coffer apiserver does not start with a proxy; only Direct is supported";
+    each(tree, "egressSelections", |_, selection| {
+        let is_direct = selection.str_at(&["connection", "proxyProtocol"]) == "Direct";
+        (!is_direct).then_some(("connection.proxyProtocol", PROXY))
     })
 }
 

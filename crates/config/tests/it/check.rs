@@ -9,8 +9,12 @@ use coffer_sim::SeededRandom;
 /// `body` starts on line 3. `expected` has the start of each finding.
 #[track_caller]
 fn check(kind: &str, body: &str, expected: &[&str]) {
-    let group = if kind == "Policy" { "audit.k8s.io" } else { "apiserver.config.k8s.io" };
-    let source = format!("apiVersion: {group}/v1\nkind: {kind}\n{body}\n");
+    let api_version = match kind {
+        "Policy" => "audit.k8s.io/v1",
+        "EgressSelectorConfiguration" => "apiserver.k8s.io/v1beta1",
+        _ => "apiserver.config.k8s.io/v1",
+    };
+    let source = format!("apiVersion: {api_version}\nkind: {kind}\n{body}\n");
     let windows = format!("\u{feff}{}", source.replace('\n', "\r\n"));
     let read = |path: &Path| match path.to_str() {
         Some("events") => Ok(EVENTS.into()),
@@ -72,6 +76,38 @@ fn a_webhook_fails_open_only_before_another_authorizer() {
         );
         check("AuthorizationConfiguration", &body, expected.as_slice());
     }
+}
+
+#[test]
+fn each_unusable_authorizer_is_reported_at_its_own_field() {
+    let body = "authorizers:
+- {type: Node, name: node}
+- {type: RBAC, name: roles}
+- type: Webhook
+  name: a
+  webhook:
+    connectionInfo: {type: InClusterConfig}
+    failurePolicy: Deny
+    timeout: 3s
+    subjectAccessReviewVersion: v1";
+    let expected = [
+        "f:5:16: expected name rbac for authorizer RBAC instead of roles",
+        "f:9:22: authorizer a: an API server cannot use InClusterConfig",
+    ];
+    check("AuthorizationConfiguration", body, &expected);
+}
+
+#[test]
+fn egress_proxies_are_warnings() {
+    let body = "egressSelections:
+- {name: etcd, connection: {proxyProtocol: Direct}}
+- name: cluster
+  connection: {proxyProtocol: GRPC, transport: {uds: {udsName: a}}}";
+    check("EgressSelectorConfiguration", body, &["f:6:16: warning: coffer apiserver does not start"]);
+    let body = "jwt:
+- issuer: {egressSelectorType: cluster, url: 'https://a.example', audiences: [a]}
+  claimMappings: {username: {claim: sub, prefix: a}}";
+    check("AuthenticationConfiguration", body, &["f:4:12: warning: coffer apiserver does not start"]);
 }
 
 #[test]

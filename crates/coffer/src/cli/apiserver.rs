@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use clap::builder::Resettable;
 
 use super::go_flags::GoBool as _;
 use super::kube_flags::Unhonoured;
@@ -40,6 +41,8 @@ pub(crate) struct AuditLogFlags {
 /// `coffer apiserver`.
 #[derive(Debug, Clone, Args)]
 #[command(version, args_override_self = true)]
+// Checked later, so that it is reported together with a rejected audit webhook.
+#[command(mut_arg("audit_policy_file", |flag| flag.requires(Resettable::<clap::Id>::Reset)))]
 #[command(
     after_help = "kube-apiserver's other flags are logged as ignored, or rejected if ignoring them would\n\
     weaken security. See docs/reference/apiserver-flags.md."
@@ -103,8 +106,8 @@ pub(crate) struct Apiserver {
     #[arg(long, value_name = "HOST")]
     external_hostname: Option<String>,
 
-    /// Whether this server adds itself to the endpoints of the kubernetes Service
-    #[arg(long, value_name = "TYPE", default_value = "lease", value_parser = ["lease", "none"])]
+    /// Whether this server adds itself to the endpoints of the kubernetes Service: lease or none
+    #[arg(long, value_name = "TYPE", default_value = "lease")]
     pub(crate) endpoint_reconciler_type: String,
 
     /// Issuer of service account tokens; the first issues, all are accepted

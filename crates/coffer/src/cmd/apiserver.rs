@@ -56,6 +56,7 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     )?;
     let _reloading =
         certificate::follow(&certificate, &flags.tls_cert_file, &flags.tls_private_key_file, &clock);
+    audit_log::create_directory(&flags.audit_log)?;
     let audit_log = audit_log::open(&flags.audit_log)?;
     let gates = FeatureGates::parse(&gates)?;
     let reload =

@@ -1,6 +1,7 @@
 //! The two files of the audit log.
 
 use std::io::{self, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +15,16 @@ use super::store;
 use crate::cli::AuditLogFlags;
 use crate::exit::Failure;
 use crate::say;
+
+/// Creates the directory of the log, as kube-apiserver does.
+pub(crate) fn create_directory(flags: &AuditLogFlags) -> Result<(), Failure> {
+    let log = flags.audit_log_path.as_deref().filter(|_| flags.audit_policy_file.is_some());
+    let Some(directory) = log.and_then(Path::parent) else { return Ok(()) };
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(|error| {
+        Failure::unreachable(format!("--audit-log-path: cannot create {}: {error}", directory.display()))
+            .next("specify a file in a writable directory")
+    })
+}
 
 /// Reads `--audit-policy-file` and opens `--audit-log-path`, where they are given.
 pub(crate) fn open(flags: &AuditLogFlags) -> Result<Option<(Policy, Sink)>, Failure> {

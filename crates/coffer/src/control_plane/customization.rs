@@ -29,6 +29,14 @@ impl Customization {
         let serving = flags.serving.options().map_err(|error| review.rejected.push(error));
         let selection = Selection::parse(&flags.enable_admission_plugins, &flags.disable_admission_plugins)
             .map_err(|errors| review.rejected.extend(errors));
+        if flags.audit_log.audit_policy_file.is_some() && flags.audit_log.audit_log_path.is_none() {
+            review
+                .rejected
+                .push("--audit-policy-file: no event is recorded without --audit-log-path".to_owned());
+        }
+        if !matches!(flags.endpoint_reconciler_type.as_str(), "lease" | "none") {
+            review.rejected.push("--endpoint-reconciler-type: must be lease or none".to_owned());
+        }
         let files = check_unused_files(flags, review);
         let (Ok(serving), Ok(selection), []) = (serving, selection, review.rejected.as_slice()) else {
             return Err(Failure::usage(review.rejected.join("\ncoffer: "))

@@ -82,6 +82,8 @@ fn all_rejected_flags_are_reported_at_once() {
         ("enable-admission-plugins", "ImagePolicyWebhook"),
         ("disable-admission-plugins", "PodSecurityPolicy"),
         ("tls-cipher-suites", "ROT13"),
+        ("audit-policy-file", "policy"),
+        ("endpoint-reconciler-type", "master-count"),
     ];
     let unsafe_flags =
         flags::all().filter(|flag| matches!(flag.treatment, Treatment::Only(..) | Treatment::Rejected(_)));

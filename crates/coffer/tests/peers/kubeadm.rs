@@ -151,7 +151,10 @@ fn hardening_flags_take_effect() {
     assert!(!cluster.connects("-tls1_3 -groups X25519"));
     server.terminate();
 
-    let _server = cluster.start("modern", "--tls-min-version=VersionTLS13 --disable-http2-serving");
+    let flags = "--tls-min-version=VersionTLS13 --disable-http2-serving
+        --audit-policy-file=policy --audit-log-path=new/directory/audit.log";
+    let _server = cluster.start("modern", flags);
+    assert!(cluster.pki.path("new/directory/audit.log").is_file());
     assert_eq!(
         ["-tls1_3", "-tls1_2", "-alpn h2"].map(|options| cluster.connects(options)),
         [true, false, false]

@@ -27,7 +27,7 @@ pub(super) const FLAGS: &[(Treatment, &str)] = &[
         requestheader-allowed-names requestheader-client-ca-file requestheader-extra-headers-prefix
         requestheader-group-headers requestheader-uid-headers requestheader-username-headers
         service-account-extend-token-expiration service-account-issuer service-account-jwks-uri
-        service-account-key-file service-account-lookup service-account-max-token-expiration
+        service-account-key-file service-account-max-token-expiration
         service-account-signing-key-file token-auth-file",
     ),
     (
@@ -51,6 +51,7 @@ pub(super) const FLAGS: &[(Treatment, &str)] = &[
         kubelet-preferred-address-types",
     ),
     (Honoured("process"), "help v version"),
+    (Honoured("always on; `false` is ignored with a warning"), "service-account-lookup"),
     (
         Honoured("KMSv1 only; enabling another gate is ignored, and disabling one is rejected"),
         "feature-gates",

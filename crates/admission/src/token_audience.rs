@@ -97,3 +97,72 @@ async fn get(
     let missing = || coffer_types::Status::not_found(group, singular, name).message;
     found.map_err(|status| status.message)?.ok_or_else(missing)
 }
+
+#[cfg(test)]
+mod tests {
+    use coffer_auth::authz::Rbac;
+    use coffer_auth::testing::{MemoryObjects, block_on, user};
+    use coffer_types::codec::yaml;
+
+    use super::*;
+
+    fn tree(source: &str) -> Value {
+        yaml::decode_untyped(source.as_bytes()).expect(source).object
+    }
+
+    #[test]
+    fn audiences_come_from_projections_and_from_the_drivers_of_volumes() {
+        const CLAIMS: &str = "persistentvolumeclaims";
+        let stored = [
+            ("storage.k8s.io", "csidrivers", "csi.example", "{tokenRequests: [{audience: vault}]}"),
+            ("storage.k8s.io", "csidrivers", "ebs.csi.aws.com", "{tokenRequests: [{audience: aws}]}"),
+            ("", "persistentvolumes", "csi", "{csi: {driver: csi.example}}"),
+            ("", "persistentvolumes", "ebs", "{awsElasticBlockStore: {volumeID: a}}"),
+            ("", CLAIMS, "csi", "{volumeName: csi}"),
+            ("", CLAIMS, "ebs", "{volumeName: ebs}"),
+            ("", CLAIMS, "web-scratch", "{volumeName: csi}"),
+        ];
+        let objects = MemoryObjects::with(&stored.map(|(group, resource, name, spec)| {
+            let namespace = if resource == CLAIMS { "team" } else { "" };
+            (
+                group,
+                resource,
+                tree(&format!("metadata: {{name: {name}, namespace: '{namespace}'}}\nspec: {spec}")),
+            )
+        }));
+        let request =
+            Attributes { user: user("system:node:n1", &[]), resource_request: true, ..Attributes::default() };
+        let default_token = "{projected: {sources: [{serviceAccountToken: {path: token}}]}}";
+        let missing = "{persistentVolumeClaim: {claimName: gone}}";
+        for (volumes, audiences, expected) in [
+            (default_token, "", ""),
+            (
+                default_token,
+                "vault",
+                r#"system:node:n1 is not authorized to request tokens for audience "vault""#,
+            ),
+            ("", "", r#"system:node:n1 is not authorized to request tokens for audience """#),
+            ("{persistentVolumeClaim: {claimName: csi}}", "vault", ""),
+            (
+                "{persistentVolumeClaim: {claimName: csi}}",
+                "vault, vault",
+                "node may only request 0 or 1 audiences",
+            ),
+            ("{persistentVolumeClaim: {claimName: ebs}}", "aws", ""),
+            ("{awsElasticBlockStore: {volumeID: a}}", "aws", ""),
+            ("{name: scratch, ephemeral: {volumeClaimTemplate: {}}}", "vault", ""),
+            (
+                missing,
+                "vault",
+                r#"error validating audience "vault": persistentvolumeclaim "gone" not found"#,
+            ),
+            (&format!("{missing}, {default_token}"), "", ""),
+        ] {
+            let pod =
+                tree(&format!("metadata: {{name: web, namespace: team}}\nspec: {{volumes: [{volumes}]}}"));
+            let token = tree(&format!("spec: {{audiences: [{audiences}]}}"));
+            let result = block_on(check(&*objects, &Rbac::default(), &request, &token, &pod));
+            assert_eq!(result.err().unwrap_or_default(), expected, "{volumes} for [{audiences}]");
+        }
+    }
+}

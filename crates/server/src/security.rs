@@ -204,14 +204,15 @@ impl Security {
         let token_requests =
             LimitedTokenRequests { inner: token_requests, max_seconds: max_seconds.unwrap_or(i64::MAX) };
         let policy_ready = Arc::new(AtomicBool::new(false));
-        let controllers = controllers::all(&controllers::Settings {
+        let settings = controllers::Settings {
             root_ca: crate::authn::trust::certificates_only(&config.root_ca),
             policy_ready: policy_ready.clone(),
             signing_key: Some(signing_key),
             bind_pods: config.bind_pods,
             service_range: config.service_range,
-        })
-        .map_err(SecurityError::BootstrapPolicy)?;
+        };
+        let controllers = controllers::all_with(&settings, access.verifies_server.clone())
+            .map_err(SecurityError::BootstrapPolicy)?;
         let create_only = create_only(&authn, &authorizer, token_requests, clock);
         Ok(Self {
             authn,

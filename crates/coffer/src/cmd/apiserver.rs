@@ -67,7 +67,13 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
         }
         None => Configured::none(),
     };
-    let access = access::load(flags, &security, &clock, &random, &encryption.metrics).await?;
+    let mut access = access::load(flags, &security, &clock, &random, &encryption.metrics).await?;
+    access.keep_root_ca(certificate.clone(), clock.clone());
+    if !certificate.is_verified_by(&security.root_ca, clock.now()) {
+        review.ignored.push(
+            "pods may be unable to verify this server: put the CA of --tls-cert-file into the ConfigMap kube-system/kube-root-ca.crt".to_owned(),
+        );
+    }
     let directory = flags.data_dir.as_deref().unwrap_or(Path::new(""));
     // Before the port: who has the directory says more than who has the port.
     let clusters =

@@ -117,6 +117,21 @@ fn the_server_starts_with_the_command_line_of_kubeadm() {
     until("the service account", || {
         (kubectl.run(&["get", "serviceaccount/default"]).code == 0).then_some(())
     });
+    // As kube-controller-manager does during a rotation of the CA.
+    let read = |name| std::fs::read_to_string(cluster.pki.path(name)).expect("a PEM file");
+    let bundle = read("ca.crt") + &read("front-proxy-ca.crt");
+    let patch = serde_json::json!({"data": {"ca.crt": bundle}}).to_string();
+    until("the root CA", || {
+        (kubectl.run(&["patch", "configmap/kube-root-ca.crt", "-n=kube-system", "-p", &patch]).code == 0)
+            .then_some(())
+    });
+    let secret = "{apiVersion: v1, kind: Secret, type: kubernetes.io/service-account-token,
+        metadata: {name: token, annotations: {kubernetes.io/service-account.name: default}}}";
+    assert_eq!(kubectl.run_with_input(&["create", "-f", "-"], &format!("---\n{secret}")).code, 0);
+    for (object, filter) in [("configmap/kube-root-ca.crt", ""), ("secret/token", "| base64decode")] {
+        let template = format!(r#"-ogo-template={{{{index .data "ca.crt" {filter}}}}}"#);
+        until(object, || (kubectl.run(&["get", object, &template]).stdout == bundle).then_some(()));
+    }
     let create_pod =
         || kubectl.run_with_input(&["create", "--dry-run=server", "-f", "-"], PRIVILEGED_POD).stderr;
     assert_eq!(create_pod(), "");

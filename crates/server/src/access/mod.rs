@@ -20,8 +20,10 @@ pub use self::reload::LoadedFile;
 use self::reload::{AUTHENTICATION_METRICS, AUTHORIZATION_METRICS, Reloader};
 use crate::authn::{FrontProxy, JwtIssuers, TokenAuthenticator, TokenCache, TokenWebhook, X509, trust};
 use crate::authz::{Abac, Authorizers};
+use crate::controllers::root_ca::Verifies;
 use crate::ports::Objects;
 use crate::security::SecurityConfig;
+use crate::serve::tls::ServerCertificate;
 use crate::tokens::cleanup::LegacyTokenCleaner;
 
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(60);
@@ -46,6 +48,7 @@ pub struct Access {
     pub(crate) anonymous: Option<Anonymous>,
     pub(crate) client_ca: Option<Arc<X509>>,
     pub(crate) front_proxy: Option<FrontProxy>,
+    pub(crate) verifies_server: Option<Verifies>,
     issuers: Option<Arc<ArcSwap<JwtIssuers>>>,
     token_webhook: Option<Arc<dyn TokenAuthenticator>>,
     reloaders: Vec<Reloader>,
@@ -126,6 +129,11 @@ impl Access {
         }
         (self.client_ca, self.front_proxy) = (clients, proxy);
         Ok(())
+    }
+
+    /// Keeps the root CA that the cluster has already published, if it verifies `certificate`.
+    pub fn keep_root_ca(&mut self, certificate: Arc<ServerCertificate>, clock: Arc<dyn Clock>) {
+        self.verifies_server = Some(Arc::new(move |pem: &str| certificate.is_verified_by(pem, clock.now())));
     }
 
     /// Reloads the files, publishes the CAs and retires legacy tokens until it is dropped.

@@ -17,7 +17,7 @@ mod pod_binder;
 mod policy_status;
 mod resource_quota;
 mod role_aggregation;
-mod root_ca;
+pub(crate) mod root_ca;
 mod service_accounts;
 mod shell;
 mod token_secrets;
@@ -347,13 +347,22 @@ pub struct Settings {
 /// # Errors
 /// When the table of the bootstrap policy is malformed, which a test excludes.
 pub fn all(settings: &Settings) -> Result<Vec<Box<dyn Controller>>, String> {
+    all_with(settings, None)
+}
+
+/// Like [`all`]. With `verifies`, a root CA that the cluster already has is kept.
+pub(crate) fn all_with(
+    settings: &Settings,
+    verifies: Option<root_ca::Verifies>,
+) -> Result<Vec<Box<dyn Controller>>, String> {
+    let ca = root_ca::ClusterCa::new(&settings.root_ca, verifies);
     let mut all: Vec<Box<dyn Controller>> = vec![
         Box::new(namespaces::SystemNamespaces::default()),
         Box::new(cluster_defaults::ClusterDefaults::new(settings.service_range)),
         Box::new(bootstrap_policy::BootstrapPolicy::new(settings.policy_ready.clone())?),
         Box::new(role_aggregation::RoleAggregation::default()),
         Box::new(service_accounts::DefaultServiceAccounts::default()),
-        Box::new(root_ca::RootCa::new(&settings.root_ca)),
+        Box::new(root_ca::RootCa::new(ca.clone())),
         Box::new(namespace_deletion::NamespaceDeletion::default()),
         Box::new(garbage::GarbageCollector::default()),
         Box::new(custom_resources::Naming::default()),
@@ -362,7 +371,7 @@ pub fn all(settings: &Settings) -> Result<Vec<Box<dyn Controller>>, String> {
         Box::new(policy_status::PolicyStatus::default()),
     ];
     if let Some(key) = &settings.signing_key {
-        all.push(Box::new(token_secrets::TokenSecrets::new(key.clone(), &settings.root_ca)));
+        all.push(Box::new(token_secrets::TokenSecrets::new(key.clone(), ca)));
     }
     if settings.bind_pods {
         all.push(Box::new(pod_binder::PodBinder::default()));

@@ -1,27 +1,95 @@
 //! Every live namespace has a ConfigMap with the CA that pods verify the server with.
 
+use std::sync::Arc;
+
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
 use super::service_accounts::live;
 use super::{Action, Controller, Edit, Event, Mirror, Target, core};
+use crate::authn::trust::certificates_only;
 use crate::ports::{Change, GroupResource, Interest, ServedResource};
 
-const NAME: &str = "kube-root-ca.crt";
+pub(super) const NAME: &str = "kube-root-ca.crt";
 const KEY: &str = "ca.crt";
 const DESCRIPTION_KEY: &str = "kubernetes.io/description";
 const DESCRIPTION: &str = "Contains a CA bundle that can be used to verify the kube-apiserver when using internal endpoints such as the internal service IP or kubernetes.default.svc. No other usage is guaranteed across distributions of Kubernetes clusters.";
 
+/// Returns whether a PEM bundle verifies the serving certificate.
+pub(crate) type Verifies = Arc<dyn Fn(&str) -> bool + Send + Sync>;
+
+/// Chooses the CA to publish. kube-controller-manager may publish another bundle than the server's own.
+///
+/// | The ConfigMap in `kube-system` | Choice |
+/// |---|---|
+/// | is absent or empty, or contains a key | the server's own |
+/// | does not verify the server, but the server's own does | the server's own |
+/// | otherwise | its content |
+#[derive(Clone)]
+pub(super) struct ClusterCa {
+    own: String,
+    /// `None` always chooses `own`.
+    verifies: Option<Verifies>,
+    /// Empty until the ConfigMaps are known.
+    chosen: String,
+}
+
+impl From<&str> for ClusterCa {
+    fn from(own: &str) -> Self {
+        Self::new(own, None)
+    }
+}
+
+impl ClusterCa {
+    pub(super) fn new(own: &str, verifies: Option<Verifies>) -> Self {
+        let chosen = if verifies.is_none() { own } else { "" }.to_owned();
+        Self { own: own.to_owned(), verifies, chosen }
+    }
+
+    pub(super) fn follows_the_cluster(&self) -> bool {
+        self.verifies.is_some()
+    }
+
+    pub(super) fn pem(&self) -> &str {
+        &self.chosen
+    }
+
+    /// Takes a change of the ConfigMaps, and returns whether the choice changed.
+    pub(super) fn apply(&mut self, change: &Change) -> bool {
+        let Some(verifies) = &self.verifies else { return false };
+        let is_source = |map: &Value| (map.namespace(), map.name()) == ("kube-system", NAME);
+        let source = match change {
+            Change::Reset(maps) => maps.iter().find(|map| is_source(map)),
+            Change::Applied(map) if is_source(map) => Some(&**map),
+            Change::Deleted(map) if is_source(map) => None,
+            Change::Applied(_) | Change::Deleted(_) => return false,
+        };
+        let stored = source.map_or("", |map| map.str_at(&["data", KEY]));
+        let is_kept = !stored.is_empty()
+            && certificates_only(stored) == stored
+            && (verifies(stored) || !verifies(&self.own));
+        let chosen = if is_kept { stored } else { self.own.as_str() };
+        std::mem::replace(&mut self.chosen, chosen.to_owned()) != chosen
+    }
+}
+
 /// Publishes the CA.
 pub(super) struct RootCa {
+    ca: ClusterCa,
     data: Value,
     namespaces: Mirror,
     maps: Mirror,
 }
 
 impl RootCa {
-    pub(super) fn new(pem: &str) -> Self {
-        Self { data: Value::from([(KEY, pem)]), namespaces: Mirror::default(), maps: Mirror::default() }
+    pub(super) fn new(ca: impl Into<ClusterCa>) -> Self {
+        let ca: ClusterCa = ca.into();
+        Self {
+            data: Value::from([(KEY, ca.pem())]),
+            ca,
+            namespaces: Mirror::default(),
+            maps: Mirror::default(),
+        }
     }
 
     fn correct(&self, namespace: &str) -> Option<Action> {
@@ -64,6 +132,9 @@ impl Controller for RootCa {
                 self.namespaces.apply(change);
             } else {
                 let Some(change) = only_ours(change) else { return Vec::new() };
+                if self.ca.apply(&change) {
+                    self.data = Value::from([(KEY, self.ca.pem())]);
+                }
                 self.maps.apply(change);
             }
         }

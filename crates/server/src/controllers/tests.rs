@@ -194,6 +194,31 @@ fn the_root_ca_is_published_and_kept() {
 }
 
 #[test]
+fn a_root_ca_that_verifies_the_server_is_kept() {
+    let map = |namespace: &str, data: &str| {
+        let mut map = object(&format!("{namespace}/kube-root-ca.crt"), &[]);
+        map.set(&["data", "ca.crt"], data);
+        map
+    };
+    for (own, stored, expected) in [
+        ("serving", "serving and next", "serving and next"),
+        ("clients", "serving", "serving"),
+        ("clients", "unknown", "unknown"),
+        ("serving", "former", "serving"),
+        ("clients", "", "clients"),
+        ("serving", "serving\n-----BEGIN PRIVATE KEY-----\n", "serving"),
+    ] {
+        let mut ca = root_ca::ClusterCa::new(own, Some(Arc::new(|pem: &str| pem.contains("serving"))));
+        assert_eq!(ca.pem(), "");
+        assert!(ca.apply(&Change::Reset(vec![map("a", "serving and foreign"), map("kube-system", stored)])));
+        assert!(!ca.apply(&Change::Applied(Box::new(map("a", "serving and foreign")))));
+        assert_eq!(ca.pem(), expected, "{own} and {stored}");
+        ca.apply(&Change::Deleted(Box::new(map("kube-system", stored))));
+        assert_eq!(ca.pem(), own);
+    }
+}
+
+#[test]
 fn pods_are_bound_to_the_ready_node() {
     let node = |name: &str, ready: &str, cordoned: bool| {
         let mut node = object(name, &[]);

@@ -12,6 +12,7 @@ use coffer_types::meta::Meta as _;
 use coffer_types::{SecretBytes, Value};
 use serde_json::{Map, Value as Json};
 
+use super::root_ca::{self, ClusterCa};
 use super::{Action, Controller, Edit, Event, Mirror, Owner, Target, core};
 use crate::authn::service_account_username;
 use crate::ports::{Change, GroupResource, Interest, ServedResource};
@@ -56,6 +57,7 @@ impl Filling {
 /// Fills and deletes.
 pub(super) struct TokenSecrets {
     key: SigningKey,
+    source: ClusterCa,
     ca: SecretBytes,
     accounts: Mirror,
     /// Token Secrets only.
@@ -63,8 +65,15 @@ pub(super) struct TokenSecrets {
 }
 
 impl TokenSecrets {
-    pub(super) fn new(key: SigningKey, ca: &str) -> Self {
-        Self { key, ca: ca.to_owned().into(), accounts: Mirror::default(), secrets: Mirror::default() }
+    pub(super) fn new(key: SigningKey, source: impl Into<ClusterCa>) -> Self {
+        let source: ClusterCa = source.into();
+        Self {
+            key,
+            ca: source.pem().to_owned().into(),
+            source,
+            accounts: Mirror::default(),
+            secrets: Mirror::default(),
+        }
     }
 
     fn look_at(&self, secret: &Value) -> Option<Action> {
@@ -137,17 +146,30 @@ impl Controller for TokenSecrets {
     }
 
     fn watches(&self, _served: &[ServedResource]) -> Vec<GroupResource> {
-        vec![core("serviceaccounts"), core("secrets")]
+        let mut resources = vec![core("serviceaccounts"), core("secrets")];
+        resources.extend(self.source.follows_the_cluster().then(|| core("configmaps")));
+        resources
     }
 
     fn interest(&self, resource: &GroupResource) -> Interest {
-        if *resource == core("secrets") { Interest::Field("type", SECRET_TYPE) } else { Interest::Whole }
+        match resource.resource.as_str() {
+            "secrets" => Interest::Field("type", SECRET_TYPE),
+            "configmaps" => Interest::Field("metadata.name", root_ca::NAME),
+            _ => Interest::Whole,
+        }
     }
 
     fn step(&mut self, event: Event) -> Vec<Action> {
         match event {
             Event::Changed(resource, change) if resource.resource == "serviceaccounts" => {
                 self.accounts.apply(change);
+                self.look_at_all()
+            }
+            Event::Changed(resource, change) if resource.resource == "configmaps" => {
+                if !self.source.apply(&change) {
+                    return Vec::new();
+                }
+                self.ca = self.source.pem().to_owned().into();
                 self.look_at_all()
             }
             Event::Changed(_, change) => self.secret_changed(change),

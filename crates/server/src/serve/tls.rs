@@ -1,8 +1,11 @@
 //! TLS: a certificate that can be swapped, and client certificates that are asked for but not judged here.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use coffer_http::tls::{Bundle, Usage};
+use coffer_types::time::Timestamp;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -34,6 +37,15 @@ impl ServerCertificate {
     ) -> Result<(), rustls::Error> {
         self.0.store(Arc::new(certified(chain, key)?));
         Ok(())
+    }
+
+    /// Whether a client that trusts the PEM bundle `roots` accepts this chain. Host names are not checked.
+    pub fn is_verified_by(&self, roots: &str, now: Timestamp) -> bool {
+        let current = self.0.load();
+        let Some((leaf, intermediates)) = current.cert.split_first() else { return false };
+        let now = UnixTime::since_unix_epoch(Duration::from_secs(now.as_second().try_into().unwrap_or(0)));
+        Bundle::from_pem(roots.as_bytes())
+            .is_ok_and(|roots| roots.verify(leaf, intermediates, Usage::Server, now).is_ok())
     }
 }
 

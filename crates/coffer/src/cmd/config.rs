@@ -1,8 +1,12 @@
 //! `coffer config check FILE…`.
 
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use coffer_config::check::Checker;
+use coffer_runtime::client::webhook::{Endpoint, Users};
+use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use coffer_types::SecretBytes;
 
@@ -16,7 +20,14 @@ use crate::{put, say};
 pub(crate) fn run(command: &ConfigSubcommand) -> Result<Exit, Failure> {
     let ConfigSubcommand::Check { files, feature_gates, warnings_as_errors } = command;
     let kms_v1 = FeatureGates::parse(feature_gates)?.kms_v1;
-    let checker = Checker { read: &read, stat: &stat, random: Arc::new(SystemRandom::new()), kms_v1 };
+    let checker = Checker {
+        read: &read,
+        stat: &stat,
+        authorizer_kubeconfig: &authorizer_kubeconfig,
+        admission_kubeconfig: &|path| Users::load(path, BTreeMap::new()).map(drop),
+        random: Arc::new(SystemRandom::new()),
+        kms_v1,
+    };
     let mut exit = Exit::Done;
     for file in files {
         let findings = match read(file) {
@@ -38,4 +49,9 @@ pub(crate) fn run(command: &ConfigSubcommand) -> Result<Exit, Failure> {
         }
     }
     Ok(exit)
+}
+
+fn authorizer_kubeconfig(path: &Path) -> Result<(), String> {
+    let checked = Endpoint::check(path, Arc::new(SystemClock::new()));
+    tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(checked))
 }

@@ -54,6 +54,41 @@ fn warnings_fail_the_check_only_on_request() {
     }
 }
 
+#[test]
+fn the_kubeconfigs_of_webhooks_are_loaded_without_running_plugins() {
+    let fixture = Fixture::new();
+    let write = |name, content: String| std::fs::write(fixture.path().join(name), content).expect("written");
+    let (header, path) =
+        ("apiVersion: apiserver.config.k8s.io/v1", fixture.path().join("hook").display().to_string());
+    write("admission", format!("{header}\nkind: WebhookAdmissionConfiguration\nkubeConfigFile: {path}"));
+    write(
+        "authorization",
+        format!(
+            "{header}\nkind: AuthorizationConfiguration\nauthorizers:
+- type: Webhook\n  name: a\n  webhook:\n    connectionInfo: {{type: KubeConfigFile, kubeConfigFile: '{path}'}}
+    timeout: 3s\n    failurePolicy: Deny\n    subjectAccessReviewVersion: v1"
+        ),
+    );
+    let kubeconfig = |user: &str| {
+        format!("clusters: [{{name: a, cluster: {{server: 'https://127.0.0.1:1'}}}}]\nusers: [{{name: a, user: {user}}}]
+contexts: [{{name: a, context: {{cluster: a, user: a}}}}]\ncurrent-context: a")
+    };
+    let plugin = "{exec: {apiVersion: client.authentication.k8s.io/v1beta1, command: ./absent}}";
+    for (file, content, expected) in [
+        ("authorization", kubeconfig(plugin), ""),
+        ("authorization", kubeconfig("{tokenFile: absent}"), "authorization:7:44: cannot use the kubeconfig"),
+        ("admission", kubeconfig("{token: a}"), ""),
+        ("admission", "kind: Policy".to_owned(), "admission:3:1: cannot use the kubeconfig"),
+    ] {
+        write("hook", content);
+        let output = run(coffer(fixture.path()).args(["config", "check", file]));
+        assert!(
+            output.code == i32::from(!expected.is_empty()) && output.stderr.starts_with(expected),
+            "{output:?}"
+        );
+    }
+}
+
 /// One bad file does not hide the others, and the exit code is that of the worst.
 #[test]
 fn every_file_is_checked() {

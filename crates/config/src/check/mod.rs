@@ -39,6 +39,10 @@ pub struct Checker<'a> {
     pub read: Read<'a>,
     /// Finds kubeconfigs and certificates.
     pub stat: Stat<'a>,
+    /// Loads the kubeconfig of an authorization webhook.
+    pub authorizer_kubeconfig: &'a dyn Fn(&Path) -> Result<(), String>,
+    /// Loads the kubeconfig with the credentials for admission webhooks.
+    pub admission_kubeconfig: &'a dyn Fn(&Path) -> Result<(), String>,
     /// Needed to build encryption providers.
     pub random: Arc<dyn Random>,
     /// The feature gate `KMSv1`.
@@ -77,7 +81,7 @@ impl Checker<'_> {
             "Policy" => _ = audit::Policy::decode(bytes)?,
             kind => {
                 let result = AdmissionConfiguration::default().set_from_file(plugin_of(kind, tree)?, bytes);
-                report_plugin(report, "", tree, result);
+                self.report_plugin(report, "", tree, result);
             }
         }
         Ok(())
@@ -118,7 +122,19 @@ impl Checker<'_> {
 
     fn authorization(&self, report: &mut Report<'_>, bytes: &[u8], tree: &Value) -> Result<(), Rejected> {
         match authorization::parse(bytes, self.stat) {
-            Ok(_) => report.warn("", warnings::authorization(tree)),
+            Ok(config) => {
+                for (index, authorizer) in config.authorizers.iter().enumerate() {
+                    if let authorization::Authorizer::Webhook(webhook) = authorizer
+                        && let Err(message) = (self.authorizer_kubeconfig)(&webhook.kubeconfig)
+                    {
+                        report.error(
+                            &format!("authorizers[{index}].webhook.connectionInfo.kubeConfigFile"),
+                            message,
+                        );
+                    }
+                }
+                report.warn("", warnings::authorization(tree));
+            }
             Err(Rejected::Invalid(errors)) => {
                 for error in errors {
                     // Upstream's paths omit `webhook`.
@@ -147,7 +163,7 @@ impl Checker<'_> {
             match source {
                 Source::Inline(document) => {
                     let result = config.set(plugin, document.clone());
-                    report_plugin(
+                    self.report_plugin(
                         report,
                         &format!("plugins[{index}].configuration"),
                         &document.object,
@@ -157,7 +173,7 @@ impl Checker<'_> {
                 Source::File(path) => match admission::open(&path, self.read) {
                     Ok(bytes) => {
                         let (mut nested, tree) = Report::open(&path, &bytes);
-                        report_plugin(&mut nested, "", &tree, config.set_from_file(plugin, &bytes));
+                        self.report_plugin(&mut nested, "", &tree, config.set_from_file(plugin, &bytes));
                         report.findings.append(&mut nested.findings);
                     }
                     Err(message) => report.error(&format!("plugins[{index}].path"), message),
@@ -166,19 +182,26 @@ impl Checker<'_> {
         }
         report.warn("", warnings::admission(tree));
     }
-}
 
-fn report_plugin(report: &mut Report<'_>, base: &str, tree: &Value, result: Result<(), Rejected>) {
-    if let Err(rejected) = result {
-        return report.reject(base, tree, rejected);
-    }
-    report.warn(base, warnings::plugin(tree));
-    let lenient = event_rate_limit::SCHEMA;
-    if lenient.api_versions.contains(&tree.api_version())
-        && let Err(unknown) = lenient.check(Decoded { object: tree.clone(), strict_errors: Vec::new() })
-    {
-        for message in split_strict(&unknown.to_string()) {
-            report.add(report.index.decoding_error(&message, base, tree), false, message);
+    fn report_plugin(&self, report: &mut Report<'_>, base: &str, tree: &Value, result: Result<(), Rejected>) {
+        if let Err(rejected) = result {
+            return report.reject(base, tree, rejected);
+        }
+        let kubeconfig = tree.str_at(&["kubeConfigFile"]);
+        if tree.kind() == "WebhookAdmissionConfiguration"
+            && !kubeconfig.is_empty()
+            && let Err(message) = (self.admission_kubeconfig)(Path::new(kubeconfig))
+        {
+            report.error(&position::join(base, "kubeConfigFile"), message);
+        }
+        report.warn(base, warnings::plugin(tree));
+        let lenient = event_rate_limit::SCHEMA;
+        if lenient.api_versions.contains(&tree.api_version())
+            && let Err(unknown) = lenient.check(Decoded { object: tree.clone(), strict_errors: Vec::new() })
+        {
+            for message in split_strict(&unknown.to_string()) {
+                report.add(report.index.decoding_error(&message, base, tree), false, message);
+            }
         }
     }
 }

@@ -20,8 +20,14 @@ fn check(kind: &str, body: &str, expected: &[&str]) {
         Some("events") => Ok(EVENTS.into()),
         _ => Err(std::io::ErrorKind::NotFound.into()),
     };
-    let checker =
-        Checker { read: &read, stat: &|_| Ok(true), random: Arc::new(SeededRandom::new(1)), kms_v1: true };
+    let checker = Checker {
+        read: &read,
+        stat: &|_| Ok(true),
+        authorizer_kubeconfig: &|_| Ok(()),
+        admission_kubeconfig: &|_| Ok(()),
+        random: Arc::new(SeededRandom::new(1)),
+        kms_v1: true,
+    };
     for bytes in [
         source.into_bytes(),
         windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),

@@ -67,6 +67,14 @@ impl Endpoint {
         Ok(Self { transport, clock, origin, path_and_query, timeout })
     }
 
+    /// Loads a kubeconfig and its files, but runs no credential plugin.
+    pub async fn check(path: &Path, clock: Arc<dyn Clock>) -> Result<(), String> {
+        let sources = Sources { kubeconfig: Some(path.to_owned()), ..Sources::default() };
+        let mut config = sources.load().map_err(|error| error.to_string())?;
+        config.user.exec = None;
+        Transport::new(config, clock).await.map(drop).map_err(|error| unusable(path, &error))
+    }
+
     /// Posts JSON and reads the whole response within the timeout.
     pub async fn post(&self, body: Vec<u8>) -> Result<Answer, CallError> {
         let result = tokio::select! {

@@ -133,6 +133,11 @@ async fn issuers(
             let unreadable = format!("failed to load authentication configuration from file {:?}", file.name);
             match error {
                 Rejected::Decode(_) => rejected(file, &unreadable, &error),
+                // `coffer config check` does not know the flags, so it would find nothing.
+                _ if authentication::parse(file.content.expose(), &[]).is_ok() => {
+                    Failure::problem(format!("invalid authentication configuration: {error}"))
+                        .next("an issuer's url must differ from every --service-account-issuer")
+                }
                 _ => rejected(file, "invalid authentication configuration", &error),
             }
         })?,

@@ -47,13 +47,13 @@ impl Customization {
         if !missing.is_empty() {
             review.ignored.push(format!("these admission plugins are not implemented: {missing}"));
         }
-        let mut admission = plugins(flags, selection)?;
+        let mut admission = plugins(flags, selection, review)?;
         admission.deny_privileged = !flags.allow_privileged;
         Ok(Self { admission, serving, endpoint: None })
     }
 }
 
-fn plugins(flags: &Apiserver, selection: Selection) -> Result<Plugins, Failure> {
+fn plugins(flags: &Apiserver, selection: Selection, review: &mut Review) -> Result<Plugins, Failure> {
     const FLAG: &str = "--admission-control-config-file";
     let config = match &flags.admission_control_config_file {
         None => AdmissionConfiguration::default(),
@@ -63,6 +63,9 @@ fn plugins(flags: &Apiserver, selection: Selection) -> Result<Plugins, Failure> 
                 .map_err(|error| invalid(file, error))?
         }
     };
+    for name in &config.ignored {
+        review.ignored.push(format!("{FLAG}: the entry {name:?} is ignored: no enabled plugin reads it"));
+    }
     Plugins::new(selection, config, &environment::variables())
         .map_err(|error| Failure::problem(error).next(format!("configure the plugin in {FLAG}")))
 }

@@ -64,6 +64,11 @@ fn every_harmless_flag_is_logged_as_ignored() {
         _ => None,
     }));
     more.extend(["--feature-gates=WatchList=true,kube:KMSv1=True", "--audit-log-path=-"].map(str::to_owned));
+    let admission = etcd.directory().join("admission.yaml");
+    let misspelt =
+        "apiVersion: apiserver.config.k8s.io/v1\nkind: AdmissionConfiguration\nplugins: [{name: PodSecurty}]";
+    std::fs::write(&admission, misspelt).expect("written");
+    more.push(format!("--admission-control-config-file={}", admission.display()));
     let options = ApiserverOptions { more: &more, ..ApiserverOptions::default() };
     let log = Coffer::apiserver(quiet, &etcd, &Pki::create(&etcd.directory().join("pki")), &options).log();
     assert_eq!(log.matches(" is ignored: ").count(), more.len(), "{log}");

@@ -49,6 +49,8 @@ pub struct AdmissionConfiguration {
     pub validating_kubeconfig: Option<PathBuf>,
     /// The plugins that set `staticManifestsDir`.
     pub static_manifests: Vec<&'static str>,
+    /// The names of the entries that belong to no enabled plugin with a configuration.
+    pub ignored: Vec<String>,
 }
 
 impl AdmissionConfiguration {
@@ -63,7 +65,10 @@ impl AdmissionConfiguration {
         is_enabled: &dyn Fn(&str) -> bool,
     ) -> Result<Self, String> {
         let tree = SCHEMA.decode(bytes).map_err(|error| format!("failed to read plugin config: {error}"))?;
-        let mut config = Self::default();
+        let names = tree.items_at(&["plugins"]).iter().map(|entry| entry.str_at(&["name"]));
+        let is_read = |name: &str| is_enabled(name) && CONFIGURABLE.iter().any(|(plugin, _)| *plugin == name);
+        let ignored = names.filter(|name| !is_read(name)).map(str::to_owned).collect();
+        let mut config = Self { ignored, ..Self::default() };
         for (_, plugin, source) in entries(file, &tree).filter(|(_, plugin, _)| is_enabled(plugin)) {
             let result = match source {
                 Source::Inline(document) => config.set(plugin, document),

@@ -105,6 +105,10 @@ impl Reloader {
                 );
                 self.count("failure", clock.now());
             }
+            if result.is_ok() && reported.is_some() {
+                // At the default level, so that the error is not the last line about this file.
+                tracing::warn!(file = self.file.name, "the file is valid again and in use");
+            }
             reported = result.is_err().then_some(read);
         }
     }

@@ -20,10 +20,9 @@ use super::call::Call;
 use super::options::{ListOptions, revision};
 use super::selection::Selection;
 use super::table;
-use crate::body::Body;
+use crate::body::{Body, BoxError};
 use crate::negotiate::{self, Accepted, Media, MetaVersion, Offers, Shape};
 use crate::resources::{Resource, Served};
-use crate::serve::body::BoxError;
 use crate::state::Server;
 use crate::wire;
 

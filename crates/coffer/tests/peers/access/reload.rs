@@ -128,6 +128,7 @@ fn a_replaced_client_ca_applies_to_open_connections() {
     assert_eq!(codes(), [200, 401]);
     files.write("pki/ca.crt", read(&next, "ca.crt"));
     until("the new CA", || (codes() == [401, 200]).then_some(()));
+    until("the recovery", || server.coffer()?.log().find("valid again"));
 }
 
 fn deciding_file(client: &Client) -> usize {

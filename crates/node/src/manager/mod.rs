@@ -332,7 +332,10 @@ impl ObjectManager {
     {
         let api: Api<K> = Api::namespaced(self.0.client.clone(), &key.namespace);
         let config = watcher::Config::default().fields(&format!("metadata.name={}", key.name));
-        let mut events = std::pin::pin!(kube::runtime::WatchStreamExt::default_backoff(watcher(api, config)));
+        // Every attempt to list begins with `Init`, which would count as a success and reset the back-off.
+        let events = watcher(api, config)
+            .filter(|event| std::future::ready(!matches!(event, Ok(watcher::Event::Init))));
+        let mut events = std::pin::pin!(kube::runtime::WatchStreamExt::default_backoff(events));
         let mut initial = None;
         loop {
             let event = tokio::select! {
@@ -341,12 +344,15 @@ impl ObjectManager {
             };
             match event {
                 None => return,
-                Some(Ok(watcher::Event::Init)) => initial = None,
+                Some(Ok(watcher::Event::Init)) => {}
                 Some(Ok(watcher::Event::InitApply(object))) => initial = Some(data(object)),
                 Some(Ok(watcher::Event::InitDone)) => self.observe(&key, &stop, initial.take()),
                 Some(Ok(watcher::Event::Apply(object))) => self.observe(&key, &stop, Some(data(object))),
                 Some(Ok(watcher::Event::Delete(_))) => self.observe(&key, &stop, None),
-                Some(Err(error)) => self.failed(&key, &error),
+                Some(Err(error)) => {
+                    initial = None;
+                    self.failed(&key, &error);
+                }
             }
         }
     }

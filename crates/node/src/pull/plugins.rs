@@ -57,7 +57,7 @@ struct Provider {
 #[derive(Deserialize)]
 struct Variable {
     name: String,
-    value: String,
+    value: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -236,7 +236,7 @@ impl Provider {
         let mut command = tokio::process::Command::new(&self.program);
         command
             .args(self.args.iter().flatten())
-            .envs(self.env.iter().flatten().map(|one| (&one.name, &one.value)));
+            .envs(self.env.iter().flatten().map(|one| (&one.name, one.value.as_deref().unwrap_or_default())));
         let mut child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -269,7 +269,7 @@ mod tests {
         let script = r#"grep -q broken && { echo hidden; exit 3; }; printf "$RESPONSE" $$"#;
         let config = json!({"kind": "CredentialProviderConfig", "apiVersion": "kubelet.config.k8s.io/v1", "providers": [{
             "name": "sh", "apiVersion": version, "matchImages": ["*.example"], "defaultCacheDuration": "1m",
-            "args": ["-c", script], "env": [{"name": "RESPONSE", "value": response.to_string()}],
+            "args": ["-c", script], "env": [{"name": "RESPONSE", "value": response.to_string()}, {"name": "EMPTY"}],
         }]});
         let mut plugins = Plugins::default();
         plugins.add(config.to_string().as_bytes(), Path::new("/bin")).unwrap();

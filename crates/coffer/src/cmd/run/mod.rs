@@ -4,7 +4,7 @@ mod child;
 
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use coffer_node::manager::table::{Key, Kind};
@@ -15,6 +15,7 @@ use coffer_runtime::random::SystemRandom;
 use coffer_types::time::{Clock, Sleep};
 use futures::StreamExt;
 use futures::stream::BoxStream;
+use rustix::io::Errno;
 use rustix::process::Signal;
 
 use crate::cli::Global;
@@ -63,10 +64,12 @@ impl<'a> Runner<'a> {
         let clock = Arc::new(SystemClock::new());
         let mut subscription =
             Subscription::start(client, clock.clone(), request).await.map_err(|error| {
-                let next = if matches!(error.code, 401 | 403) {
-                    client::CHECK_CREDENTIALS
-                } else {
-                    client::CHECK_SERVER
+                let next = match error.code {
+                    401 => client::CHECK_CREDENTIALS,
+                    403 => {
+                        "ask an administrator for the permission get, or select another user with --context"
+                    }
+                    _ => client::CHECK_SERVER,
                 };
                 Failure::unreachable(format!("cannot read from {url}: {error}")).next(next)
             })?;
@@ -89,14 +92,18 @@ impl<'a> Runner<'a> {
         loop {
             let mut command = tokio::process::Command::new(&self.flags.command[0]);
             command.args(&self.flags.command[1..]);
-            for (name, value) in self.values.variables().map_err(Failure::problem)? {
+            let variables = self.values.variables().map_err(Failure::problem)?;
+            let sets_path = variables.iter().any(|(name, _)| name == "PATH");
+            for (name, value) in variables {
                 command.env(name, std::ffi::OsStr::from_bytes(value.expose()));
             }
             command.envs(self.directory.as_ref().map(|directory| ("COFFER_SECRETS_DIR", directory.path())));
             let child = match Child::spawn(command) {
                 Ok(child) => child,
                 Err(error) => {
-                    say(&format!("coffer: cannot run {}: {error}", self.flags.command[0].display()));
+                    let program = Path::new(&self.flags.command[0]);
+                    let hint = hint(program, &error, sets_path);
+                    say(&format!("coffer: cannot run {}: {error}{hint}", program.display()));
                     // A shell's codes.
                     return Ok(if error.kind() == std::io::ErrorKind::NotFound { 127 } else { 126 });
                 }
@@ -163,10 +170,40 @@ impl<'a> Runner<'a> {
     }
 }
 
+/// The likely cause of an error from `exec` that is misleading by itself.
+fn hint(program: &Path, error: &std::io::Error, sets_path: bool) -> &'static str {
+    let searched = program.components().count() == 1;
+    match Errno::from_io_error(error) {
+        Some(Errno::NOENT) if searched && sets_path => "; --env-from has replaced PATH",
+        Some(Errno::NOENT) if !searched && program.exists() => {
+            "; its interpreter is missing, or its #! line ends in a carriage return"
+        }
+        Some(Errno::NOEXEC) => "; a script needs a #! line",
+        _ => "",
+    }
+}
+
 fn create_directory() -> Result<Directory, Failure> {
     // systemd sets it for a unit with RuntimeDirectory=.
     let unit = std::env::var_os("RUNTIME_DIRECTORY").and_then(|paths| std::env::split_paths(&paths).next());
     let candidates: Vec<PathBuf> = unit.into_iter().chain(super::node::memory_candidates()).collect();
     Directory::create(&candidates, &RealMounter, &SystemRandom::new())
         .map_err(|error| Failure::problem(error).next("set XDG_RUNTIME_DIR to such a directory"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_misleading_exec_error_gets_its_cause() {
+        for (program, error, sets_path, expected) in [
+            ("sh", Errno::NOENT, true, "PATH"),
+            ("/bin/sh", Errno::NOENT, true, "interpreter"),
+            ("./script", Errno::NOEXEC, false, "needs a #!"),
+        ] {
+            assert!(hint(Path::new(program), &error.into(), sets_path).contains(expected), "{program}");
+        }
+        assert_eq!(hint(Path::new("absent"), &Errno::NOENT.into(), false), "");
+    }
 }

@@ -26,6 +26,17 @@ pub(crate) fn architecture() -> &'static str {
     }
 }
 
+pub(crate) fn kernel_version() -> String {
+    rustix::system::uname().release().to_string_lossy().into_owned()
+}
+
+/// The distribution's name, or "".
+pub(crate) fn os_image() -> String {
+    let release = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
+    let name = release.lines().find_map(|line| line.strip_prefix("PRETTY_NAME="));
+    name.unwrap_or_default().trim_matches('"').to_owned()
+}
+
 /// The source address of the default route. No packet is sent.
 pub fn default_address() -> Option<IpAddr> {
     [("0.0.0.0:0", "192.0.2.1:9"), ("[::]:0", "[2001:db8::1]:9")].into_iter().find_map(|(local, remote)| {

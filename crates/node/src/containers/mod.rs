@@ -125,6 +125,8 @@ impl Runtime {
             "nodeInfo": {
                 "kubeletVersion": concat!("v1.37.0+coffer.", env!("CARGO_PKG_VERSION")),
                 "containerRuntimeVersion": self.version(),
+                "kernelVersion": machine::kernel_version(),
+                "osImage": machine::os_image(),
                 "operatingSystem": "linux",
                 "architecture": machine::architecture(),
             },

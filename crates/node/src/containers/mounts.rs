@@ -52,7 +52,9 @@ impl Supervisor<'_> {
             let host = match made {
                 _ if path.is_empty() => volume,
                 Some(made) => {
-                    self.copy(&slot, &select(made, mount, &path)?).map_err(failed)?.join(clean(&path))
+                    let files = select(made, mount, &path)
+                        .map_err(|error| format!("volume {:?}: {error}", mount.name))?;
+                    self.copy(&slot, &files).map_err(failed)?.join(clean(&path))
                 }
                 None => self.bind(&slot, &volume, &clean(&path)).map_err(failed)?,
             };

@@ -128,7 +128,9 @@ impl Gate {
         let (Some(active), Some(standby), None) = (&self.active, &self.standby, self.mismatch()) else {
             return Ok(self.mismatch());
         };
-        for key in &active.keys {
+        // An older key matters only while a stored value uses it, and that value is then held.
+        let written = key_revision(active.write_prefix.as_bytes());
+        for key in active.keys.iter().filter(|key| written <= key_revision(key.prefix.as_bytes())) {
             let prefix = key.prefix.as_bytes();
             let (Err(problem), Some(revision)) = (pair::admit(prefix, active, standby), key_revision(prefix))
             else {

@@ -163,11 +163,11 @@ fn lacking(key: &PublishedKey, standby: &Keyring) -> Problem {
     let mut named = standby.keys.iter().filter(|other| other.prefix == key.prefix);
     let loading = named.clone().any(|other| other.check_value == key.check_value);
     match named.next().filter(|_| !loading) {
-        Some(other) => Problem {
+        Some(_) => Problem {
             reason: Reason::KeyCheckMismatch,
             message: format!(
-                "{label} has check value {} on the Active and {} on the Standby",
-                key.check_value, other.check_value
+                "the sites have different keys under the name of {label}; \
+                 if the Standby does not derive the Active's within minutes, rotate on the Active"
             ),
         },
         None => Problem {

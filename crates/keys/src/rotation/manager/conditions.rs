@@ -161,12 +161,11 @@ fn intact(observed: &Observed, view: &View<'_>) -> Option<Finding> {
             format!("the Secret of {key} is missing; only the nodes' files have the key"),
         ));
     }
-    // The conflict is over once a later key writes and the objects are migrated.
-    let current = |key: &&KeyId| view.state.unmigrated || Some(view.state.revision) <= key.revision();
+    // The conflict is over once a later key writes.
+    let current = |key: &&KeyId| Some(view.state.revision) <= key.revision();
     let shared = |key: &&KeyId| keys.iter().any(|other| other.prefix == key.prefix && other != *key);
     let key = keys.iter().filter(current).find(shared)?;
-    let message =
-        format!("two seeds exist for {key}, and both keys are kept for reading; rotate on the Active");
+    let message = format!("two keys are named {key}, and both are kept for reading; rotate on the Active");
     Some(failed("SeedBundleConflict", message))
 }
 

@@ -95,6 +95,18 @@ fn kms_plugins_of_one_name_are_not_taken_for_one_key() {
 }
 
 #[tokio::test]
+async fn a_key_that_the_standby_lacks_is_a_problem_only_until_a_later_one_writes() {
+    const NEXT: &str = "k8s:enc:aesgcm:v1:key_2:";
+    let next = json!({"prefix": NEXT, "checkValue": "c", "loaded": true});
+    for (write, consistent) in [(PREFIX, false), (NEXT, true)] {
+        let active = json!({"keys": [listed("a", true), listed("b", true), next], "writePrefix": write});
+        let pair = paired(active, json!({"keys": [listed("a", true), next]})).await;
+        let found = pair.synced().await.replicator.check().await.expect("checked");
+        assert_eq!(found.consistent, consistent, "{found}");
+    }
+}
+
+#[tokio::test]
 async fn an_ignored_bundle_is_reported_before_its_key_is_used() {
     let mut pair = paired(json!({}), json!({"keys": []})).await;
     pair.rules =

@@ -16,6 +16,7 @@ use super::kinds::{self, BUNDLES, CONFIG_NAME, CONFIGS, CRDS, DEFINITIONS, PAUSE
 use super::role::{self, Role};
 use super::spec::Spec;
 use super::{Error, material};
+use crate::migrate::Client;
 
 /// The time that an API server has to start serving the CRDs.
 const SERVING_TIMEOUT: Duration = Duration::from_secs(60);
@@ -48,6 +49,15 @@ pub async fn configure(api: &Api, clock: &dyn Clock, changes: &Json) -> Result<J
         result => result?,
     }
     Ok(config)
+}
+
+/// The names that are no stored resource of the server. An EncryptionConfiguration ignores them silently.
+pub async fn unserved(api: &Api, resources: &[String]) -> Result<Vec<String>, Error> {
+    let named = resources.iter().filter(|name| !name.starts_with('*'));
+    let mut names: Vec<String> = named.map(|name| name.trim_end_matches('.').to_owned()).collect();
+    let served = Client::new(api.client().clone(), &names).await?.0.resources();
+    names.retain(|name| !served.contains(name));
+    Ok(names)
 }
 
 fn merge(target: &mut Json, changes: &Json) {

@@ -1,5 +1,6 @@
 //! `coffer keys init`.
 
+use coffer_keys::rotation::role::Role;
 use coffer_keys::rotation::{CRDS, Error, control};
 use serde_json::{Value as Json, json};
 
@@ -7,9 +8,12 @@ use super::cluster::Cluster;
 use crate::cli::Output;
 use crate::cli::rotation::Init;
 use crate::exit::{Exit, Failure};
-use crate::{print, put};
+use crate::{print, put, say};
 
 pub(super) async fn run(cluster: &Cluster<'_>, flags: &Init) -> Result<Exit, Failure> {
+    if let Some(resources) = &flags.resources {
+        check_resources(cluster, resources).await?;
+    }
     let result = match flags.dry_run {
         true => control::preview(&cluster.api, &changes(flags)).await,
         false => control::configure(&cluster.api, &cluster.clock, &changes(flags)).await,
@@ -25,6 +29,20 @@ pub(super) async fn run(cluster: &Cluster<'_>, flags: &Init) -> Result<Exit, Fai
         print::keys::either(cluster.global, &config, text, "etcdencryptionconfig/default\n")?;
     }
     Ok(Exit::Done)
+}
+
+/// A misspelt resource would stay in plaintext. A Standby may receive the CRD later.
+async fn check_resources(cluster: &Cluster<'_>, resources: &[String]) -> Result<(), Failure> {
+    let unserved = cluster.check(control::unserved(&cluster.api, resources).await)?;
+    if unserved.is_empty() {
+        return Ok(());
+    }
+    let message = format!("--resources: the server has no resource {unserved:?}");
+    if cluster.check(control::read_role(&cluster.api).await)? == Role::Standby {
+        say(&format!("coffer: warning: {message}"));
+        return Ok(());
+    }
+    Err(Failure::usage(message).next("use the plural and its group, such as configmaps or deployments.apps"))
 }
 
 /// A merge patch of the spec with the flags that were given.

@@ -26,6 +26,8 @@ fn two_servers_read_each_others_writes_throughout_adoption_and_rotation() {
     }
     assert!(cluster.keys("rotate", 1).contains("coffer keys init"));
     assert!(cluster.keys("init --resources=*.* --group=g", 2).contains("cluster.alauda.io"));
+    let misspelt = cluster.keys("init --resources=secrets,configmap,deployments,jobs.batch", 2);
+    assert!(misspelt.contains(r#"no resource ["configmap", "deployments"]"#), "{misspelt}");
     cluster.keys("init --prune-delay=2s --rate=1000 --nodes=n0,n1,", 0);
     assert_eq!(settle_under_load(&cluster), "key_1");
     assert!(cluster.keys("plan", 0).contains("[key_1, key_2]"));

@@ -40,13 +40,21 @@ pub(super) fn run(global: &Global, flags: &Recover) -> Result<Exit, Failure> {
     };
     let recovered = recover(&mut scan, sources, Arc::new(SystemRandom::new())).map_err(Failure::problem)?;
     drop(scan);
-    if let Some(out) = out {
-        create_private(out, &recovered.content)
-            .map_err(|error| Failure::problem(format!("cannot create {}: {error}", out.display())))?;
-        say(&format!("coffer: wrote {}", out.display()));
-    }
     print::keys::recovered(global, &recovered)?;
-    Ok(if recovered.undecryptable.is_empty() { Exit::Done } else { Exit::Problem })
+    let complete = recovered.undecryptable.is_empty();
+    match out {
+        Some(out) if recovered.decrypted.is_empty() => {
+            say(&format!("coffer: did not write {}: it would decrypt nothing", out.display()));
+        }
+        Some(out) => {
+            create_private(out, &recovered.content)
+                .map_err(|error| Failure::problem(format!("cannot create {}: {error}", out.display())))?;
+            let caveat = if complete { "" } else { ", which does not decrypt every value" };
+            say(&format!("coffer: wrote {}{caveat}", out.display()));
+        }
+        None => {}
+    }
+    Ok(if complete { Exit::Done } else { Exit::Problem })
 }
 
 fn surviving_keys(flags: &Recover) -> Result<KeyFile, Failure> {

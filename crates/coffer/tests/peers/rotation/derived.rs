@@ -179,6 +179,10 @@ fn a_backup_whose_key_was_pruned_is_restored_with_the_root_alone() {
     assert!(
         cluster.keys("recover --snapshot=snapshot --root-file=wrong --dry-run", 1).contains("needs the root")
     );
+    let impostor = json!({"type": "aesgcm", "keyName": "key_1", "secretBase64": STANDARD.encode([7; 32])});
+    std::fs::write(cluster.path("other.bak"), impostor.to_string()).expect("written");
+    cluster.keys("recover --snapshot=snapshot --history=other.bak --out=recovered", 1);
+    assert!(!cluster.path("recovered").exists(), "a file that decrypts nothing was written");
     cluster.keys("recover --snapshot=snapshot --history=n0-history.bak --dry-run -o json", 0);
     cluster.keys("recover --snapshot=snapshot --root-file=root --out=n0.conf", 2);
     cluster.keys("recover --snapshot=snapshot --root-file=root --out=recovered", 0);

@@ -179,7 +179,8 @@ impl Deterministic {
 }
 
 fn parse(field: &str, value: &str) -> Result<Duration, String> {
-    let nanoseconds = duration::parse(value).map_err(|error| format!("spec.{field}: {error}"))?;
+    let nanoseconds = duration::parse(value)
+        .map_err(|error| format!("spec.{field}: {error}; the largest unit is h, as in 168h"))?;
     nanoseconds
         .try_into()
         .map(Duration::from_nanos)

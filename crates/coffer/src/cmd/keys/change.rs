@@ -51,6 +51,9 @@ pub(super) async fn rollback(cluster: &Cluster<'_>, flags: &Rollback) -> Result<
     let loaded = || report.keys.iter().filter(|key| key.loaded).filter_map(|key| key.revision);
     let limit = report.revision + u64::from(report.target_revision.is_some());
     let revision = match flags.to {
+        Some(to) if report.keys.iter().all(|key| key.revision != Some(to)) => {
+            Err(format!("no node has key_{to}"))
+        }
         Some(to) => {
             loaded().find(|revision| *revision == to).ok_or(format!("key_{to} is not loaded on every node"))
         }

@@ -118,10 +118,16 @@ impl<'a> Cluster<'a> {
             let failure = Failure { exit: Exit::Undetermined, ..Failure::problem("no key manager responds") };
             return Some((failure.next("start one with: coffer keys run"), ABSENCE_TIMEOUT));
         }
+        // Only ready approval waits for a Standby that has other keys.
+        let awaits_standby = report.phase == Phase::AwaitingApproval
+            && report
+                .deterministic
+                .as_ref()
+                .is_some_and(|pairing| pairing.activation_policy == "ready-approval");
         let mut failing = report.conditions.iter().filter(|condition| condition.status == "False");
         let condition = failing.find(|condition| {
             matches!(condition.kind.as_str(), "Reconciled" | "Deployed")
-                || condition.reason.ends_with("Mismatch")
+                || (awaits_standby && condition.reason.ends_with("Mismatch"))
         })?;
         let failure = Failure::problem(format!("{}: {}", condition.reason, condition.message));
         Some((failure.next("the manager continues once this is fixed"), PROBLEM_TIMEOUT))

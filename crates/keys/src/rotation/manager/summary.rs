@@ -48,6 +48,9 @@ fn phase(view: &View<'_>, step: &Step) -> (Phase, String) {
         Step::Wait(Wait::Paused) => Phase::Paused,
         Step::Wait(Wait::Blocked(problem)) => return (Phase::Blocked, problem.message.clone()),
         Step::Wait(Wait::Approval) => return (Phase::AwaitingApproval, awaited(view).to_owned()),
+        _ if state.target.as_ref().is_some_and(|target| target.prepared && target.approved) => {
+            Phase::Promoting
+        }
         _ if state.target.is_some() => Phase::Preparing,
         _ if state.plan.generation == 0 => Phase::Adopting,
         _ if state.unmigrated && view.converged() => Phase::Migrating,

@@ -114,6 +114,9 @@ impl Auditor {
                     "it is encrypted, but the configuration has no rule for its resource".into(),
                 )
             }
+            Err(_) if plain && identify(stored).is_some() => Verdict::Undecryptable(
+                "it is plaintext, and its rule has no identity provider: add one last, then migrate".into(),
+            ),
             Err(error) => Verdict::Undecryptable(error.0),
             Ok(opened) => match place(key, resource, opened.bytes.expose()) {
                 Some(wrong) => wrong,

@@ -181,6 +181,8 @@ fn openshifts_prefixes_and_resources_are_recognised() {
     );
     etcd.put("/openshift.io/routes/app/plain", &stored(&[], &object("Route", "plain")));
     check(at, &[(&own, 1, "plaintext routes.route.openshift.io app/plain")]);
+    let strict = format!(r#"sed -i 's/,{{"identity":{{}}}}//' own; {own}"#);
+    check(at, &[(&strict, 1, "app/plain it is plaintext, and its rule has no identity provider")]);
 }
 
 #[test]

@@ -185,11 +185,13 @@ fn restore(file: &Path, data_dir: &Path, bump: u32) -> Result<(), Failure> {
         snapshot.revision(),
         directory.display()
     ));
-    let keys = data_dir.join("encryption.yaml");
-    if !keys.exists() {
-        say(&format!("  before `coffer up`, copy your encryption configuration to {}", keys.display()));
+    if !data_dir.join("encryption.yaml").exists() {
+        say(&format!(
+            "  before `coffer up`, copy encryption.yaml and pki/ from your backup to {}",
+            data_dir.display()
+        ));
     }
-    say("  check that your keys decrypt everything: coffer audit --data-dir DIR --config FILE");
+    say("  to check that your keys decrypt everything, run `coffer audit` with this --data-dir and --config");
     Ok(())
 }
 

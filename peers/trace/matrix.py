@@ -149,8 +149,9 @@ def compare(moment: str, totals: Counter[str]) -> None:
             print(f"\n{moment}, {user} user", *verify, "(truth/verdict; ? is uncertain)")
             print(" " * 10, *(f"{use:<17}" for use in USES))
             for name in CHANGES:
-                row = [(before[name, use], found[name, use]) for use in USES]
-                cells = [f"{real}/{it['verdict']}{'?' * (not it['certain'])}" for real, it in row]
+                real = {use: before[name, use] if before[name, use] == after[name, use] else "changed" for use in USES}
+                row = [(real[use], found[name, use]) for use in USES]
+                cells = [f"{held}/{it['verdict']}{'?' * (not it['certain'])}" for held, it in row]
                 print(f"{name:<10}", *(text.ljust(17) for text in cells))
             for cell, it in found.items():
                 right = it["verdict"] in (before[cell], after[cell])

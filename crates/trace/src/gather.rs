@@ -119,7 +119,17 @@ impl Tracer<'_> {
         let mut life = self.delivery(subject, inventory).await;
         if secret.is_some() || subject.unreadable {
             life.at_rest = match options.at_rest.get(&key.name) {
-                Some(known) => known.clone(),
+                Some(Some((revision, known))) => match &subject.timeline {
+                    Some(Timeline { version, .. }) if *version != revision.to_string() => AtRest::Unknown {
+                        why: format!(
+                            "the specified store has revision {revision} of the Secret, not {version}"
+                        ),
+                    },
+                    _ => known.clone(),
+                },
+                Some(None) => {
+                    AtRest::Unknown { why: "the specified store does not have the Secret".to_owned() }
+                }
                 None => at_rest(client, key).await,
             };
         }

@@ -166,7 +166,16 @@ impl Judge<'_> {
     }
 
     fn at_rest(&self, at_rest: &AtRest, found: &mut Findings) {
+        let specified = self.options.at_rest.contains_key(&self.subject.key.name);
         match at_rest {
+            AtRest::Encrypted { provider, key, readable: false, .. } if specified => found.broken.push(format!(
+                "the stored copy is under {provider} key {key}, which the encryption configuration does not \
+                 decrypt: check that it is the server's, and do not restart the server without that key"
+            )),
+            AtRest::Unknown { why } if specified && self.subject.secret.is_some() => {
+                found.undetermined.push(why.clone());
+                found.skipped(AT_REST);
+            }
             AtRest::Plaintext => {
                 found
                     .broken
@@ -222,6 +231,9 @@ impl Judge<'_> {
                     found.broken.push(
                         match fixes.get(workload).filter(|fix| group[0].needs_restart && !fix.is_empty()) {
                             Some(fix) => format!("{who} {holds} an older value: restart it: {fix}"),
+                            None if !group[0].needs_restart && group[0].evidence == Evidence::Exec => {
+                                format!("{who} {holds} an older value: {message}; wait for the kubelet's next sync")
+                            }
                             None => format!("{who} {holds} an older value: {message}"),
                         },
                     );

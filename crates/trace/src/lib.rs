@@ -57,8 +57,9 @@ pub struct Options {
     pub kubelet_sync_period: Duration,
     /// A certificate that expires within this time is reported.
     pub expiry_warning: Duration,
-    /// Stored copies that the caller read from etcd, by Secret name. For others, the API server is queried.
-    pub at_rest: BTreeMap<String, AtRest>,
+    /// Stored copies that the caller looked up in a store, with their revisions, by Secret name. `None` if the
+    /// store has none. For other Secrets, the API server is queried.
+    pub at_rest: BTreeMap<String, Option<(i64, AtRest)>>,
     /// Flags that suggested commands need to reach the same cluster, such as `--context`.
     pub connection_flags: Vec<String>,
 }

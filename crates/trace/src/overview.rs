@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use coffer_runtime::api::{ObjectKey, SECRETS};
+use coffer_runtime::api::{NAMESPACES, ObjectKey, SECRETS};
 use futures::future::BoxFuture;
 use kube::{Client, Error};
+use serde::de::IgnoredAny;
 
 use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::Evaluator;
@@ -19,7 +20,7 @@ const SELF_CONTAINED: [&str; 3] =
 /// Reports on every Secret in `namespace`, or in all namespaces if it is empty.
 ///
 /// # Errors
-/// If Secrets cannot be listed. All other failures are part of the report.
+/// If Secrets cannot be listed, or the namespace does not exist. All other failures are part of the report.
 pub fn overview<'a>(
     client: &'a Client,
     namespace: &'a str,
@@ -35,6 +36,15 @@ pub fn overview<'a>(
         };
         list::each(client, &format!("{}?{}", SECRETS.path(namespace, "", ""), list::PAGED), &mut visit)
             .await?;
+        // A list in a misspelt namespace is empty rather than an error.
+        if rows.is_empty()
+            && !namespace.is_empty()
+            && let Err(Error::Api(status)) =
+                list::get::<IgnoredAny>(client, &NAMESPACES.path("", namespace, "")).await
+            && status.code == 404
+        {
+            return Err(Error::Api(status));
+        }
         absent.retain(|key| namespace.is_empty() || key.namespace == namespace);
         rows.extend(absent.iter().map(|key| row(&inventory, options, key, None)));
         rows.sort_by(|one, other| (&one.namespace, &one.name).cmp(&(&other.namespace, &other.name)));
@@ -69,6 +79,7 @@ fn row(inventory: &Inventory, options: &Options, key: &ObjectKey, secret: Option
         secret_type: secret.map(|secret| secret.secret_type.clone()).unwrap_or_default(),
         exists: secret.is_some(),
         verdict: Verdict::Current,
+        certain: true,
         references: references.len(),
         ..Row::default()
     };
@@ -111,7 +122,11 @@ fn row(inventory: &Inventory, options: &Options, key: &ObjectKey, secret: Option
 
 impl Row {
     fn note(&mut self, verdict: Verdict, finding: impl Into<String>) {
-        self.verdict = self.verdict.max(verdict);
+        self.note_as(verdict, verdict != Verdict::Unknown, finding);
+    }
+
+    fn note_as(&mut self, verdict: Verdict, certain: bool, finding: impl Into<String>) {
+        (self.verdict, self.certain) = (self.verdict, self.certain).max((verdict, certain));
         self.findings.push(finding.into());
     }
 
@@ -155,7 +170,12 @@ impl Row {
         }
         for (number, verdict) in [(outdated, Verdict::Stale), (self.unknown_pods, Verdict::Unknown)] {
             if 0 < number {
-                self.note(verdict, format!("{} {}", count(number, "pod"), verdict.label(certain)));
+                let certain = certain && verdict == Verdict::Stale;
+                self.note_as(
+                    verdict,
+                    certain,
+                    format!("{} {}", count(number, "pod"), verdict.label(certain)),
+                );
             }
         }
     }

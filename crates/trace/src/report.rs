@@ -389,6 +389,8 @@ pub struct Row {
     pub exists: bool,
     /// The verdict on its consumers, references, sync and certificate.
     pub verdict: Verdict,
+    /// False for "possibly stale" and unknown.
+    pub certain: bool,
     /// The number of pods that use it.
     pub pods: usize,
     /// The number of those that are stale, possibly stale or lack a key.

@@ -172,6 +172,17 @@ impl Timeline {
             changed_since: earlier.iter().map(changed).collect(),
         }
     }
+
+    /// Forgets the writes that are known only from `managedFields`, and so may have changed just a label. Without
+    /// a history, those at or after `watched` stay: they are the only sign of a change that happened since.
+    pub(crate) fn forget_unproven_changes(&mut self, watched: i64) {
+        let has_history = !self.changed_since.is_empty();
+        for oldest in self.periods.values_mut().filter_map(|periods| periods.last_mut()) {
+            if oldest.evidence != Evidence::OperatorRecord && (has_history || oldest.since < Some(watched)) {
+                oldest.since = oldest.since.and(Some(self.created));
+            }
+        }
+    }
 }
 
 fn periods(key: &str, versions: &[(&Secret, BTreeMap<String, key_changes::Change>)]) -> Vec<Period> {

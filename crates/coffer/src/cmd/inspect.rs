@@ -10,14 +10,14 @@ use coffer_keys::inspect::{Explained, Opened, Stored, dump, explain, reveal};
 use coffer_runtime::api::percent_encode;
 use coffer_runtime::random::SystemRandom;
 use coffer_store::key::{KeyError, clean_prefix};
-use coffer_store::kv::RangeRequest;
+use coffer_store::kv::{RangeRequest, Revision};
 use coffer_types::SecretBytes;
 use coffer_types::random::Random;
 
 use super::stored::{self, Place};
 use crate::cli::{Global, Inspect, Output, StoreFlags};
-use crate::control_plane::encryption;
 use crate::control_plane::stored::INSPECT;
+use crate::control_plane::{at_rest, encryption};
 use crate::exit::{Exit, Failure};
 use crate::print::{self, Paint, escaped, inspect};
 use crate::{put, put_secret, say};
@@ -48,7 +48,7 @@ async fn inspect(global: &Global, flags: &Inspect) -> Result<Exit, Failure> {
         return Err(Failure::usage("a running server does not reveal stored values")
             .next("get the object: kubectl get secret NAME -o yaml, or stop the server first"));
     }
-    let found = reader.find(&place, etcd_key).await?.ok_or_else(|| missing(etcd_key))?;
+    let (found, _) = reader.find(&place, etcd_key).await?.ok_or_else(|| missing(etcd_key))?;
     let exit = show(global, flags, &found)?;
     if let Place::Server(server) = &place {
         let Explained { resource, provider, key, .. } = &found.0;
@@ -60,30 +60,40 @@ async fn inspect(global: &Global, flags: &Inspect) -> Result<Exit, Failure> {
     Ok(exit)
 }
 
+/// The stored copy of a Secret.
+#[derive(serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Written {
+    pub(super) revision: Revision,
+    /// Whether its key exists only in a server's memory.
+    #[serde(default)]
+    pub(super) only_in_memory: bool,
+}
+
 /// Describes the stored copy of one Secret, for a command that uses the kubeconfig for something else.
-/// Also returns whether its key exists only in a server's memory.
 pub(super) async fn secret(
     global: &Global,
     store: &StoreFlags,
     config: Option<&Path>,
     namespace: &str,
     name: &str,
-) -> Result<(Explained, bool), Failure> {
+) -> Result<Option<(Explained, Written)>, Failure> {
     let reader = Reader::new(store, config).await?;
     let direct = Global { kubeconfig: None, context: None, ..global.clone() };
     let place = stored::open(if store.api_server { global } else { &direct }, store).await?;
-    let key = |root: &str| format!("{root}secrets/{namespace}/{name}");
     for root in reader.roots() {
-        if let Some((explained, _)) = reader.find(&place, &key(root)).await? {
-            let drift = match &place {
-                Place::Server(server) => stored::drift(server).await?,
-                _ => None,
-            };
-            let lost = drift.is_some_and(|drift| drift.loses("secrets", &explained.provider, &explained.key));
-            return Ok((explained, lost));
-        }
+        let found = reader.find(&place, &format!("{root}secrets/{namespace}/{name}")).await?;
+        let Some(((explained, _), revision)) = found else { continue };
+        let Place::Server(server) = &place else {
+            return Ok(Some((explained, Written { revision, only_in_memory: false })));
+        };
+        let mut path = format!("{}?resource=secrets&namespace=", at_rest::PATH);
+        percent_encode(namespace, &mut path);
+        path.push_str("&name=");
+        percent_encode(name, &mut path);
+        return Ok(Some((explained, stored::ask(server, &path).await?)));
     }
-    Err(missing(&key(&reader.root)))
+    Ok(None)
 }
 
 /// The keys and the prefix with which values are explained.
@@ -109,7 +119,8 @@ impl<'a> Reader<'a> {
         Stored { etcd_key, value, prefix, transformers: self.transformers.as_ref() }
     }
 
-    async fn find(&self, place: &Place, etcd_key: &str) -> Result<Option<Found>, Failure> {
+    /// Also returns the value's revision, which is 0 from a server.
+    async fn find(&self, place: &Place, etcd_key: &str) -> Result<Option<(Found, Revision)>, Failure> {
         let value = match place {
             Place::File(backup) => backup.value(etcd_key.as_bytes()).map_err(stored::unreadable)?,
             Place::Store(kv) => {
@@ -118,17 +129,18 @@ impl<'a> Reader<'a> {
                 let found = kv.range(request).await;
                 let found = found
                     .map_err(|error| Failure::unreachable(format!("the store did not respond: {error}")))?;
-                found.items.first().map(|item| SecretBytes::new(item.value.to_vec()))
+                found.items.first().map(|item| (item.mod_revision, SecretBytes::new(item.value.to_vec())))
             }
             Place::Server(server) => {
                 stored::refuse_keys(self.config)?;
                 let mut path = format!("{INSPECT}?key=");
                 percent_encode(etcd_key, &mut path);
                 let found: Option<Explained> = stored::ask(server, &path).await?;
-                return Ok(found.map(|explained| (explained, None)));
+                return Ok(found.map(|explained| ((explained, None), 0)));
             }
         };
-        value.map(|value| explain(&self.stored(etcd_key, value.expose())).map_err(invalid_prefix)).transpose()
+        let Some((revision, value)) = value else { return Ok(None) };
+        Ok(Some((explain(&self.stored(etcd_key, value.expose())).map_err(invalid_prefix)?, revision)))
     }
 
     fn file(&self, file: &Path, etcd_key: &str) -> Result<Found, Failure> {
@@ -196,5 +208,5 @@ fn invalid_prefix(error: KeyError) -> Failure {
 
 fn missing(etcd_key: &str) -> Failure {
     Failure::unreachable(format!("{etcd_key} is not in the store"))
-        .next("list the stored keys with: coffer audit, or: etcdctl get --prefix --keys-only /registry/")
+        .next("a Secret's key is /registry/secrets/NAMESPACE/NAME; list all with: etcdctl get --prefix --keys-only /registry/")
 }

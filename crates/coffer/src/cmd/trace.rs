@@ -35,6 +35,11 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
     let single = matches!(targets.as_slice(), [target] if target.is_one_secret());
     let request = Request { global, flags, server, names, single, options };
     if flags.wait {
+        if flags.targets.is_empty() {
+            say(
+                "coffer: warning: this reads no external store; before you revoke a value, wait for its Secret by name",
+            );
+        }
         return request.wait().await;
     }
     let outcome = request.attempt().await?;
@@ -176,8 +181,9 @@ impl Request<'_> {
         let (namespace, config) = (self.server.client.default_namespace(), self.flags.config.as_deref());
         for name in &self.names {
             let found = super::inspect::secret(self.global, store, config, namespace, name).await;
-            let (explained, only_in_memory) = found.map_err(super::stored::sanitized)?;
-            options.at_rest.insert(name.clone(), at_rest(explained, only_in_memory));
+            let found = found.map_err(super::stored::sanitized)?;
+            let copy = found.map(|(explained, it)| (it.revision, at_rest(explained, it.only_in_memory)));
+            options.at_rest.insert(name.clone(), copy);
         }
         Ok(options)
     }

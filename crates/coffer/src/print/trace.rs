@@ -61,7 +61,15 @@ pub(crate) fn overview(overview: &Overview, paint: Paint) -> String {
         let (pods, references, findings) =
             (row.pods.to_string(), row.references.to_string(), row.findings.join("; "));
         let sync = if row.sync.is_empty() { "-" } else { row.sync };
-        cells(&[&row.namespace, &row.name, row.verdict.label(true), &pods, &references, sync, &findings])
+        cells(&[
+            &row.namespace,
+            &row.name,
+            row.verdict.label(row.certain),
+            &pods,
+            &references,
+            sync,
+            &findings,
+        ])
     });
     page.table(
         "",
@@ -180,7 +188,7 @@ impl Page {
         let (verdict, text) = match at_rest {
             AtRest::Encrypted { provider, key, readable, stale, only_in_memory } => {
                 let (verdict, state) = match (readable, only_in_memory, stale) {
-                    (false, ..) => (Verdict::Stale, "which the server does not hold"),
+                    (false, ..) => (Verdict::Stale, "which no available key decrypts"),
                     (_, true, _) => (Verdict::Stale, "which is only in the server's memory"),
                     (.., true) => (Verdict::Stale, "not the write key"),
                     _ => (Verdict::Current, "the write key"),

@@ -147,17 +147,20 @@ impl Backup {
         })?)
     }
 
-    /// The stored value of one key, unless it is absent or deleted. This reads the whole file, which is
-    /// ordered by revision.
+    /// The revision and stored value of one key, unless it is absent or deleted. This reads the whole file,
+    /// which is ordered by revision.
     ///
     /// # Errors
     /// When the file is unreadable or damaged.
-    pub fn value(&self, key: &[u8]) -> Result<Option<SecretBytes>, BackupError> {
+    pub fn value(&self, key: &[u8]) -> Result<Option<(Revision, SecretBytes)>, BackupError> {
         let (mut newest, mut value) = (None, None);
         self.0.visit(&mut |record| {
             let at = Some((record.revision, record.sub));
             if record.key == key && newest < at {
-                (newest, value) = (at, (!record.deleted).then(|| SecretBytes::new(record.value.to_vec())));
+                (newest, value) = (
+                    at,
+                    (!record.deleted).then(|| (record.revision, SecretBytes::new(record.value.to_vec()))),
+                );
             }
         })?;
         Ok(value)

@@ -120,7 +120,8 @@ impl Finder<'_> {
         {
             return;
         }
-        for usage in uses::of(&object.template()["spec"]) {
+        let all = uses::of(&object.template()["spec"]);
+        for usage in all.iter().filter(|usage| !usage.is_only_in_sub_paths(&all)) {
             let text = format!("pod template: {} {}", usage.kind.name(), usage.place());
             let mention = self.mention(None, &usage.secret, text.trim_end());
             self.mentions.push(Mention { required: usage.required(), ..mention });

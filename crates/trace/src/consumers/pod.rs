@@ -94,12 +94,7 @@ impl Pod {
 
     /// Its uses of one Secret. A volume that is mounted only through subPaths is represented by those.
     pub(crate) fn uses_of(&self, secret: &str) -> Vec<&Use> {
-        let represented = |volume: &Use| {
-            volume.kind == Kind::File
-                && volume.container.is_empty()
-                && self.reported(volume).is_none()
-                && self.uses.iter().any(|other| other.kind == Kind::SubPath && other.volume == volume.volume)
-        };
+        let represented = |it: &Use| it.is_only_in_sub_paths(&self.uses) && self.reported(it).is_none();
         self.uses.iter().filter(|usage| usage.secret == secret && !represented(usage)).collect()
     }
 

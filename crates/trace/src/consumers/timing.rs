@@ -48,7 +48,7 @@ impl Read {
         let Some((changed, periods)) = dated(key, secret) else { return undated(key, secret) };
         let evidence = periods[0].evidence;
         if self.follows(changed, secret) {
-            return Finding::certain(State::Current, evidence, "started after the last change");
+            return Finding::certain(State::Current, evidence, "its keys have not changed since it started");
         }
         let held = periods.windows(2).find(|pair| {
             let margin = if pair[1].current { ROUNDING } else { 1 };
@@ -58,7 +58,9 @@ impl Read {
         let event = match evidence {
             _ if !secret.keys.contains(key) => format!("key {key} was removed"),
             _ if changed == secret.created => "the Secret was created".to_owned(),
-            Evidence::ManagedFields if periods.len() == 1 => format!("the manager of key {key} last wrote"),
+            Evidence::ManagedFields | Evidence::History if periods.len() == 1 => {
+                format!("the manager of key {key} last wrote")
+            }
             _ => format!("key {key} changed"),
         };
         let before = format!("started {} before {event}", span(changed - self.at));

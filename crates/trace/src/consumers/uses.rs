@@ -102,6 +102,13 @@ impl Use {
         }
     }
 
+    /// Whether it is a volume that containers mount only through the subPaths among `all`.
+    pub(crate) fn is_only_in_sub_paths(&self, all: &[Self]) -> bool {
+        self.kind == Kind::File
+            && self.container.is_empty()
+            && all.iter().any(|other| other.kind == Kind::SubPath && other.volume == self.volume)
+    }
+
     fn owns(&self, part: &Part) -> bool {
         part.secret() == Some(&self.secret)
     }

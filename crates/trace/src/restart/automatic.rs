@@ -1,7 +1,7 @@
 //! The controller that restarts stale workloads by itself.
 //!
 //! It watches the metadata of Secrets, and lists a namespace's workloads only after a change there. It stores
-//! nothing: a new leader examines every Secret, and so finds the changes that happened while none was running.
+//! nothing: a new leader examines every Secret, and so finds the proven changes that happened while none ran.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -54,7 +54,8 @@ pub fn run(
         let clock = options.clock.clone();
         let (recorder, writer) = events::channel("coffer-restart", Api::new(client.clone()), clock.clone());
         let source = informer::metadata(client.clone(), &SECRETS, &settings.namespace);
-        let restarter = Restarter { client, options, settings, recorder, pending: Mutex::default() };
+        let started = clock.now().as_second();
+        let restarter = Restarter { client, options, settings, recorder, started, pending: Mutex::default() };
         let changed = |change: Change<'_, ()>| {
             let due = clock.monotonic() + restarter.settings.delay;
             restarter.pending.lock().add(&change.key.namespace, [change.key.name.clone()], due);
@@ -99,6 +100,8 @@ struct Restarter {
     options: Options,
     settings: Settings,
     recorder: Recorder,
+    /// In Unix seconds.
+    started: i64,
     pending: Mutex<Batches>,
 }
 
@@ -139,7 +142,10 @@ impl Restarter {
                 continue;
             }
             let subject = Subject::read(&self.client, ObjectKey::new(namespace, name)).await;
-            let subject = subject.map_err(|error| ApiError::from(error).message)?;
+            let mut subject = subject.map_err(|error| ApiError::from(error).message)?;
+            if let Some(timeline) = &mut subject.timeline {
+                timeline.forget_unproven_changes(self.started);
+            }
             let found = self.consumers(&inventory, &subject);
             if found.iter().any(|consumer| consumer.verdict != Verdict::Current) {
                 open.insert(name.clone());

@@ -133,10 +133,13 @@ pub fn run<'a>(
         let mut problems = Vec::from_iter(inventory.failure(&kinds::PODS).map(str::to_owned));
         let (mut consumers, mut references) = (Vec::new(), Vec::new());
         for name in names {
-            let Subject { key, secret, timeline, .. } =
+            let Subject { key, secret, timeline, unreadable } =
                 Subject::read(client, ObjectKey::new(namespace, name)).await?;
             if secret.is_none() {
-                problems.push(format!("secret {key} does not exist or cannot be read"));
+                problems.push(format!(
+                    "secret {key} {}",
+                    if unreadable { "cannot be read" } else { "does not exist" }
+                ));
             }
             consumers.extend(
                 Evaluator::new(&inventory, options, &key, timeline.as_ref())

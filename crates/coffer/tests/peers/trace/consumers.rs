@@ -24,7 +24,8 @@ pub(super) fn a_rotation_is_traced_per_key(ns: &Namespace<'_>) {
     assert_eq!(life["workloads"][0]["fix"], "kubectl rollout restart -n rotation deployment/web");
     assert_eq!(rows(&ns.json("trace pod/web secret/absent", 1)["items"], &["name"]), ["absent", "db"]);
     ns.expect("trace db --wait --timeout 2s", 124, &[]);
-    ns.expect("trace --all", 1, &["possibly stale"]);
+    ns.expect("trace --all", 1, &["db     possibly stale"]);
+    Namespace { name: "misspelt", ..ns.clone() }.expect("trace --all", 3, &[]);
 
     let user = ns.restricted("pods");
     user.expect(

@@ -76,4 +76,11 @@ pub(super) fn old_copies_and_the_stored_copy_are_reported(ns: &Namespace<'_>) {
     let expected = ["Secret/sh.helm.release.v1.app.v1 stale", "Secret/sh.helm.release.v1.app.v2 current"];
     assert_eq!(rows(&ns.json("trace db", 0)["copies"], &["object", "verdict"]), expected);
     ns.expect(&format!("trace db --etcd-servers {}", ns.etcd.url()), 1, &["the stored copy is plaintext"]);
+    let snapshot = home.path().join("snapshot").display().to_string();
+    ns.etcd.ctl(&["snapshot", "save", &snapshot]);
+    ns.kubectl("label secret db newer=yes");
+    ns.secret("new");
+    let parts = ["? the specified store has revision", "? the specified store does not have the Secret"];
+    ns.expect(&format!("trace db new --snapshot {snapshot}"), 4, &parts);
+    ns.expect(&format!("trace applied --snapshot {snapshot}"), 1, &["the stored copy is plaintext"]);
 }

@@ -180,6 +180,7 @@ class Delivery(unittest.TestCase):
         traced = trace()
         print(traced.stdout)
         self.assertEqual(traced.returncode, 1)
+        self.assertRegex(traced.stdout, "file v .* current")
         for kind in ("env", "subPath"):
             self.assertRegex(traced.stdout, f"(?i){kind}.*stale|stale.*{kind}")
         until(lambda: node_get("metrics", "admin").count("coffer_node_stale_consumers{") == 2)
@@ -233,6 +234,8 @@ class Delivery(unittest.TestCase):
             "pull", private, restartPolicy="Never", imagePullSecrets=[*names, {"name": "opaque"}, {"name": "none"}]
         )
         pod.shows('"wrong" matched', '"port" is for another port', "has type Opaque", '"none" does not exist', "401")
+        until(lambda: pod.consumers() == ["pullCredential missing"] * 4)
+        self.assertIn("has type Opaque", output(COFFER, "trace", "secret/opaque"))
         rotate("port", **docker_config())
         pod.reaches("Succeeded").shows('with Secret "port"')
         Pod("stranger", private).shows("ErrImagePull", "no credentials match")
@@ -357,6 +360,24 @@ class Delivery(unittest.TestCase):
             finally:
                 run.terminate()
             self.assertEqual((run.stdout.read(), run.wait()), ("stopped\n", 128 + signal.SIGTERM))
+
+    def test_coffer_run_polls_quietly_with_only_the_permission_get(self):
+        secret("db", k=f"{MARK}-1")
+        output("kubectl", "create", "role", "get", "--verb=get", "--resource=secrets")
+        output("kubectl", "create", "rolebinding", "get", "--role=get", "--user=system:kube-scheduler")
+        until(lambda: "yes" in output("kubectl", "auth", "can-i", "get", "secrets", "--as=system:kube-scheduler"))
+        script = 'echo started; while grep -q -e -1$ "$COFFER_SECRETS_DIR/db/k"; do sleep 0.2; done'
+        command = [COFFER, "run", f"--kubeconfig={CLUSTER}/pki/scheduler.kubeconfig", "--mount=db", "--", "sh", "-c"]
+        with subprocess.Popen([*command, script], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as run:
+            try:
+                self.assertEqual(run.stdout.readline(), "started\n")
+                rotate("db", k=f"{MARK}-2")
+                lines = run.communicate(timeout=120)[1].splitlines()
+            finally:
+                run.terminate()
+        self.assertEqual(run.returncode, 0)
+        self.assertIn("cannot list", lines[0])
+        self.assertLessEqual(len(lines), 2, lines)
 
     def test_a_kubelets_root_directory_is_refused(self):
         (CLUSTER / "other/plugins_registry").mkdir(parents=True)

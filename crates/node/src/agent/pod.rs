@@ -16,6 +16,7 @@ use super::{Agent, RETRY, status};
 use crate::containers::storage;
 use crate::env::{self, limits};
 use crate::manager::Objects;
+use crate::pull;
 use crate::references::{containers, keys};
 use crate::report::{Consumer, ConsumerState, Report};
 use crate::volume::source;
@@ -101,7 +102,7 @@ impl Agent {
         };
         consumers
             .extend(volumes.values().filter(|one| one.mounted_whole).flat_map(|one| one.consumers.clone()));
-        consumers.extend(uses::pull_credentials(&pod, objects));
+        consumers.extend(self.pull_credentials(handle, objects));
         consumers.sort_by(|a, b| a.order().cmp(&b.order()));
         let missing =
             consumers.iter().filter(|one| one.state == ConsumerState::Missing).map(|one| &one.message);
@@ -129,6 +130,28 @@ impl Agent {
             handle.supervise.notify_one();
         }
         status::patch(&handle.uid, &Report { consumers }, status)
+    }
+
+    /// A node that pulls images counts a credential as delivered only if it is usable and no pull is failing.
+    fn pull_credentials(&self, handle: &PodHandle, objects: &Objects) -> Vec<Consumer> {
+        let pod = handle.pod();
+        let mut all = uses::pull_credentials(&pod, objects);
+        if self.settings.runtime.is_none() || all.is_empty() {
+            return all;
+        }
+        let failing = containers(&pod).into_iter().find(|container| {
+            let status = handle.container_status(&container.name);
+            matches!(status["state"]["waiting"]["reason"].as_str(), Some("ErrImagePull" | "ImagePullBackOff"))
+        });
+        let failure = failing
+            .map(|one| format!("the image of container {:?} cannot be pulled; see its status", one.name));
+        for consumer in all.iter_mut().filter(|one| one.state == ConsumerState::Current) {
+            if let Some(message) = pull::defect(self, objects, &consumer.secret).or_else(|| failure.clone()) {
+                (consumer.state, consumer.message) = (ConsumerState::Missing, message);
+                consumer.resource_version.clear();
+            }
+        }
+        all
     }
 }
 

@@ -205,6 +205,13 @@ impl Puller {
     }
 }
 
+/// Why a pull Secret is of no use for any image.
+pub(crate) fn defect(agent: &Agent, objects: &Objects, name: &str) -> Option<String> {
+    let secret = objects.required(Kind::Secret, name).ok()?;
+    let error = keyring::of_secret(&secret, &agent.manager.secret_type(&secret)).err()?;
+    Some(format!("Secret {name:?} {error}"))
+}
+
 impl Candidates {
     fn summary(&self) -> String {
         let tried = self.credentials.iter().map(|one| match one.label.as_str() {

@@ -13,6 +13,9 @@ const WAITING: Selection = &[
     // Servers cache the status of a KMS plugin for 20 seconds.
     ("coffer/peers", "kms::a_stock_apiserver_uses_our_plugin"),
     ("coffer/peers", "kms::coffer_uses_an_independent_plugin"),
+    // Webhooks time out and are retried, and so is a failed issuer.
+    ("coffer/peers", "access::authorizers::webhooks_have_"),
+    ("coffer/peers", "access::reload::issuers_change_"),
 ];
 
 /// Long variants of tests that the gate has. Only `cargo xtask conformance differential` runs them.
@@ -32,6 +35,8 @@ const LONG: Selection = &[
     ("coffer/peers", "migrate::through_a_stock_server"),
     // The gate audits another snapshot of kube-apiserver's data.
     ("coffer/peers", "audit::k41_"),
+    // The gate runs the same code with 10 swaps.
+    ("coffer/peers", "access::reload::fifty_swaps_"),
     // operator/field checks what the operator requests and keeps of other Secrets.
     ("coffer/peers", "memory::"),
 ];

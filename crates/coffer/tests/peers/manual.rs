@@ -123,7 +123,8 @@ fn the_metrics_reference_is_current() {
         .collect();
     let mut page = "# Metrics\n\nGenerated from the metrics that the components register.\n\
         The API server serves `/metrics` on its HTTPS port, and the operator on `--metrics-addr`.\n\
-        Names without the prefix `coffer_` are upstream's. A metric with labels appears after its first use.\n\n\
+        Names without the prefix `coffer_` are upstream's. A metric with labels appears after its first use.\n\
+        The [key manager](../keys.md) and the [replicator](../sync.md) list theirs on their own pages.\n\n\
         | Name | Type | Labels | Description |\n|---|---|---|---|\n"
         .to_owned();
     page.extend(rows);

@@ -51,7 +51,7 @@ impl RsaKey {
     }
 
     /// The PKCS#1 v1.5 signature of `message`, with SHA-256.
-    pub(super) fn sign(&self, message: &[u8]) -> Result<Vec<u8>> {
+    pub(crate) fn sign(&self, message: &[u8]) -> Result<Vec<u8>> {
         let mut signature = vec![0; self.0.public_modulus_len()];
         // PKCS#1 v1.5 signatures are deterministic: the random source is not read.
         self.0

@@ -34,7 +34,7 @@ pub(crate) async fn grant(http: &HttpClient, call: &'static str, request: Reques
 }
 
 /// The error of a failed token request.
-pub(super) fn rejection(response: &Response) -> ProviderError {
+pub(crate) fn rejection(response: &Response) -> ProviderError {
     let body: Json = response.json().unwrap_or_default();
     let parts = [&body["error"], &body["error_description"], &body["error"]["message"]];
     match response.error(&parts.into_iter().filter_map(Json::as_str).collect::<Vec<_>>().join(": ")) {
@@ -45,7 +45,7 @@ pub(super) fn rejection(response: &Response) -> ProviderError {
 }
 
 /// The lifetime of a credential that expires at the Unix time `expiry`.
-pub(super) fn lifetime_until(context: &ProviderContext, expiry: Option<i64>) -> Option<Duration> {
+pub(crate) fn lifetime_until(context: &ProviderContext, expiry: Option<i64>) -> Option<Duration> {
     Some(lifetime(expiry.map(|expiry| expiry.saturating_sub(context.clock().now().as_second()))))
 }
 
@@ -56,7 +56,7 @@ fn lifetime(seconds: Option<i64>) -> Duration {
 }
 
 /// A client for an instance's metadata service.
-pub(super) fn metadata_client(context: &ProviderContext, provider: &'static str) -> Result<HttpClient> {
+pub(crate) fn metadata_client(context: &ProviderContext, provider: &'static str) -> Result<HttpClient> {
     let mut options = Options::default();
     options.timeout = METADATA_TIMEOUT;
     context.http(provider, options)

@@ -1,13 +1,29 @@
 //! One module and one Cargo feature per generator.
 
+#[cfg(feature = "acr")]
+pub mod acr;
+#[cfg(feature = "beyondtrust-dynamic-secret")]
+pub mod beyondtrust_dynamic_secret;
+#[cfg(feature = "cloudsmith")]
+pub mod cloudsmith;
 #[cfg(feature = "ecr")]
 pub mod ecr;
 #[cfg(feature = "fake")]
 pub mod fake;
+#[cfg(feature = "gcr")]
+pub mod gcr;
+#[cfg(feature = "github-token")]
+pub mod github_token;
+#[cfg(feature = "gitlab-deploy-token")]
+pub mod gitlab_deploy_token;
+#[cfg(feature = "grafana")]
+pub mod grafana;
 #[cfg(feature = "mfa")]
 pub mod mfa;
 #[cfg(feature = "password")]
 pub mod password;
+#[cfg(feature = "quay")]
+pub mod quay;
 #[cfg(feature = "sshkey")]
 pub mod ssh_key;
 #[cfg(feature = "sts")]

@@ -12,7 +12,7 @@ use crate::contract::{Result, Scope, config};
 use crate::credentials::TokenCache;
 
 /// Checks a reference of a provider that has no per-namespace credentials.
-pub(super) fn require_namespace(scope: &Scope, namespace: Option<&str>) -> Result<()> {
+pub(crate) fn require_namespace(scope: &Scope, namespace: Option<&str>) -> Result<()> {
     if scope.is_referent(namespace) {
         return Err(config("cluster scope requires namespace"));
     }
@@ -20,13 +20,13 @@ pub(super) fn require_namespace(scope: &Scope, namespace: Option<&str>) -> Resul
 }
 
 /// Adds HTTP Basic credentials.
-pub(super) fn basic_auth(request: Request, user: &[u8], password: &[u8]) -> Request {
+pub(crate) fn basic_auth(request: Request, user: &[u8], password: &[u8]) -> Request {
     let encoded = BASE64_STANDARD.encode(SecretBytes::new([user, b":", password].concat()));
     request.secret_header("authorization", format!("Basic {encoded}"))
 }
 
 /// The token and its lifetime from a login response with `token` and `expires_at`.
-pub(super) fn expiring_token(
+pub(crate) fn expiring_token(
     response: &Response,
     clock: &dyn Clock,
 ) -> Result<(SecretBytes, Option<Duration>)> {
@@ -41,7 +41,7 @@ pub(super) fn expiring_token(
 }
 
 /// Sends a request with the cached token, and once more after a 401 if a login gives another token.
-pub(super) async fn send_with_token<L, S>(
+pub(crate) async fn send_with_token<L, S>(
     cache: &TokenCache,
     login: impl Fn() -> L,
     send: impl Fn(&SecretBytes) -> S,
@@ -61,7 +61,7 @@ where
 }
 
 /// Whether a response is a web page, as proxies send.
-pub(super) fn is_html(response: &Response) -> bool {
+pub(crate) fn is_html(response: &Response) -> bool {
     let starts_with = |text: &[u8], prefix: &str| {
         text.trim_ascii_start()
             .get(..prefix.len())

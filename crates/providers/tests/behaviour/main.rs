@@ -2,26 +2,102 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot continue fails at that line")]
 
+#[cfg(feature = "acr")]
+mod acr;
+#[cfg(feature = "akeyless")]
+mod akeyless;
+#[cfg(feature = "barbican")]
+mod barbican;
+#[cfg(feature = "beyondtrust")]
+mod beyondtrust;
+#[cfg(feature = "beyondtrust-dynamic-secret")]
+mod beyondtrust_dynamic_secret;
+#[cfg(feature = "beyondtrustworkloadcredentials")]
+mod beyondtrust_workload;
 mod bitwarden;
+#[cfg(feature = "chef")]
+mod chef;
 #[cfg(feature = "peers")]
 mod cloud;
+#[cfg(feature = "cloudrusm")]
+mod cloudru;
+#[cfg(feature = "cloudsmith")]
+mod cloudsmith;
+#[cfg(feature = "conjur")]
+mod conjur;
 mod contract;
+#[cfg(feature = "crd")]
+mod crd;
+#[cfg(feature = "delinea")]
+mod delinea;
 mod docs;
 mod doppler;
+#[cfg(feature = "dvls")]
+mod dvls;
 mod fake;
+#[cfg(feature = "fortanix")]
+mod fortanix;
+#[cfg(feature = "gcr")]
+mod gcr;
 mod github;
+#[cfg(feature = "github-token")]
+mod github_token;
+#[cfg(feature = "gitlab")]
+mod gitlab;
+#[cfg(feature = "gitlab-deploy-token")]
+mod gitlab_deploy_token;
+#[cfg(feature = "grafana")]
+mod grafana;
+#[cfg(feature = "ibm")]
+mod ibm;
+#[cfg(feature = "infisical")]
+mod infisical;
+#[cfg(feature = "keepersecurity")]
+mod keeper;
 #[cfg(feature = "peers")]
 mod kubernetes;
 mod local_generators;
+#[cfg(feature = "nebiusmysterybox")]
+mod nebius;
 mod network;
+#[cfg(feature = "ngrok")]
+mod ngrok;
+#[cfg(feature = "onboardbase")]
+mod onboardbase;
 mod onepassword;
+#[cfg(feature = "onepasswordsdk")]
+mod onepassword_sdk;
+#[cfg(feature = "oracle")]
+mod oracle;
+#[cfg(feature = "ovh")]
+mod ovh;
+#[cfg(feature = "passbolt")]
+mod passbolt;
+#[cfg(feature = "passworddepot")]
+mod password_depot;
+#[cfg(feature = "previder")]
+mod previder;
+#[cfg(feature = "pulumi")]
+mod pulumi;
+#[cfg(feature = "quay")]
+mod quay;
+#[cfg(feature = "scaleway")]
+mod scaleway;
+#[cfg(feature = "secretserver")]
+mod secret_server;
+#[cfg(feature = "senhasegura")]
+mod senhasegura;
 mod subject;
 mod suite;
 #[cfg(feature = "peers")]
 mod vault;
 mod vault_requests;
+#[cfg(feature = "volcengine")]
+mod volcengine;
 mod webhook;
 mod world;
+#[cfg(any(feature = "yandexcertificatemanager", feature = "yandexlockbox"))]
+mod yandex;
 
 /// The server of the `vault` tests. The conformance binary runs them against Vault itself.
 #[cfg(feature = "peers")]

@@ -2,17 +2,52 @@
 //!
 //! A mock verifies credentials and signatures, and rejects every request that it does not model.
 
+pub mod acr;
+pub mod akeyless;
 pub mod azure;
+pub mod barbican;
+pub mod beyondtrust;
+pub mod beyondtrust_workload;
 mod bitwarden;
+pub mod chef;
+pub mod cloudru;
+pub mod cloudsmith;
+pub mod conjur;
+pub mod delinea;
 mod doppler;
+pub mod dvls;
+pub mod fortanix;
 mod github;
+pub mod github_token;
+pub mod gitlab;
+pub mod gitlab_deploy_token;
 pub mod google;
+pub mod grafana;
+pub mod ibm;
+pub mod infisical;
 mod jwt;
+pub mod keeper;
 mod message;
+pub mod nebius;
+pub mod ngrok;
+pub mod onboardbase;
 mod onepassword;
+pub mod onepassword_sdk;
+pub mod oracle;
+pub mod ovh;
+pub mod passbolt;
+pub mod password_depot;
+pub mod previder;
+pub mod pulumi;
+pub mod quay;
+pub mod scaleway;
+pub mod secret_server;
+pub mod senhasegura;
 mod server;
 mod tls;
+pub mod volcengine;
 mod webhook;
+pub mod yandex;
 
 use serde_json::Value;
 

@@ -1,0 +1,7 @@
+//! PLACEHOLDER.
+
+use crate::harness::Scenario;
+
+pub(crate) fn scenarios() -> Vec<Scenario> {
+    Vec::new()
+}

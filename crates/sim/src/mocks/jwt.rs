@@ -20,13 +20,18 @@ impl SigningKey {
     /// # Panics
     /// If key generation fails.
     pub fn generate() -> Self {
-        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256).expect("an RSA key");
+        Self::of(&rcgen::KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256).expect("an RSA key"))
+    }
+
+    fn of(key: &rcgen::KeyPair) -> Self {
         Self { private_pem: key.serialize_pem(), public_der: key.public_key_raw().to_vec() }
     }
 
-    /// One key for the whole process, because generation is slow.
+    /// A published test key. Generation is slow, and recorded signatures must stay valid.
     pub fn shared() -> &'static Self {
-        static KEY: LazyLock<SigningKey> = LazyLock::new(SigningKey::generate);
+        static KEY: LazyLock<SigningKey> = LazyLock::new(|| {
+            SigningKey::of(&rcgen::KeyPair::from_pem(include_str!("test-key.pem")).expect("an RSA key"))
+        });
         &KEY
     }
 }

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
 use http::{Method, Request};
+use http_body_util::BodyExt as _;
 
 use crate::tls::{Trust, client_config};
 use crate::{Answer, HttpsError, Network, Options, Proxies, Tls, Transport, request_url};
@@ -34,13 +35,14 @@ impl SystemNetwork {
 
     /// Creates a client.
     pub fn client(&self, options: Options) -> Result<Https, HttpsError> {
-        let client = if options.tls == Tls::default() && !options.single_connection {
+        let client = if options.tls == Tls::default() && !options.single_connection && !options.grpc {
             self.shared.get_or_init(|| self.pool(&options)).clone()?
         } else {
             self.pool(&options)?
         };
-        let Options { timeout, body_limit, .. } = options;
-        Ok(Https { client, proxies: self.proxies.clone(), clock: self.clock.clone(), timeout, body_limit })
+        let Options { timeout, body_limit, grpc, .. } = options;
+        let (proxies, clock) = (self.proxies.clone(), self.clock.clone());
+        Ok(Https { client, proxies, clock, timeout, body_limit, keep_trailers: grpc })
     }
 
     fn pool(&self, options: &Options) -> Result<reqwest::Client, HttpsError> {
@@ -52,9 +54,18 @@ impl SystemNetwork {
         let mut tls = client_config(trust, identity)?;
         if options.single_connection {
             tls.alpn_protocols = vec![b"http/1.1".to_vec()];
+        } else if options.grpc {
+            tls.alpn_protocols = vec![b"h2".to_vec()];
         }
         let idle = if options.single_connection { 1 } else { IDLE };
-        Ok(client_builder(tls, self.proxies.clone()).pool_max_idle_per_host(idle).build()?)
+        let builder = client_builder(tls, self.proxies.clone()).pool_max_idle_per_host(idle);
+        // gRPC servers close connections that are pinged while idle.
+        let builder = if options.grpc {
+            builder.http2_prior_knowledge().http2_keep_alive_while_idle(false)
+        } else {
+            builder
+        };
+        Ok(builder.build()?)
     }
 }
 
@@ -89,6 +100,7 @@ pub struct Https {
     clock: Arc<dyn Clock>,
     timeout: Duration,
     body_limit: usize,
+    keep_trailers: bool,
 }
 
 impl Https {
@@ -114,17 +126,20 @@ impl Https {
         if body.is_empty() && matches!(head.method, Method::POST | Method::PUT | Method::PATCH) {
             head.headers.insert(http::header::CONTENT_LENGTH, 0.into());
         }
-        let mut response =
-            self.client.request(head.method, url).headers(head.headers).body(body).send().await?;
+        let response = self.client.request(head.method, url).headers(head.headers).body(body).send().await?;
+        let (mut head, mut frames) = http::Response::<reqwest::Body>::from(response).into_parts();
         let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await? {
+        while let Some(frame) = frames.frame().await.transpose()? {
+            for (name, value) in frame.trailers_ref().filter(|_| self.keep_trailers).into_iter().flatten() {
+                head.headers.try_append(name, value.clone()).map_err(|_| HttpsError::TooLarge)?;
+            }
+            let Some(chunk) = frame.data_ref() else { continue };
             if self.body_limit < body.len() + chunk.len() {
                 return Err(HttpsError::TooLarge);
             }
-            body.extend_from_slice(&chunk);
+            body.extend_from_slice(chunk);
         }
-        let headers = std::mem::take(response.headers_mut());
-        Ok(Answer { status: response.status().as_u16(), headers, body: SecretBytes::new(body) })
+        Ok(Answer { status: head.status.as_u16(), headers: head.headers, body: SecretBytes::new(body) })
     }
 }
 

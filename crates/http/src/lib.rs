@@ -56,6 +56,8 @@ pub struct Options {
     pub system_roots: bool,
     /// Send consecutive requests over one private HTTP/1.1 connection, as NTLM requires.
     pub single_connection: bool,
+    /// Use only HTTP/2 and append trailers to [`Answer::headers`], as gRPC requires.
+    pub grpc: bool,
     /// The time limit of one request, including its response body.
     pub timeout: Duration,
     /// The largest response body, in bytes.
@@ -70,7 +72,14 @@ impl Default for Options {
 
 impl From<Tls> for Options {
     fn from(tls: Tls) -> Self {
-        Self { tls, system_roots: false, single_connection: false, timeout: DEADLINE, body_limit: BODY_LIMIT }
+        Self {
+            tls,
+            system_roots: false,
+            single_connection: false,
+            grpc: false,
+            timeout: DEADLINE,
+            body_limit: BODY_LIMIT,
+        }
     }
 }
 

@@ -1,5 +1,12 @@
 //! The HTTP client of all providers: retries, call metrics and errors without secrets.
 
+#[cfg(any(
+    feature = "cloudrusm",
+    feature = "nebiusmysterybox",
+    feature = "yandexcertificatemanager",
+    feature = "yandexlockbox"
+))]
+pub(crate) mod grpc;
 mod request;
 mod response;
 mod retry;
@@ -23,12 +30,19 @@ pub struct HttpClient {
     provider: &'static str,
     transport: Arc<dyn Transport>,
     context: Context,
+    is_success: fn(&Answer) -> bool,
     is_transient: fn(&Answer) -> bool,
 }
 
 impl HttpClient {
     pub(crate) fn new(provider: &'static str, transport: Arc<dyn Transport>, context: Context) -> Self {
-        Self { provider, transport, context, is_transient: |_| false }
+        Self {
+            provider,
+            transport,
+            context,
+            is_success: |answer| answer.status < 300,
+            is_transient: |_| false,
+        }
     }
 
     /// Also retries the responses that `is_transient` accepts, in addition to 429 and 5xx.
@@ -43,7 +57,7 @@ impl HttpClient {
         let mut attempt = 0;
         loop {
             let result = self.round_trip(&request, request.build()?).await;
-            let success = result.as_ref().is_ok_and(|answer| answer.status < 300);
+            let success = result.as_ref().is_ok_and(self.is_success);
             self.context.calls.observe(self.provider, call, success);
             let transient = match &result {
                 Ok(answer) => matches!(answer.status, 429 | 500 | 502..=599) || (self.is_transient)(answer),

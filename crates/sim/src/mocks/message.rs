@@ -70,6 +70,16 @@ impl Request {
         serde_json::from_slice(&self.body).unwrap_or_default()
     }
 
+    /// The message of a unary gRPC call; `None` if this is not one.
+    pub fn grpc<M: prost::Message + Default>(&self) -> Option<M> {
+        let ([0, length @ ..], message) = self.body.split_first_chunk::<5>()? else { return None };
+        let valid = self.method == "POST"
+            && self.header("content-type").starts_with("application/grpc")
+            && self.header("te") == "trailers"
+            && u32::from_be_bytes(*length) as usize == message.len();
+        M::decode(message).ok().filter(|_| valid)
+    }
+
     /// Method, host, path and the decoded query parameters in sorted order.
     pub fn line(&self) -> String {
         let parameters = form_urlencoded::parse(self.query.as_bytes());
@@ -116,6 +126,19 @@ impl Response {
     /// A JSON response.
     pub fn json(status: u16, body: &Value) -> Self {
         Self::new(status, body.to_string()).header("content-type", "application/json")
+    }
+
+    /// A successful gRPC response. The server sends its status as a trailer.
+    pub fn grpc(message: &impl prost::Message) -> Self {
+        let message = message.encode_to_vec();
+        let body = [&[0], &(message.len() as u32).to_be_bytes()[..], &message].concat();
+        Self::new(200, body).header("content-type", "application/grpc").header("grpc-status", "0")
+    }
+
+    /// A failed gRPC call. `message` is ASCII.
+    pub fn grpc_error(code: u8, message: &str) -> Self {
+        let response = Self::new(200, "").header("content-type", "application/grpc");
+        response.header("grpc-status", &code.to_string()).header("grpc-message", message)
     }
 
     /// Adds a header.

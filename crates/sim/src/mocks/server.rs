@@ -1,5 +1,6 @@
-//! The recording HTTP/1.1 server. It has its own thread, so synchronous and async tests can both use it.
+//! The recording HTTP server. It has its own thread, so synchronous and async tests can both use it.
 
+use std::convert::Infallible;
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::sync::Arc;
@@ -7,11 +8,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full};
-use hyper::body::Incoming;
-use hyper::server::conn::http1;
+use http_body_util::combinators::BoxBody;
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio_rustls::TlsAcceptor;
@@ -140,15 +142,15 @@ impl Recorder {
     }
 
     async fn serve(
-        &self,
+        self: Arc<Self>,
         request: http::Request<Incoming>,
         connection: u64,
-    ) -> io::Result<http::Response<Full<Bytes>>> {
+    ) -> io::Result<http::Response<BoxBody<Bytes, Infallible>>> {
         let (head, body) = request.into_parts();
         let body = body.collect().await.map_err(io::Error::other)?.to_bytes().to_vec();
         match self.record(Request::new(http::Request::from_parts(head, body), connection)) {
-            Fault::Respond(Response { status, headers, body }) => {
-                let mut response = http::Response::new(Full::from(body));
+            Fault::Respond(Response { status, mut headers, body }) => {
+                let mut response = http::Response::new(with_trailers(body, &mut headers));
                 *response.status_mut() = status.try_into().map_err(io::Error::other)?;
                 *response.headers_mut() = headers;
                 Ok(response)
@@ -157,6 +159,15 @@ impl Recorder {
             Fault::Disconnect => Err(io::ErrorKind::ConnectionAborted.into()),
         }
     }
+}
+
+/// A gRPC status that follows a message is moved from the headers to the trailers.
+fn with_trailers(body: Vec<u8>, headers: &mut http::HeaderMap) -> BoxBody<Bytes, Infallible> {
+    let status = if body.is_empty() { None } else { headers.remove("grpc-status") };
+    let Some(status) = status else { return Full::from(body).boxed() };
+    let trailers = [(http::HeaderName::from_static("grpc-status"), status)].into_iter().collect();
+    let frames = [Frame::data(Bytes::from(body)), Frame::trailers(trailers)];
+    StreamBody::new(futures::stream::iter(frames.map(Ok::<_, Infallible>))).boxed()
 }
 
 struct Listener {
@@ -183,11 +194,17 @@ impl Listener {
             tokio::spawn(async move {
                 stream.set_nodelay(true)?;
                 let connection = recorder.next_connection.fetch_add(1, Ordering::Relaxed);
-                let service = service_fn(|request| recorder.serve(request, connection));
+                let service = service_fn(move |request| recorder.clone().serve(request, connection));
                 let http = http1::Builder::new();
                 let served = match tls {
                     Some(tls) => {
-                        http.serve_connection(TokioIo::new(tls.accept(stream).await?), service).await
+                        let stream = tls.accept(stream).await?;
+                        if stream.get_ref().1.alpn_protocol() == Some(b"h2".as_slice()) {
+                            let http = http2::Builder::new(TokioExecutor::new());
+                            http.serve_connection(TokioIo::new(stream), service).await
+                        } else {
+                            http.serve_connection(TokioIo::new(stream), service).await
+                        }
                     }
                     None => http.serve_connection(TokioIo::new(stream), service).await,
                 };

@@ -27,10 +27,12 @@ impl Certificate {
         let chain = vec![CertificateDer::from_pem_file(pki.path("mock.crt")).expect("a certificate")];
         let key = PrivateKeyDer::from_pem_file(pki.path("mock.key")).expect("a key");
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let config = rustls::ServerConfig::builder_with_provider(provider)
+        let mut config = rustls::ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
             .expect("a TLS configuration");
+        // HTTP/1.1 is preferred, so only gRPC clients get HTTP/2.
+        config.alpn_protocols = vec![b"http/1.1".to_vec(), b"h2".to_vec()];
         let ca_pem = std::fs::read_to_string(pki.path("ca.crt")).expect("the CA certificate");
         Self { ca_pem, acceptor: Arc::new(config).into() }
     }

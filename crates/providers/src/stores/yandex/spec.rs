@@ -1,0 +1,56 @@
+//! `spec.provider.yandexlockbox` and `spec.provider.yandexcertificatemanager`.
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::references::SecretKeySelector;
+
+/// Reads from one Yandex Cloud service.
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Spec {
+    /// Defaults to `api.cloud.yandex.net:443`.
+    #[serde(default)]
+    pub(super) api_endpoint: String,
+    /// If empty, the instance's account is used.
+    pub(super) auth: Auth,
+    /// The CA that verifies the API.
+    pub(super) ca_provider: Option<CaProvider>,
+    /// What keys mean. Defaults to `byID`.
+    pub(super) fetching: Option<Fetching>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Auth {
+    /// A service account's authorized key, as JSON.
+    pub(super) authorized_key_secret_ref: Option<SecretKeySelector>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct CaProvider {
+    /// A PEM CA bundle.
+    pub(super) cert_secret_ref: Option<SecretKeySelector>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[schemars(extend("minProperties" = 1, "maxProperties" = 1))]
+pub(super) struct Fetching {
+    /// Keys are IDs.
+    #[serde(rename = "byID")]
+    pub(super) by_id: Option<ById>,
+    /// Keys are names in a folder.
+    #[serde(rename = "byName")]
+    pub(super) by_name: Option<ByName>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct ById {}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct ByName {
+    /// The ID of the folder.
+    #[serde(rename = "folderID")]
+    pub(super) folder_id: String,
+}

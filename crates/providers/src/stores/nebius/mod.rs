@@ -1,0 +1,82 @@
+//! Nebius MysteryBox.
+
+mod client;
+mod login;
+mod spec;
+
+use async_trait::async_trait;
+use login::Credentials;
+pub use spec::Spec;
+
+use super::support::require_namespace;
+use crate::client::grpc::{Address, GrpcClient};
+use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::references::SecretKeySelector;
+
+/// The `nebiusmysterybox` provider.
+pub struct MysteryBox;
+
+#[async_trait]
+impl StoreBackend for MysteryBox {
+    const KEY: &'static str = "nebiusmysterybox";
+    const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    type Spec = Spec;
+
+    fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
+        address(spec, "dpl.mysterybox")?;
+        let (Method::Token(credential) | Method::ServiceAccount(credential)) = method(spec)?;
+        for selector in [Some(credential), certificate(spec)?].into_iter().flatten() {
+            if selector.key.is_empty() {
+                return Err(config(format!("the reference to the Secret {:?} has no key", selector.name)));
+            }
+            require_namespace(scope, selector.namespace.as_deref())?;
+        }
+        Ok(Vec::new())
+    }
+
+    async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
+        let authority = match certificate(&spec)? {
+            Some(selector) => Some(context.secret(selector).await?.expose().to_vec()),
+            None => None,
+        };
+        let credentials = match method(&spec)? {
+            Method::Token(selector) => Credentials::Token(context.secret_text(selector).await?),
+            Method::ServiceAccount(selector) => {
+                Credentials::service_account(&context.secret(selector).await?, address(&spec, "tokens.iam")?)?
+            }
+        };
+        let grpc = GrpcClient::new(context, "Nebius/Mysterybox", authority)?;
+        let client = client::Client::connect(grpc, address(&spec, "dpl.mysterybox")?, credentials, context);
+        client.await.map(Clients::read_only)
+    }
+}
+
+enum Method<'a> {
+    Token(&'a SecretKeySelector),
+    ServiceAccount(&'a SecretKeySelector),
+}
+
+fn method(Spec { auth, .. }: &Spec) -> Result<Method<'_>> {
+    match (named(&auth.token_secret_ref), named(&auth.service_account_creds_secret_ref)) {
+        (Some(token), None) => Ok(Method::Token(token)),
+        (None, Some(account)) => Ok(Method::ServiceAccount(account)),
+        _ => Err(config("invalid auth configuration: exactly one must be specified")),
+    }
+}
+
+fn certificate(spec: &Spec) -> Result<Option<&SecretKeySelector>> {
+    let missing = || config("invalid certificate configuration: no name specified");
+    spec.ca_provider.as_ref().map(|ca| named(&ca.cert_secret_ref).ok_or_else(missing)).transpose()
+}
+
+fn named(selector: &Option<SecretKeySelector>) -> Option<&SecretKeySelector> {
+    selector.as_ref().filter(|selector| !selector.name.is_empty())
+}
+
+/// Each service has a subdomain of `apiDomain`, which therefore cannot be an IP address.
+fn address(spec: &Spec, service: &str) -> Result<Address> {
+    let top_level = spec.api_domain.split(':').next().and_then(|host| host.rsplit_once('.'));
+    let is_domain = top_level.is_some_and(|(_, label)| !label.bytes().all(|byte| byte.is_ascii_digit()));
+    let address = Address::parse(&format!("{service}.{}", spec.api_domain)).ok().filter(|_| is_domain);
+    address.ok_or_else(|| config("API domain is not valid: expected a domain name and an optional port"))
+}

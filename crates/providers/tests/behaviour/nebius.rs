@@ -1,0 +1,106 @@
+//! The Nebius provider against a mock.
+
+use std::sync::Arc;
+
+use coffer_providers::contract::{ProviderError, RemoteRef};
+use coffer_sim::mocks::MockServer;
+use coffer_sim::mocks::nebius::Nebius;
+use serde_json::{Value as Json, json};
+
+use crate::subject::{Feature, Subject};
+use crate::suite;
+use crate::world::{World, read, remote_ref, shown};
+
+const TOKEN: &str = "tokenSecretRef";
+const ACCOUNT: &str = "serviceAccountCredsSecretRef";
+
+struct Cloud {
+    world: World,
+    server: Arc<MockServer<Nebius>>,
+    auth: Json,
+}
+
+fn cloud(method: &str, credential: &str) -> Cloud {
+    let (world, server) = (World::default(), Arc::new(MockServer::http(Nebius::default())));
+    for (host, package) in
+        [("tokens.iam.nebius.test", "/nebius.iam."), ("dpl.mysterybox.nebius.test", "/nebius.mysterybox.")]
+    {
+        let server = server.clone();
+        world.network.route(host, move |request| {
+            assert!(request.uri().path().starts_with(package));
+            server.handle(request)
+        });
+    }
+    let auth = json!({method: world.secret("nebius", "value", credential)});
+    Cloud { world, server, auth }
+}
+
+impl Subject for Cloud {
+    fn key(&self) -> &'static str {
+        "nebiusmysterybox"
+    }
+
+    fn features(&self) -> &'static [Feature] {
+        use Feature::*;
+        &[Read, Absent, Empty, Binary, Login]
+    }
+
+    fn spec(&self) -> Json {
+        json!({"apiDomain": "nebius.test:443", "auth": self.auth})
+    }
+
+    fn seed(&self, name: &str, value: &[u8]) {
+        let version = [("entry".to_owned(), value.to_vec()), ("binary".to_owned(), vec![0xff])].into();
+        self.server.mock().secrets.entry(name.to_owned()).or_default().push(version);
+    }
+
+    fn reference(&self, name: &str) -> RemoteRef {
+        remote_ref(name, "entry")
+    }
+
+    fn expire_tokens(&self) {
+        self.server.mock().sessions.clear();
+    }
+}
+
+#[tokio::test]
+async fn passes_the_suite_with_each_method() {
+    for cloud in [cloud(TOKEN, Nebius::TOKEN), cloud(ACCOUNT, &Nebius::credentials("key"))] {
+        suite::run(&cloud.world, &cloud).await;
+        assert_eq!(cloud.server.unknown(), [""; 0]);
+    }
+}
+
+#[tokio::test]
+async fn reads_whole_secrets_and_versions() {
+    let cloud = cloud(TOKEN, Nebius::TOKEN);
+    cloud.seed("id", b"old");
+    cloud.seed("id", b"new");
+    let clients = cloud.world.open(cloud.key(), &cloud.spec()).await.unwrap();
+    assert_eq!(read(&clients, "id", "").await.unwrap(), r#"{"binary":"/w==","entry":"new"}"#);
+    assert_eq!(read(&clients, "id", "other").await, Err(ProviderError::NotFound));
+    let mut old = remote_ref("id", "entry");
+    old.remote.version = "v1".to_owned();
+    assert_eq!(
+        shown(&clients.reader.get_secret_map(&old).await.unwrap()),
+        json!({"binary": "\u{fffd}", "entry": "old"})
+    );
+}
+
+#[tokio::test]
+async fn rejects_unknown_keys_and_invalid_specs() {
+    let cloud = cloud(ACCOUNT, &Nebius::credentials("unknown"));
+    assert!(matches!(cloud.world.open(cloud.key(), &cloud.spec()).await, Err(ProviderError::Auth(_))));
+    let domains =
+        ["", "test", "https://nebius.test", "nebius.test/x", "a@nebius.test", "nebius.test.", "127.0.0.1"];
+    let both = json!({TOKEN: cloud.auth[ACCOUNT], ACCOUNT: cloud.auth[ACCOUNT]});
+    let others = [("auth", json!({})), ("auth", both), ("caProvider", json!({}))];
+    for (field, value) in domains.map(|domain| ("apiDomain", json!(domain))).into_iter().chain(others) {
+        let mut spec = cloud.spec();
+        spec[field] = value;
+        assert!(
+            matches!(cloud.world.open(cloud.key(), &spec).await, Err(ProviderError::Config(_))),
+            "{spec}"
+        );
+    }
+}

@@ -1,0 +1,148 @@
+//! Reading Passbolt resources.
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use coffer_types::SecretBytes;
+use serde_json::Value as Json;
+
+use super::api::{Api, is_uuid};
+use super::key::Key;
+use crate::contract::{
+    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+};
+use crate::go_json;
+use crate::stores::cloud::{malformed, name_pattern, or, string, utf8};
+
+/// The members of a resource's JSON, in upstream's order.
+const PROPERTIES: [&str; 5] = ["name", "username", "password", "uri", "description"];
+
+/// The shared metadata keys that one read or search has unlocked, by ID.
+type SharedKeys = BTreeMap<String, Key>;
+
+#[async_trait]
+impl SecretsClient for Api {
+    /// A missing resource is an ordinary error: upstream applies no deletion policy to this provider.
+    async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
+        let resource = self.get("GetResource", &format!("resources/{}.json", uuid(&remote.key)?)).await?;
+        let metadata = self.metadata(&resource, &mut SharedKeys::new()).await?;
+        self.read(&resource, &metadata).await.map(Document::new)
+    }
+
+    fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
+        match remote.property.as_str() {
+            "" => Ok(SecretBytes::clone(&document.content)),
+            name if PROPERTIES.contains(&name) => {
+                Ok(string(&object(&document.content, "data")?, name)?.to_owned().into())
+            }
+            _ => Err(config("property must be one of name, username, uri, password or description")),
+        }
+    }
+
+    fn map(&self, _: &Document, _: &RemoteRef) -> Result<SecretMap> {
+        Err(config("extract is not supported by Passbolt"))
+    }
+
+    async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
+        if find.name.as_deref().is_none_or(str::is_empty) {
+            return Err(config("missing: find.name.regexp"));
+        }
+        let (pattern, mut keys, mut found) = (name_pattern(find)?, SharedKeys::new(), SecretMap::new());
+        let resources = self.get("ListResources", "resources.json").await?;
+        for resource in resources.as_array().ok_or_else(|| malformed("body"))? {
+            let metadata = self.metadata(resource, &mut keys).await?;
+            if pattern.is_match(text(&metadata["name"])) {
+                found.insert(string(resource, "id")?.to_owned(), self.read(resource, &metadata).await?);
+            }
+        }
+        Ok(found)
+    }
+
+    async fn validate(&self) -> Result<Validation> {
+        Ok(Validation::Unknown)
+    }
+
+    async fn close(&self) {
+        self.logout().await;
+    }
+}
+
+impl Api {
+    /// The resource's JSON, with its secret.
+    async fn read(&self, resource: &Json, metadata: &Json) -> Result<SecretBytes> {
+        let (id, type_id) = (uuid(string(resource, "id")?)?, uuid(string(resource, "resource_type_id")?)?);
+        let kind = self.get("GetResourceType", &format!("resource-types/{type_id}.json")).await?;
+        let secret = self.get("GetSecret", &format!("secrets/resource/{id}.json")).await?;
+        let plain = self.key.decrypt(string(&secret, "data")?).await?;
+        let secret = if holds_only_a_password(&kind) {
+            Json::from_iter([("password", utf8(&plain)?)])
+        } else {
+            object(&plain, "data")?
+        };
+        let values = [
+            text(&metadata["name"]),
+            text(&metadata["username"]),
+            text(&secret["password"]),
+            or(text(&metadata["uri"]), text(&metadata["uris"][0])),
+            or(text(&metadata["description"]), text(&secret["description"])),
+        ];
+        let members = PROPERTIES
+            .iter()
+            .zip(values)
+            .map(|(name, value)| format!("\"{name}\":{}", go_json::string(value.as_bytes(), false)));
+        Ok(format!("{{{}}}", members.collect::<Vec<_>>().join(",")).into())
+    }
+
+    /// The name, user name, URI and description: encrypted since version 5, and part of the resource before.
+    async fn metadata(&self, resource: &Json, keys: &mut SharedKeys) -> Result<Json> {
+        let armored = text(&resource["metadata"]);
+        if armored.is_empty() {
+            return Ok(resource.clone());
+        }
+        if resource["metadata_key_type"] == "user_key" {
+            return object(&self.key.decrypt(armored).await?, "metadata");
+        }
+        let id = string(resource, "metadata_key_id")?;
+        if !keys.contains_key(id) {
+            keys.insert(id.to_owned(), self.shared_key(id).await?);
+        }
+        object(&keys[id].decrypt(armored).await?, "metadata")
+    }
+
+    async fn shared_key(&self, id: &str) -> Result<Key> {
+        let path = "metadata/keys.json?contain%5Bmetadata_private_keys%5D=true";
+        let (keys, user) = (self.get("ListMetadataKeys", path).await?, self.user_id().await?);
+        let copy = keys.as_array().and_then(|keys| {
+            let key = keys.iter().find(|key| key["id"] == id)?;
+            key["metadata_private_keys"].as_array()?.iter().find(|copy| copy["user_id"] == user)
+        });
+        let copy = copy.ok_or_else(|| {
+            ProviderError::Auth("the resource's metadata key is not shared with the user".to_owned())
+        })?;
+        let data = object(&self.key.decrypt(string(copy, "data")?).await?, "data")?;
+        Key::unlock(
+            string(&data, "armored_key")?.to_owned().into(),
+            text(&data["passphrase"]).to_owned().into(),
+        )
+        .await
+    }
+}
+
+/// Whether a resource type's secret is a bare password instead of JSON. Some servers omit or quote the schema.
+fn holds_only_a_password(kind: &Json) -> bool {
+    let quoted: Option<Json> = serde_json::from_str(text(&kind["definition"])).ok();
+    quoted.as_ref().unwrap_or(&kind["definition"])["secret"]["type"] == "string"
+        || matches!(text(&kind["slug"]), "password-string" | "v5-password-string")
+}
+
+fn uuid(id: &str) -> Result<&str> {
+    if is_uuid(id) { Ok(id) } else { Err(config(format!("the ID {id:?} is not a UUID"))) }
+}
+
+fn object(plain: &SecretBytes, field: &str) -> Result<Json> {
+    serde_json::from_slice(plain.expose()).ok().filter(Json::is_object).ok_or_else(|| malformed(field))
+}
+
+fn text(value: &Json) -> &str {
+    value.as_str().unwrap_or_default()
+}

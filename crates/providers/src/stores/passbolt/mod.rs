@@ -1,0 +1,56 @@
+//! Passbolt.
+
+mod api;
+mod client;
+mod key;
+mod spec;
+
+use async_trait::async_trait;
+pub use spec::Spec;
+
+use crate::client::Tls;
+use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+
+/// The `passbolt` provider.
+pub struct Passbolt;
+
+#[async_trait]
+impl StoreBackend for Passbolt {
+    const KEY: &'static str = "passbolt";
+    const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    type Spec = Spec;
+
+    fn validate(Spec { auth, host, .. }: &Spec, _: &Scope) -> Result<Vec<String>> {
+        for (field, selector) in [
+            ("passwordSecretRef", &auth.password_secret_ref),
+            ("privateKeySecretRef", &auth.private_key_secret_ref),
+        ] {
+            if selector.name.is_empty() || selector.key.is_empty() {
+                return Err(config(format!("missing: spec.provider.passbolt.auth.{field}")));
+            }
+        }
+        base_url(host).map(|_| Vec::new())
+    }
+
+    fn endpoint(spec: &Spec) -> Option<String> {
+        Some(spec.host.clone())
+    }
+
+    async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
+        let passphrase = context.secret(&spec.auth.password_secret_ref).await?;
+        let armored = context.secret_text(&spec.auth.private_key_secret_ref).await?;
+        let tls = Tls { authority: spec.trust.authority(context).await?, identity: None };
+        let http = context.http("Passbolt", tls.into())?;
+        let key = key::Key::unlock(armored, passphrase).await?;
+        api::Api::connect(http, base_url(&spec.host)?, key, context.clock().clone())
+            .await
+            .map(Clients::read_only)
+    }
+}
+
+fn base_url(host: &str) -> Result<String> {
+    let url = coffer_http::request_url(host).ok();
+    let url = url.filter(|url| url.scheme() == "https" && url.query().is_none() && url.fragment().is_none());
+    let url = url.ok_or_else(|| config("host must be an https URL without a query"))?;
+    Ok(url.as_str().trim_end_matches('/').to_owned())
+}

@@ -46,6 +46,21 @@ pub(crate) async fn vault_login(
     }))
 }
 
+/// The `iam*` fields of a login to Infisical, which calls the regional endpoint.
+pub(crate) async fn infisical_login(context: &ProviderContext) -> Result<Json> {
+    let identity = Identity { region: instance_region(context).await?, ..Identity::default() };
+    let session = Session::open(context, identity).await?;
+    let request = Request::post(Service::STS.url(session.region())).form(&[ACTION, sts::VERSION]);
+    let signed = session.key().await?.sign(request, Service::STS, session.region()).await?;
+    let mut headers: Json = headers(&signed).collect();
+    headers["Content-Length"] = signed.body().len().to_string().into();
+    Ok(json!({
+        "iamHttpRequestMethod": "POST",
+        "iamRequestHeaders": STANDARD.encode(headers.to_string()),
+        "iamRequestBody": STANDARD.encode(signed.body()),
+    }))
+}
+
 /// The subject token for Google's federation, from a key and its region or else from the instance.
 pub(crate) async fn google_subject_token(
     context: &ProviderContext,

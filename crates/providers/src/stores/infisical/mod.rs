@@ -1,0 +1,55 @@
+//! Infisical.
+
+mod api;
+mod login;
+mod oci;
+mod reader;
+mod spec;
+mod writer;
+
+use async_trait::async_trait;
+pub use spec::Spec;
+
+use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+
+/// The `infisical` provider.
+pub struct Infisical;
+
+#[async_trait]
+impl StoreBackend for Infisical {
+    const KEY: &'static str = "infisical";
+    const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    type Spec = Spec;
+
+    fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
+        if spec.secrets_scope.project_slug.is_empty() || spec.secrets_scope.environment_slug.is_empty() {
+            return Err(config("secretsScope.projectSlug and secretsScope.environmentSlug cannot be empty"));
+        }
+        match (scope.cluster, spec.trust.ca_provider.as_ref().map(|provider| &provider.namespace)) {
+            (true, Some(None)) => {
+                return Err(config("caProvider.namespace is required for ClusterSecretStore"));
+            }
+            (false, Some(Some(_))) => {
+                return Err(config("caProvider.namespace must be empty with SecretStore"));
+            }
+            _ => {}
+        }
+        for selector in spec.auth.universal.iter().flat_map(|auth| [&auth.client_id, &auth.client_secret]) {
+            scope.check_namespace(selector.namespace.as_deref())?;
+            if selector.key.is_empty() {
+                return Err(config(
+                    "universalAuthCredentials.clientId and universalAuthCredentials.clientSecret cannot be empty",
+                ));
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    fn endpoint(spec: &Spec) -> Option<String> {
+        Some(spec.api_url())
+    }
+
+    async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
+        api::Api::new(spec, context).await.map(Clients::read_write)
+    }
+}

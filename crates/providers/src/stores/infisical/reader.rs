@@ -1,0 +1,78 @@
+//! Reading and finding secrets.
+
+use async_trait::async_trait;
+use coffer_types::SecretBytes;
+use serde::Deserialize;
+
+use super::api::{Api, Secret, success};
+use crate::contract::{
+    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+};
+use crate::property;
+use crate::stores::cloud::{members, name_pattern, or};
+
+#[derive(Deserialize)]
+struct Listing {
+    secrets: Vec<Secret>,
+    #[serde(default)]
+    imports: Vec<Listing>,
+}
+
+#[async_trait]
+impl SecretsClient for Api {
+    async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
+        self.read(&remote.key, true).await?.map(Document::new).ok_or(ProviderError::NotFound)
+    }
+
+    fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
+        let (path, key) = (&remote.property, &remote.remote.key);
+        if path.is_empty() {
+            return Ok(SecretBytes::clone(&document.content));
+        }
+        let found = property::get(document.text()?, path)?;
+        found.map(Into::into).ok_or_else(|| config(format!("property {path} does not exist in secret {key}")))
+    }
+
+    fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
+        members(&self.value(document, remote)?, &format!("unable to unmarshal secret {}", remote.remote.key))
+    }
+
+    async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
+        if !find.tags.is_empty() {
+            return Err(config("find by tags not supported"));
+        }
+        let (pattern, prefix) = (name_pattern(find)?, find.path.as_deref().unwrap_or_default());
+        let Listing { secrets, imports } = self.list(true).await?;
+        let mut found = SecretMap::new();
+        // Of equal names, the last own secret wins, and then the first import.
+        for secret in secrets.into_iter().rev().chain(imports.into_iter().flat_map(|import| import.secrets)) {
+            let name = secret.secret_key.clone();
+            let in_path = secret.secret_path.as_deref().unwrap_or_default().starts_with(prefix);
+            if in_path && pattern.is_match(&name) && !found.contains_key(&name) {
+                found.insert(name, secret.value()?);
+            }
+        }
+        Ok(found)
+    }
+
+    async fn validate(&self) -> Result<Validation> {
+        let listed = self.list(false).await;
+        listed
+            .map(|_| Validation::Ready)
+            .map_err(|error| error.context("cannot read secrets with provided project scope"))
+    }
+
+    async fn close(&self) {
+        self.log_out().await;
+    }
+}
+
+impl Api {
+    async fn list(&self, imports: bool) -> Result<Listing> {
+        let scope = &self.spec.secrets_scope;
+        let request = self
+            .query("v3/secrets/raw", or(&scope.secrets_path, "/"), scope.expand_secret_references, imports)
+            .query("recursive", &scope.recursive.to_string());
+        success(self.send("GetSecretsV3", request).await?)?.json()
+    }
+}

@@ -1,0 +1,62 @@
+//! Akeyless.
+
+mod api;
+#[cfg(feature = "azurekv")]
+mod azure;
+mod login;
+mod reader;
+mod spec;
+mod writer;
+
+use async_trait::async_trait;
+pub use spec::Spec;
+
+use super::support::require_namespace;
+use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+
+/// The provider label of call metrics.
+const LABEL: &str = "AKEYLESSLESS/SecretsManager";
+
+/// The `akeyless` provider.
+pub struct Akeyless;
+
+#[async_trait]
+impl StoreBackend for Akeyless {
+    const KEY: &'static str = "akeyless";
+    const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    type Spec = Spec;
+
+    fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
+        api::origin(spec.url())?;
+        let require = |field: &str, value: &str| match value {
+            "" => Err(config(format!("missing {field}"))),
+            _ => Ok(()),
+        };
+        let (account, secrets) = if let Some(auth) = &spec.auth.kubernetes_auth {
+            require("kubernetes auth-method access-id", &auth.access_id)?;
+            require("kubernetes config name", &auth.k8s_conf_name)?;
+            (&auth.service_account_ref, Vec::from_iter(&auth.secret_ref))
+        } else {
+            let auth = &spec.auth.secret_ref;
+            require("akeyless accessID name", &auth.access_id.name)?;
+            require("akeyless accessID key", &auth.access_id.key)?;
+            (
+                &spec.auth.service_account_ref,
+                vec![&auth.access_id, &auth.access_type, &auth.access_type_param],
+            )
+        };
+        scope.check_namespace(account.as_ref().and_then(|account| account.namespace.as_deref()))?;
+        for secret in secrets.iter().filter(|secret| !secret.name.is_empty()) {
+            require_namespace(scope, secret.namespace.as_deref())?;
+        }
+        Ok(Vec::new())
+    }
+
+    fn endpoint(spec: &Spec) -> Option<String> {
+        Some(spec.url().to_owned())
+    }
+
+    async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
+        api::Api::new(spec, context).await.map(Clients::read_write)
+    }
+}

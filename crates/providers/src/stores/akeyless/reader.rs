@@ -1,0 +1,129 @@
+//! Reading and finding items.
+
+use std::collections::BTreeSet;
+
+use async_trait::async_trait;
+use coffer_types::SecretBytes;
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+
+use super::api::{Api, Item};
+use crate::client::PAGE_LIMIT;
+use crate::contract::{
+    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+};
+use crate::json::{self, Numbers};
+use crate::stores::cloud;
+
+pub(super) const STATIC_SECRET: &str = "STATIC_SECRET";
+
+#[derive(Deserialize)]
+struct Page {
+    items: Option<Vec<Item>>,
+    next_page: Option<String>,
+}
+
+#[async_trait]
+impl SecretsClient for Api {
+    async fn fetch(&self, RemoteKey { key, version, .. }: &RemoteKey) -> Result<Document> {
+        // Not `NotFound`: upstream applies no deletion policy to this provider.
+        let item = self
+            .describe(key)
+            .await?
+            .ok_or_else(|| ProviderError::Retryable("item does not exist".to_owned()))?;
+        self.content(key, &item.item_type, version.parse().unwrap_or(0)).await.map(Document::new)
+    }
+
+    fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
+        if remote.property.is_empty() && document.content.is_empty() {
+            return Err(config(format!(
+                "invalid value received, found no value string : {}",
+                remote.remote.key
+            )));
+        }
+        cloud::value(document, remote)
+    }
+
+    fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
+        cloud::members(&self.value(document, remote)?, "unable to unmarshal secret from JSON")
+    }
+
+    async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
+        cloud::require_criteria(find)?;
+        let pattern = cloud::name_pattern(find)?;
+        let folder = match find.path.as_deref().map(|path| path.trim_matches('/')) {
+            None => String::new(),
+            Some("") => "/".to_owned(),
+            Some(path) => format!("/{path}/"),
+        };
+        let tags =
+            if find.name.is_some() { vec![String::new()] } else { find.tags.values().cloned().collect() };
+        let mut names = BTreeSet::new();
+        for tag in tags {
+            names.extend(self.list(&folder, &tag).await?);
+        }
+        names.retain(|name| name.starts_with(&folder) && pattern.is_match(name));
+        let read = |key| async move {
+            let document = self.fetch(&RemoteKey { key, ..RemoteKey::default() }).await?;
+            Ok(Some(document).filter(|document| !document.content.is_empty()))
+        };
+        cloud::read_all(Vec::from_iter(names), read).await
+    }
+
+    /// Like upstream, this checks only that the server is reachable.
+    async fn validate(&self) -> Result<Validation> {
+        self.probe().await.map(|_| Validation::Ready)
+    }
+}
+
+impl Api {
+    /// The value of an item. Version 0 is the latest.
+    pub(super) async fn content(&self, name: &str, kind: &str, version: i32) -> Result<SecretBytes> {
+        let versioned = |mut body: Json| {
+            body["version"] = version.into();
+            if self.spec.ignore_cache {
+                body["ignore-cache"] = "true".into();
+            }
+            body
+        };
+        let (command, body) = match kind {
+            STATIC_SECRET => ("get-secret-value", versioned(json!({"names": [name]}))),
+            "ROTATED_SECRET" => ("get-rotated-secret-value", versioned(json!({"names": name}))),
+            "CERTIFICATE" => ("get-certificate-value", versioned(json!({"name": name}))),
+            "DYNAMIC_SECRET" => ("get-dynamic-secret-value", json!({"name": name})),
+            _ => return Err(config(format!("invalid item type: {kind}"))),
+        };
+        let response = self.call(command, body).await?;
+        let body: Json = response.json()?;
+        let value = match kind {
+            STATIC_SECRET => Some(&body[name]).filter(|value| value.is_string()),
+            "ROTATED_SECRET" => body.get("value").map_or(Some(&body), |value| {
+                let fields = value.as_object()?;
+                Some(fields.get("payload").or(fields.get("target_value")).unwrap_or(value))
+            }),
+            _ => Some(&body),
+        };
+        value
+            .and_then(|value| json::bytes(&value.to_string(), Numbers::Float))
+            .ok_or_else(|| response.malformed())
+    }
+
+    async fn list(&self, folder: &str, tag: &str) -> Result<Vec<String>> {
+        let kinds = ["static-secret", "dynamic-secret", "rotated-secret"];
+        let mut body = json!({"filter": folder, "type": kinds, "minimal-view": tag.is_empty(), "tag": tag});
+        let mut names = Vec::new();
+        for _ in 0..PAGE_LIMIT {
+            let Page { items, next_page } = self.call("list-items", body.clone()).await?.json()?;
+            let items = items.unwrap_or_default();
+            let is_end =
+                |token: &String| token.is_empty() || (items.is_empty() && body["pagination-token"] == *token);
+            let next_page = next_page.filter(|token| !is_end(token));
+            names.extend(items.into_iter().map(|item| item.item_name));
+            match next_page {
+                Some(token) => body["pagination-token"] = token.into(),
+                None => return Ok(names),
+            }
+        }
+        Err(ProviderError::Retryable(format!("the items fill more than {PAGE_LIMIT} pages")))
+    }
+}

@@ -1,0 +1,118 @@
+//! Logins and authenticated requests.
+
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use coffer_types::SecretBytes;
+use serde_json::Value as Json;
+
+use super::NO_JWT;
+use super::spec::{Login, Spec};
+use crate::client::{HttpClient, Request, Response, Tls};
+use crate::contract::{ProviderContext, Result, config};
+use crate::credentials::oauth::{Grant, text};
+use crate::credentials::{TokenCache, Trust};
+use crate::https::segment;
+use crate::stores::support::send_with_token;
+
+/// Conjur's tokens last eight minutes by default.
+const TOKEN_LIFETIME: Duration = Duration::from_secs(6 * 60);
+const JWT_SECONDS: i64 = 600;
+
+pub(super) struct Api {
+    http: HttpClient,
+    spec: Spec,
+    context: ProviderContext,
+    token: TokenCache,
+}
+
+impl Api {
+    pub(super) async fn new(spec: Spec, context: &ProviderContext) -> Result<Self> {
+        let trust = Trust { ca_bundle: spec.ca_bundle.clone(), ca_provider: spec.ca_provider.clone() };
+        let mut tls = Tls { authority: trust.authority(context).await?, identity: None };
+        if let Login::Cert(auth) = spec.auth.login()? {
+            let certificate = context.secret(&auth.client_cert_ref).await?;
+            tls.identity = Some((certificate.expose().to_vec(), context.secret(&auth.client_key_ref).await?));
+        }
+        let (http, token) = (context.http("Conjur", tls.into())?, TokenCache::new(context.clock().clone()));
+        let api = Self { http, spec, context: context.clone(), token };
+        // Resolves the credentials. The login itself waits for the first read.
+        drop(api.login_request().await?);
+        Ok(api)
+    }
+
+    pub(super) fn account(&self) -> Result<&str> {
+        Ok(self.spec.auth.login()?.account())
+    }
+
+    /// Reads `path` below the account's part of `collection`.
+    pub(super) async fn get(&self, call: &'static str, collection: &str, path: &str) -> Result<Response> {
+        let url = format!("{}/{collection}/{}{path}", self.spec.api_url(), segment(self.account()?)?);
+        let send = |token: &SecretBytes| {
+            let header = [b"Token token=\"", token.expose(), b"\""].concat();
+            self.http.send(call, Request::get(&url).secret_header("authorization", header))
+        };
+        success(send_with_token(&self.token, || self.login(), send).await?.0)
+    }
+
+    async fn login(&self) -> Result<Grant> {
+        let response = self.http.send("Login", self.login_request().await?.idempotent(true)).await?;
+        let response = success(response).map_err(|error| error.context("authentication failed"))?;
+        if !response.json::<Json>()?["signature"].is_string() {
+            return Err(response.malformed());
+        }
+        Ok((BASE64_STANDARD.encode(&response.body).into(), Some(TOKEN_LIFETIME)))
+    }
+
+    async fn login_request(&self) -> Result<Request> {
+        let (context, account) = (&self.context, segment(self.account()?)?);
+        // `label` keeps a user name, which comes from a Secret, out of errors.
+        let request = |authenticator: &str, identity: &str| -> Result<Request> {
+            let url = format!("{}/{authenticator}/{account}", self.spec.api_url());
+            let identity =
+                if identity.is_empty() { String::new() } else { format!("/{}", segment(identity)?) };
+            Ok(Request::post(format!("{url}{identity}/authenticate")).label(coffer_http::redact_url(&url)))
+        };
+        match self.spec.auth.login()? {
+            Login::ApiKey(auth) => {
+                let user = context.secret(&auth.user_ref).await;
+                let user = user.map_err(|error| error.context("could not get Auth.Apikey.UserRef"))?;
+                let key = context.secret_text(&auth.api_key_ref).await;
+                let key = key.map_err(|error| error.context("could not get Auth.Apikey.ApiKeyRef"))?;
+                Ok(request("authn", text(&user)?)?.header("content-type", "text/plain").body(key))
+            }
+            Login::Jwt(auth) => {
+                let jwt = match (&auth.service_account_ref, &auth.secret_ref) {
+                    (Some(account), _) => {
+                        context.service_account_token(account, &account.audiences, JWT_SECONDS).await?
+                    }
+                    (None, Some(secret)) => context.secret_or(secret, "token").await?,
+                    (None, None) => return Err(config(NO_JWT)),
+                };
+                let authenticator = format!("authn-jwt/{}", service_path(&auth.service)?);
+                Ok(request(&authenticator, &auth.host_id)?.form(&[("jwt", text(&jwt)?)]))
+            }
+            Login::Cert(auth) => {
+                let prefix =
+                    if auth.host_id.is_empty() || auth.host_id.starts_with("host/") { "" } else { "host/" };
+                request(
+                    &format!("authn-cert/{}", service_path(&auth.service)?),
+                    &format!("{prefix}{}", auth.host_id),
+                )
+            }
+        }
+    }
+}
+
+/// Upstream does not escape a service ID, so one with a slash is written as `%2F`.
+fn service_path(id: &str) -> Result<String> {
+    segment(&percent_encoding::percent_decode_str(id).decode_utf8_lossy())
+}
+
+fn success(response: Response) -> Result<Response> {
+    if response.status == 200 {
+        return Ok(response);
+    }
+    let body: Json = response.json().unwrap_or_default();
+    Err(response.error(body["error"]["message"].as_str().unwrap_or_default()))
+}

@@ -1,0 +1,98 @@
+//! Reading and finding variables.
+
+use async_trait::async_trait;
+use coffer_types::SecretBytes;
+use serde::Deserialize;
+
+use super::api::Api;
+use crate::client::PAGE_LIMIT;
+use crate::contract::{
+    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+};
+use crate::https::segment;
+use crate::property;
+use crate::stores::cloud::{members, name_pattern, read_all};
+
+const PAGE_SIZE: usize = 100;
+
+#[derive(Deserialize)]
+struct Resource {
+    /// `ACCOUNT:variable:ID`.
+    id: String,
+    #[serde(default)]
+    annotations: Vec<Annotation>,
+}
+
+#[derive(Deserialize)]
+struct Annotation {
+    name: String,
+    value: String,
+}
+
+#[async_trait]
+impl SecretsClient for Api {
+    async fn fetch(&self, RemoteKey { key, .. }: &RemoteKey) -> Result<Document> {
+        let id = match key.splitn(3, ':').collect::<Vec<_>>()[..] {
+            ["variable", id] => id,
+            [account, "variable", id] if account == self.account()? => id,
+            _ => key,
+        };
+        self.variable(id).await
+    }
+
+    fn value(
+        &self,
+        document: &Document,
+        RemoteRef { property: path, .. }: &RemoteRef,
+    ) -> Result<SecretBytes> {
+        if path.is_empty() {
+            return Ok(SecretBytes::clone(&document.content));
+        }
+        let found = property::get(document.text()?, path)?;
+        found.map(Into::into).ok_or_else(|| config(format!("cannot find secret data for key: {path:?}")))
+    }
+
+    fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
+        members(&self.value(document, remote)?, &format!("unable to unmarshal secret {}", remote.remote.key))
+    }
+
+    async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
+        let pattern = name_pattern(find)?;
+        let mut ids = Vec::new();
+        for page in 0..PAGE_LIMIT {
+            let query = format!("?kind=variable&limit={PAGE_SIZE}&offset={}", page * PAGE_SIZE);
+            let resources: Vec<Resource> = self.get("ListResources", "resources", &query).await?.json()?;
+            for Resource { id, annotations } in &resources {
+                let id = id.splitn(3, ':').last().unwrap_or_default();
+                let is_set = |(name, value): (&String, &String)| {
+                    annotations
+                        .iter()
+                        .any(|annotation| annotation.name == *name && annotation.value == *value)
+                };
+                if pattern.is_match(id) && (find.name.is_some() || find.tags.iter().all(is_set)) {
+                    ids.push(id.to_owned());
+                }
+            }
+            if resources.len() < PAGE_SIZE {
+                return read_all(ids, |id| async move { self.variable(&id).await.map(Some) }).await;
+            }
+        }
+        Err(ProviderError::Retryable(format!("the variables fill more than {PAGE_LIMIT} pages")))
+    }
+
+    async fn validate(&self) -> Result<Validation> {
+        Ok(Validation::Ready)
+    }
+}
+
+impl Api {
+    /// A missing variable is not `NotFound`: Conjur sends the same response for a forbidden one.
+    async fn variable(&self, id: &str) -> Result<Document> {
+        let response = self.get("RetrieveSecret", "secrets", &format!("/variable/{}", segment(id)?)).await?;
+        // The body is the bare value, so only its type distinguishes it from a proxy's page.
+        if response.header("content-type").is_none_or(|kind| kind.starts_with("text/html")) {
+            return Err(response.malformed());
+        }
+        Ok(Document::new(response.body))
+    }
+}

@@ -1,0 +1,74 @@
+//! CyberArk Conjur.
+
+mod api;
+mod client;
+mod spec;
+
+use async_trait::async_trait;
+use spec::Login;
+pub use spec::Spec;
+
+use super::cloud::check_namespaces;
+use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+
+const NO_JWT: &str = "must specify Auth.Jwt.SecretRef or Auth.Jwt.ServiceAccountRef";
+
+/// The `conjur` provider.
+pub struct Conjur;
+
+#[async_trait]
+impl StoreBackend for Conjur {
+    const KEY: &'static str = "conjur";
+    const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    type Spec = Spec;
+
+    fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
+        if spec.url.is_empty() {
+            return Err(config("conjur URL cannot be empty"));
+        }
+        let require = |field: &str, value: &str| match value {
+            "" => Err(config(format!("missing Auth.{field}"))),
+            _ => Ok(()),
+        };
+        let references = match spec.auth.login()? {
+            Login::ApiKey(auth) => {
+                require("ApiKey.Account", &auth.account)?;
+                [
+                    ("Auth.Apikey.UserRef", auth.user_ref.namespace.as_deref()),
+                    ("Auth.Apikey.ApiKeyRef", auth.api_key_ref.namespace.as_deref()),
+                ]
+            }
+            Login::Jwt(auth) => {
+                require("Jwt.Account", &auth.account)?;
+                require("Jwt.ServiceID", &auth.service)?;
+                let (secret, account) = (auth.secret_ref.as_ref(), auth.service_account_ref.as_ref());
+                if secret.is_none() && account.is_none() {
+                    return Err(config(NO_JWT));
+                }
+                [
+                    ("Auth.Jwt.SecretRef", secret.and_then(|secret| secret.namespace.as_deref())),
+                    ("Auth.Jwt.ServiceAccountRef", account.and_then(|account| account.namespace.as_deref())),
+                ]
+            }
+            Login::Cert(auth) => {
+                require("Cert.Account", &auth.account)?;
+                require("Cert.ServiceID", &auth.service)?;
+                require("Cert.ClientCertRef.Name", &auth.client_cert_ref.name)?;
+                require("Cert.ClientKeyRef.Name", &auth.client_key_ref.name)?;
+                [
+                    ("Auth.Cert.ClientCertRef", auth.client_cert_ref.namespace.as_deref()),
+                    ("Auth.Cert.ClientKeyRef", auth.client_key_ref.namespace.as_deref()),
+                ]
+            }
+        };
+        check_namespaces(scope, &references).map(|()| Vec::new())
+    }
+
+    fn endpoint(spec: &Spec) -> Option<String> {
+        Some(spec.api_url())
+    }
+
+    async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
+        api::Api::new(spec, context).await.map(Clients::read_only)
+    }
+}

@@ -1,0 +1,117 @@
+//! `spec.provider.conjur`.
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::contract::{Result, config};
+use crate::credentials::CaProvider;
+use crate::references::{SecretKeySelector, ServiceAccountSelector};
+
+/// Reads variables from CyberArk Conjur.
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Spec {
+    /// The URL of Conjur.
+    pub(super) url: String,
+    /// A CA bundle, as PEM or base64 of PEM.
+    #[serde(default)]
+    pub(super) ca_bundle: String,
+    /// A Secret or ConfigMap with the CA bundle.
+    pub(super) ca_provider: Option<CaProvider>,
+    /// Credentials. Set exactly one method.
+    pub(super) auth: Auth,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[schemars(extend("minProperties" = 1, "maxProperties" = 1))]
+pub(super) struct Auth {
+    /// Logs in with an API key.
+    apikey: Option<ApiKey>,
+    /// Logs in with a JWT.
+    jwt: Option<Jwt>,
+    /// Logs in with a client certificate.
+    cert: Option<Cert>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ApiKey {
+    /// The organization account.
+    pub(super) account: String,
+    /// The user, or `host/` and a host's ID.
+    pub(super) user_ref: SecretKeySelector,
+    /// The API key.
+    pub(super) api_key_ref: SecretKeySelector,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Jwt {
+    /// The organization account.
+    pub(super) account: String,
+    /// ID of the JWT authenticator.
+    #[serde(rename = "serviceID")]
+    pub(super) service: String,
+    /// The identity, unless the token names it.
+    #[serde(default)]
+    pub(super) host_id: String,
+    /// A stored JWT. `key` defaults to `token`.
+    pub(super) secret_ref: Option<SecretKeySelector>,
+    /// Requests a token of this ServiceAccount.
+    pub(super) service_account_ref: Option<ServiceAccountSelector>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Cert {
+    /// The organization account.
+    pub(super) account: String,
+    /// ID of the certificate authenticator.
+    #[serde(rename = "serviceID")]
+    pub(super) service: String,
+    /// The host, unless the certificate names it.
+    #[serde(default)]
+    pub(super) host_id: String,
+    /// The certificate, as PEM.
+    pub(super) client_cert_ref: SecretKeySelector,
+    /// Its private key, as PEM.
+    pub(super) client_key_ref: SecretKeySelector,
+}
+
+/// The one method that [`Auth`] sets.
+#[derive(Clone, Copy)]
+pub(super) enum Login<'a> {
+    ApiKey(&'a ApiKey),
+    Jwt(&'a Jwt),
+    Cert(&'a Cert),
+}
+
+impl Auth {
+    pub(super) fn login(&self) -> Result<Login<'_>> {
+        match (&self.apikey, &self.jwt, &self.cert) {
+            (Some(auth), None, None) => Ok(Login::ApiKey(auth)),
+            (None, Some(auth), None) => Ok(Login::Jwt(auth)),
+            (None, None, Some(auth)) => Ok(Login::Cert(auth)),
+            _ => Err(config("must specify exactly one Auth.* method")),
+        }
+    }
+}
+
+impl<'a> Login<'a> {
+    pub(super) fn account(self) -> &'a str {
+        match self {
+            Self::ApiKey(ApiKey { account, .. })
+            | Self::Jwt(Jwt { account, .. })
+            | Self::Cert(Cert { account, .. }) => account,
+        }
+    }
+}
+
+impl Spec {
+    /// The root of the API, without a trailing slash. The hosted service has it under `/api`.
+    pub(super) fn api_url(&self) -> String {
+        let url = self.url.trim_end_matches('/');
+        let hosted = [".secretsmgr.cyberark.cloud", "-secretsmanager.cyberark.cloud"];
+        if hosted.iter().any(|suffix| url.ends_with(suffix)) { format!("{url}/api") } else { url.to_owned() }
+    }
+}

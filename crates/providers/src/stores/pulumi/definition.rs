@@ -1,0 +1,150 @@
+//! Sets one value in an environment's YAML definition.
+//!
+//! Unquoted scalars are copied as written, because decoding them could change their type.
+
+use std::fmt::Write as _;
+
+use granit_parser::{Event, Parser, ScalarStyle};
+
+use crate::contract::{Result, config};
+
+const MAX_DEPTH: usize = 64;
+
+enum Node {
+    Scalar { text: String, plain: bool },
+    List(Vec<Node>),
+    Map(Vec<(Node, Node)>),
+}
+
+/// The definition with `value` at the dotted `key`, or `None` if it already has it.
+pub(super) fn with_value(definition: &str, key: &str, value: &str) -> Result<Option<String>> {
+    let steps: Vec<&str> = ["values"].into_iter().chain(key.split('.')).collect();
+    if steps.len() > MAX_DEPTH
+        || steps.iter().any(|step| step.is_empty() || step.contains('$') || is_function(step))
+    {
+        return Err(config(format!("invalid remoteKey {key:?}")));
+    }
+    let mut root = parse(definition).ok_or_else(|| {
+        config("the environment's definition is not one YAML document without aliases and tags")
+    })?;
+    let mut node = &mut root;
+    for step in steps {
+        node = node
+            .member(step)
+            .ok_or_else(|| config(format!("cannot push to {key:?}: a parent of it is not a plain object")))?;
+    }
+    // Pulumi would evaluate `${...}` in the value.
+    let value = value.replace('$', "$$");
+    if matches!(node, Node::Scalar { text, plain: false } if *text == value) {
+        return Ok(None);
+    }
+    *node = Node::Scalar { text: value, plain: false };
+    let mut yaml = String::new();
+    root.write(0, &mut yaml);
+    Ok(Some(format!("{}\n", yaml.trim_start())))
+}
+
+fn is_function(name: &str) -> bool {
+    name.to_lowercase().starts_with("fn::")
+}
+
+fn parse(definition: &str) -> Option<Node> {
+    // The children so far of the stream and of each open collection.
+    let mut open = vec![Vec::new()];
+    for event in Parser::new_from_str(definition) {
+        let node = match event.ok()?.0 {
+            Event::Scalar(text, style, _, None) => {
+                let plain = style == ScalarStyle::Plain && !text.contains('\n');
+                Node::Scalar { text: text.into_owned(), plain }
+            }
+            Event::SequenceStart(_, _, None) | Event::MappingStart(_, _, None) if open.len() <= MAX_DEPTH => {
+                open.push(Vec::new());
+                continue;
+            }
+            Event::SequenceEnd => Node::List(open.pop()?),
+            Event::MappingEnd => {
+                let (mut children, mut members) = (open.pop()?.into_iter(), Vec::new());
+                while let Some(name) = children.next() {
+                    name.text()?;
+                    members.push((name, children.next()?));
+                }
+                Node::Map(members)
+            }
+            Event::Scalar(..) | Event::SequenceStart(..) | Event::MappingStart(..) => return None,
+            Event::Alias(_) | Event::UnresolvedAlias(_) => return None,
+            _ => continue,
+        };
+        open.last_mut()?.push(node);
+    }
+    let mut documents = open.pop().filter(|documents| documents.len() <= 1)?;
+    Some(documents.pop().unwrap_or(Node::Map(Vec::new())))
+}
+
+impl Node {
+    fn text(&self) -> Option<&str> {
+        if let Self::Scalar { text, .. } = self { Some(text) } else { None }
+    }
+
+    /// The member `name`, which is added if it is missing. `None` unless this is null or a plain object.
+    fn member(&mut self, name: &str) -> Option<&mut Self> {
+        if matches!(self, Self::Scalar { text, plain: true } if ["", "~", "null"].contains(&text.as_str())) {
+            *self = Self::Map(Vec::new());
+        }
+        let Self::Map(members) = self else { return None };
+        if members.iter().any(|(key, _)| key.text().is_some_and(is_function)) {
+            return None;
+        }
+        let index = members.iter().position(|(key, _)| key.text() == Some(name)).unwrap_or_else(|| {
+            members.push((Self::Scalar { text: name.to_owned(), plain: false }, Self::Map(Vec::new())));
+            members.len() - 1
+        });
+        Some(&mut members[index].1)
+    }
+
+    /// Appends block YAML. Each entry of a collection starts a line.
+    fn write(&self, depth: usize, out: &mut String) {
+        let line = format!("\n{}", "  ".repeat(depth));
+        let start_line = |out: &mut String| {
+            out.truncate(out.trim_end_matches(' ').len());
+            out.push_str(&line);
+        };
+        match self {
+            Self::Scalar { text, plain: true } => out.push_str(text),
+            Self::Scalar { text, plain: false } => quote(text, out),
+            Self::List(items) if items.is_empty() => out.push_str("[]"),
+            Self::Map(members) if members.is_empty() => out.push_str("{}"),
+            Self::List(items) => {
+                for item in items {
+                    start_line(out);
+                    out.push_str("- ");
+                    item.write(depth + 1, out);
+                }
+            }
+            Self::Map(members) => {
+                for (name, value) in members {
+                    start_line(out);
+                    name.write(depth, out);
+                    out.push_str(": ");
+                    value.write(depth + 1, out);
+                }
+            }
+        }
+    }
+}
+
+fn quote(text: &str, out: &mut String) {
+    out.push('"');
+    for character in text.chars() {
+        match character {
+            '"' | '\\' => out.extend(['\\', character]),
+            '\n' => out.push_str("\\n"),
+            _ if character.is_control()
+                || matches!(character, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}') =>
+            {
+                let _ = write!(out, "\\u{:04x}", u32::from(character));
+            }
+            _ => out.push(character),
+        }
+    }
+    out.push('"');
+}

@@ -1,0 +1,54 @@
+//! Pulumi ESC (Environments, Secrets and Configuration).
+
+mod client;
+mod definition;
+mod spec;
+
+use async_trait::async_trait;
+use spec::Login;
+pub use spec::Spec;
+
+use super::support::require_namespace;
+use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+
+/// The `pulumi` provider.
+pub struct Pulumi;
+
+#[async_trait]
+impl StoreBackend for Pulumi {
+    const KEY: &'static str = "pulumi";
+    /// Upstream reports this although it can push.
+    const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    type Spec = Spec;
+
+    fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
+        let require = |field: &str, value: &str| match value {
+            "" => Err(config(format!("{field} is required"))),
+            _ => Ok(()),
+        };
+        require("organization", &spec.organization)?;
+        require("environment", &spec.environment)?;
+        require("project", &spec.project)?;
+        let namespace = match spec.login()? {
+            Login::Token(secret) => {
+                require("secretRef.name", &secret.name)?;
+                require("secretRef.key", &secret.key)?;
+                &secret.namespace
+            }
+            Login::Oidc(oidc) => {
+                require("oidcConfig.organization", &oidc.organization)?;
+                require("oidcConfig.serviceAccountRef.name", &oidc.service_account_ref.name)?;
+                &oidc.service_account_ref.namespace
+            }
+        };
+        require_namespace(scope, namespace.as_deref()).map(|()| Vec::new())
+    }
+
+    fn endpoint(spec: &Spec) -> Option<String> {
+        Some(spec.api_url().to_owned())
+    }
+
+    async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
+        client::Client::new(spec, context).await.map(Clients::read_write)
+    }
+}

@@ -1,0 +1,111 @@
+//! The Pulumi provider against a mock API.
+
+use coffer_providers::contract::ProviderError;
+use coffer_sim::mocks::pulumi::Pulumi;
+use coffer_sim::mocks::{MockServer, Response};
+use serde_json::{Value as Json, json};
+
+use crate::subject::{Feature, Subject};
+use crate::suite;
+use crate::world::{World, push, push_ref, read, remote_ref, shown};
+
+const DEFINITION: &str = "imports:\n  - base\nvalues:\n  flag: yes\n  code: 007\n  db:\n    user: ada\n    \
+    password:\n      fn::secret: hunter2\n  login: ${db.user}\n";
+
+struct Api {
+    world: World,
+    server: MockServer<Pulumi>,
+    auth: Json,
+}
+
+fn with_token() -> Api {
+    let (world, server) = (World::default(), MockServer::http(Pulumi::default()));
+    let auth = json!({"accessToken": {"secretRef": world.secret("pulumi", "token", Pulumi::TOKEN)}});
+    Api { world, server, auth }
+}
+
+impl Subject for Api {
+    fn key(&self) -> &'static str {
+        "pulumi"
+    }
+
+    fn features(&self) -> &'static [Feature] {
+        &[Feature::Read, Feature::Empty, Feature::Push, Feature::Login]
+    }
+
+    fn spec(&self) -> Json {
+        let url = format!("{}/api/esc", self.server.url());
+        json!({"apiUrl": url, "organization": "acme", "project": "shop", "environment": "prod", "auth": self.auth})
+    }
+
+    fn seed(&self, name: &str, value: &[u8]) {
+        let mut mock = self.server.mock();
+        let mut definition = mock.parsed();
+        definition["values"][name] = std::str::from_utf8(value).unwrap().into();
+        mock.definition = definition.to_string();
+    }
+
+    fn stored(&self, name: &str) -> Option<Vec<u8>> {
+        Some(self.server.mock().values()[name].as_str()?.into())
+    }
+
+    fn expire_tokens(&self) {
+        self.server.mock().sessions.clear();
+    }
+}
+
+#[tokio::test]
+async fn passes_the_suite_with_a_token_and_with_oidc() {
+    let mut api = with_token();
+    suite::run(&api.world, &api).await;
+    let account = api.world.service_account("reader", &[], Pulumi::SUBJECT);
+    api.auth = json!({"oidcConfig": {"organization": "acme", "serviceAccountRef": account}});
+    suite::run(&api.world, &api).await;
+    assert_eq!(api.world.cluster.token_requests.lock()[0], (vec![api.server.url().to_owned()], 600));
+    assert_eq!(api.server.unknown(), [""; 0]);
+}
+
+#[tokio::test]
+async fn extracts_objects_and_nothing_else() {
+    let api = with_token();
+    api.server.mock().definition = DEFINITION.to_owned();
+    let reader = api.world.open("pulumi", &api.spec()).await.unwrap().reader;
+    let found = reader.get_secret_map(&remote_ref("db", "")).await.unwrap();
+    assert_eq!(shown(&found), json!({"user": "ada", "password": "hunter2"}));
+    reader.get_secret_map(&remote_ref("db.user", "")).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn a_push_keeps_the_rest_of_the_definition_and_is_never_evaluated() {
+    let api = with_token();
+    api.server.mock().definition = DEFINITION.to_owned();
+    let clients = api.world.open("pulumi", &api.spec()).await.unwrap();
+    for _ in 0..2 {
+        push(&clients, &push_ref("app.token", ""), b"${db.password}").await.unwrap();
+    }
+    assert_eq!(
+        api.server.mock().definition,
+        format!("{DEFINITION}  \"app\":\n    \"token\": \"$${{db.password}}\"\n")
+    );
+    assert_eq!(api.server.requests().iter().filter(|exchange| exchange.request.method == "PATCH").count(), 1);
+    assert_eq!(read(&clients, "app.token", "").await.unwrap(), "${db.password}");
+    for key in ["db.user.name", "db.password.x", "app.fn::secret", "${db}", "a..b"] {
+        assert!(
+            matches!(push(&clients, &push_ref(key, ""), b"v").await, Err(ProviderError::Config(_))),
+            "{key}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_push_fills_an_empty_definition_but_not_a_changed_one() {
+    let api = with_token();
+    let (clients, remote) = (api.world.open("pulumi", &api.spec()).await.unwrap(), push_ref("a", ""));
+    for empty in ["", "# comment\n", "values:\n"] {
+        api.server.mock().definition = empty.to_owned();
+        push(&clients, &remote, "\t\u{85}\u{7f}".as_bytes()).await.unwrap();
+        assert_eq!(api.server.mock().values(), json!({"a": "\t\u{85}\u{7f}"}));
+    }
+    api.world.network.inject(0..1, Ok(Response::new(200, "values: {}").header("etag", "old")));
+    assert!(push(&clients, &remote, b"v").await.unwrap_err().to_string().contains("409"));
+}

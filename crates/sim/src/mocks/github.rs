@@ -28,9 +28,7 @@ pub struct GitHub {
 
 impl GitHub {
     fn login(&mut self, jwt: &str) -> Option<Response> {
-        let claims = verify_rs256(jwt, &SigningKey::shared().public_der)?;
-        let lifetime = claims["exp"].as_i64()? - claims["iat"].as_i64()?;
-        (claims["iss"] == "11" && (1..=600).contains(&lifetime)).then(|| {
+        is_app(jwt).then(|| {
             self.logins += 1;
             self.tokens.push(format!("installation-token-{}", self.logins));
             Response::json(201, &json!({"token": self.tokens.last(), "expires_at": "2100-01-01T00:00:00Z"}))
@@ -112,6 +110,13 @@ impl Mock for GitHub {
     }
 }
 
+/// Whether `jwt` is a short-lived token that app 11 signed.
+pub(super) fn is_app(jwt: &str) -> bool {
+    let claims = verify_rs256(jwt, &SigningKey::shared().public_der).unwrap_or_default();
+    let lifetime = claims["exp"].as_i64().zip(claims["iat"].as_i64()).map(|(expiry, issued)| expiry - issued);
+    claims["iss"] == "11" && matches!(lifetime, Some(1..=600))
+}
+
 fn repositories(request: &Request, all: &[Value]) -> Option<Response> {
     let number =
         |name, default| request.parameter(name).map_or(Some(default), |text| text.parse::<usize>().ok());
@@ -120,6 +125,6 @@ fn repositories(request: &Request, all: &[Value]) -> Option<Response> {
     Some(Response::json(200, &json!({"total_count": all.len(), "repositories": page})))
 }
 
-fn error(status: u16, message: &str) -> Response {
+pub(super) fn error(status: u16, message: &str) -> Response {
     Response::json(status, &json!({"message": message, "documentation_url": "https://docs.github.com/rest"}))
 }

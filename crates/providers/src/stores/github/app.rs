@@ -12,6 +12,7 @@ use crate::client::{HttpClient, Method, Options, Request, Response};
 use crate::contract::{ProviderContext, Result};
 use crate::credentials::TokenCache;
 use crate::credentials::jwt::RsaKey;
+use crate::https::segment;
 use crate::stores::support::{expiring_token, send_with_token};
 
 /// Seconds by which a JWT is backdated, to allow for clock drift.
@@ -43,12 +44,8 @@ impl App {
         })
     }
 
-    /// GitHub redirects the requests for a renamed repository.
     pub(super) fn request(&self, method: Method, path: &str) -> Request {
-        Request::new(method, format!("{}/{path}", self.base))
-            .header("accept", "application/vnd.github+json")
-            .header("x-github-api-version", "2022-11-28")
-            .follow_redirect()
+        request(method, &self.base, path)
     }
 
     /// Returns the response, whatever its status.
@@ -62,17 +59,36 @@ impl App {
     }
 
     async fn login(&self) -> Result<(SecretBytes, Option<Duration>)> {
-        let now = self.clock.now().as_second();
-        let claims = json!({"iss": self.id.to_string(), "iat": now - CLOCK_DRIFT, "exp": now + JWT_LIFETIME});
-        let request =
-            self.request(Method::POST, &format!("app/installations/{}/access_tokens", self.installation));
-        let response = self.http.send("Login", request.bearer(&self.key.sign_jwt(&[], &claims)?)).await?;
-        expiring_token(&expect(response, &[201])?, &*self.clock)
+        let (id, installation) = (self.id.to_string(), self.installation.to_string());
+        let request = token_request(&self.base, &id, &installation, &self.key, &*self.clock)?;
+        expiring_token(&expect(self.http.send("Login", request).await?, &[201])?, &*self.clock)
     }
 }
 
+/// The request for an installation token, signed with the key of `app`.
+pub(crate) fn token_request(
+    base: &str,
+    app: &str,
+    installation: &str,
+    key: &RsaKey,
+    clock: &dyn Clock,
+) -> Result<Request> {
+    let now = clock.now().as_second();
+    let claims = json!({"iss": app, "iat": now - CLOCK_DRIFT, "exp": now + JWT_LIFETIME});
+    let path = format!("app/installations/{}/access_tokens", segment(installation)?);
+    Ok(request(Method::POST, base, &path).bearer(&key.sign_jwt(&[], &claims)?))
+}
+
+/// GitHub redirects the requests for a renamed repository.
+fn request(method: Method, base: &str, path: &str) -> Request {
+    Request::new(method, format!("{base}/{path}"))
+        .header("accept", "application/vnd.github+json")
+        .header("x-github-api-version", "2022-11-28")
+        .follow_redirect()
+}
+
 /// The response if it has one of `statuses`, otherwise GitHub's error.
-pub(super) fn expect(response: Response, statuses: &[u16]) -> Result<Response> {
+pub(crate) fn expect(response: Response, statuses: &[u16]) -> Result<Response> {
     if statuses.contains(&response.status) {
         return Ok(response);
     }

@@ -1,6 +1,6 @@
 //! GitHub Actions secrets, which can be written but not read.
 
-mod app;
+pub(crate) mod app;
 mod client;
 mod spec;
 

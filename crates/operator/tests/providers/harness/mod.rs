@@ -1,6 +1,7 @@
 //! Plays each scenario once per operator and compares the observations.
 
 mod operator;
+mod recording;
 mod sandbox;
 mod scenario;
 mod turn;
@@ -10,6 +11,7 @@ use std::process::ExitCode;
 
 use coffer_sim::peers::{ApiserverOptions, Etcd, KubeApiserver, program};
 use operator::Side;
+pub(crate) use recording::Recording;
 use sandbox::Sandbox;
 pub(crate) use scenario::Scenario;
 use turn::Turn;
@@ -42,6 +44,12 @@ fn compare_all(scenarios: &[Scenario], sandbox: &Sandbox) -> bool {
         let problems = [compare(scenario, &eso.lines, &coffer.lines), eso.problems, coffer.problems].concat();
         for problem in &problems {
             eprintln!("  FAILED {problem}");
+        }
+        if problems.is_empty() && coffer_sim::golden::updating() {
+            match eso.recording.replay(scenario) {
+                Ok(()) => eso.recording.save(scenario),
+                Err(difference) => eprintln!("  not recorded, because a replay differs: {difference}"),
+            }
         }
         passed &= problems.is_empty();
     }

@@ -38,6 +38,7 @@ fn restart(mounts: &Path) -> bool {
         .args(std::env::args_os().skip(1))
         .env_clear()
         .env(OUTER_MOUNTS, mounts)
+        .envs(coffer_sim::golden::updating().then_some(("COFFER_UPDATE", "1")))
         .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin")
         .env("HOME", home.path())
         .env("SSL_CERT_FILE", home.path().join("ca.pem"))

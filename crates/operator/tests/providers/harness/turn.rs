@@ -9,7 +9,7 @@ use coffer_sim::peers::{KubeApiserver, Kubectl};
 use serde_json::Value as Json;
 
 use super::scenario::Served;
-use super::{Sandbox, Scenario, Side};
+use super::{Recording, Sandbox, Scenario, Side};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const STORES: &str = "secretstores,clustersecretstores";
@@ -20,6 +20,7 @@ pub(super) struct Observations {
     /// Counts and order of requests are ignored, because caching and retries differ by design.
     pub(super) lines: BTreeSet<String>,
     pub(super) problems: Vec<String>,
+    pub(super) recording: Recording,
 }
 
 pub(super) struct Turn<'a> {
@@ -27,6 +28,8 @@ pub(super) struct Turn<'a> {
     side: Side,
     kubectl: &'a Kubectl,
     server: MockServer<Served>,
+    /// The number of requests before the rotation.
+    rotation: Option<usize>,
     seen: Observations,
 }
 
@@ -42,7 +45,8 @@ impl<'a> Turn<'a> {
             Served((scenario.service)()),
             &[(443, Some(&sandbox.certificate)), (80, None)],
         );
-        let mut turn = Self { scenario, side, kubectl, server, seen: Observations::default() };
+        let mut turn =
+            Self { scenario, side, kubectl, server, rotation: None, seen: Observations::default() };
         let is_setup = |kind: &Json| kind != "ExternalSecret" && kind != "PushSecret";
         turn.submit("create", is_setup);
         let _operator = side.start(scenario, cluster.kubeconfig(), sandbox);
@@ -70,7 +74,11 @@ impl<'a> Turn<'a> {
     fn sync_and_rotate(&mut self) {
         let synced = self.settle("synced", "externalsecrets", &[]);
         self.record_secrets("synced");
-        self.server.mock().0.rotate();
+        {
+            let mut mock = self.server.mock();
+            mock.0.rotate();
+            self.rotation = Some(self.server.requests().len());
+        }
         self.run(&["annotate", "externalsecrets", "--all", "force-sync=1"]);
         self.settle("rotated", "externalsecrets", &synced);
         self.record_secrets("rotated");
@@ -167,6 +175,8 @@ impl<'a> Turn<'a> {
     }
 
     fn record_requests(&mut self) {
+        let state = self.server.mock().0.mock().state();
+        self.seen.recording = Recording::new(self.server.requests(), self.rotation, state);
         for exchange in self.server.requests() {
             self.seen
                 .lines

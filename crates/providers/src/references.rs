@@ -23,8 +23,7 @@ pub struct SecretKeySelector {
     /// Name of the Secret.
     #[schemars(length(min = 1, max = 253), pattern(NAME_PATTERN))]
     pub name: String,
-    /// Its namespace. Only a ClusterSecretStore may set another one.
-    /// Defaults to the namespace of the object that uses the store.
+    /// Its namespace, in a ClusterSecretStore.
     #[schemars(length(min = 1, max = 63), pattern(NAMESPACE_PATTERN))]
     pub namespace: Option<String>,
     /// The key in the Secret.
@@ -40,8 +39,7 @@ pub struct ServiceAccountSelector {
     /// Name of the ServiceAccount.
     #[schemars(length(min = 1, max = 253), pattern(NAME_PATTERN))]
     pub name: String,
-    /// Its namespace. Only a ClusterSecretStore may set another one.
-    /// Defaults to the namespace of the object that uses the store.
+    /// Its namespace, in a ClusterSecretStore.
     #[schemars(length(min = 1, max = 63), pattern(NAMESPACE_PATTERN))]
     pub namespace: Option<String>,
     /// Audiences of its token.

@@ -9,13 +9,16 @@ use p12_keystore::{Certificate, Pkcs12Archive};
 use serde_json::json;
 
 use super::jwt::RsaKey;
-use super::oauth::{self, Grant, metadata_client, text};
+use super::oauth::{self, Grant, SUBJECT_TOKEN_SECONDS, metadata_client, text};
 use crate::client::{Options, Request};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::https::segment;
+use crate::references::ServiceAccountSelector;
 
 /// The provider label of call metrics.
 pub(crate) const LABEL: &str = "Azure/KeyVault";
+pub(crate) const CLIENT_ANNOTATION: &str = "azure.workload.identity/client-id";
+pub(crate) const TENANT_ANNOTATION: &str = "azure.workload.identity/tenant-id";
 const ASSERTION_TYPE: (&str, &str) =
     ("client_assertion_type", "urn:ietf:params:oauth:client-assertion-type:jwt-bearer");
 const ASSERTION_SECONDS: i64 = 600;
@@ -35,7 +38,30 @@ pub(crate) enum Proof {
     Federated(SecretBytes),
 }
 
+impl Proof {
+    /// A new token of a ServiceAccount.
+    pub(crate) async fn of_account(
+        context: &ProviderContext,
+        account: &ServiceAccountSelector,
+    ) -> Result<Self> {
+        let audiences = [&["api://AzureADTokenExchange".to_owned()], &account.audiences[..]].concat();
+        context.service_account_token(account, &audiences, SUBJECT_TOKEN_SECONDS).await.map(Self::Federated)
+    }
+}
+
 impl Application {
+    /// The workload identity of the operator's pod.
+    pub(crate) async fn of_operator(context: &ProviderContext) -> Result<Self> {
+        let names = ["AZURE_CLIENT_ID", "AZURE_TENANT_ID", "AZURE_FEDERATED_TOKEN_FILE"];
+        let [Some(client_id), Some(tenant), Some(path)] = names.map(|name| context.variable(name)) else {
+            return Err(config(
+                "missing environment variables. AZURE_CLIENT_ID, AZURE_TENANT_ID and AZURE_FEDERATED_TOKEN_FILE must be set",
+            ));
+        };
+        let proof = Proof::Federated(context.read_file(path).await?);
+        Ok(Self { tenant: tenant.to_owned(), client_id: client_id.to_owned(), proof })
+    }
+
     /// Requests a token for `resource` from the login endpoint `authority`.
     pub(crate) async fn token(
         &self,
@@ -85,27 +111,28 @@ impl Application {
     }
 }
 
-/// A token of the host's managed identity. `client_id` selects a user-assigned one, unless it is empty.
+/// A token of the host's managed identity. A client ID or resource ID selects a user-assigned one.
 pub(crate) async fn managed_identity_token(
     context: &ProviderContext,
-    client_id: &str,
+    identity: &str,
     resource: &str,
 ) -> Result<Grant> {
     let pair = |url, secret| context.variable(url).zip(context.variable(secret));
+    let selector = |by_resource| if identity.contains('/') { by_resource } else { "client_id" };
     let (request, version, id_parameter) = if let Some((url, secret)) =
         pair("IDENTITY_ENDPOINT", "IDENTITY_HEADER")
     {
-        (Request::get(url).secret_header("x-identity-header", secret), "2019-08-01", "client_id")
+        (Request::get(url).secret_header("x-identity-header", secret), "2019-08-01", selector("mi_res_id"))
     } else if let Some((url, secret)) = pair("MSI_ENDPOINT", "MSI_SECRET") {
         (Request::get(url).secret_header("secret", secret), "2017-09-01", "clientid")
     } else {
         let host = context.variable("AZURE_POD_IDENTITY_AUTHORITY_HOST").unwrap_or("http://169.254.169.254");
         let url = format!("{}/metadata/identity/oauth2/token", host.trim_end_matches('/'));
-        (Request::get(url).header("metadata", "true"), "2018-02-01", "client_id")
+        (Request::get(url).header("metadata", "true"), "2018-02-01", selector("msi_res_id"))
     };
     let mut request = request.query("api-version", version).query("resource", resource);
-    if !client_id.is_empty() {
-        request = request.query(id_parameter, client_id);
+    if !identity.is_empty() {
+        request = request.query(id_parameter, identity);
     }
     oauth::grant(&metadata_client(context, LABEL)?, "GetToken", request).await
 }

@@ -4,6 +4,7 @@ pub(crate) mod aws;
 #[cfg(feature = "azurekv")]
 pub(crate) mod azure;
 pub(crate) mod gcp;
+pub(crate) mod identifiers;
 pub(crate) mod jwt;
 pub(crate) mod oauth;
 mod reqsign;

@@ -31,6 +31,8 @@ pub struct Azure {
     pub federated_token: Option<String>,
     /// Increase it to revoke all access tokens.
     pub epoch: u32,
+    /// The audiences for which it issues tokens. `None` stands for Key Vault.
+    audiences: Option<&'static [&'static str]>,
     /// Versions by path, such as `secrets/name`.
     objects: BTreeMap<String, Vec<Value>>,
 }
@@ -46,6 +48,13 @@ impl Azure {
     pub const CLIENT_ID: &'static str = "client-1";
     /// The application's secret, which is also the secret of the identity endpoint `/msi`.
     pub const CLIENT_SECRET: &'static str = "azure+client&secret~";
+    /// The resource ID of the application as a managed identity.
+    pub const RESOURCE_ID: &'static str = "/subscriptions/1/resourceGroups/shop/identities/puller";
+
+    /// Issues tokens for another service.
+    pub(super) fn for_audiences(audiences: &'static [&'static str]) -> Self {
+        Self { audiences: Some(audiences), ..Self::default() }
+    }
 
     /// Adds a version, named `v1`, `v2` and so on, to `secrets/NAME`, `keys/NAME` or `certificates/NAME`.
     pub fn put(&mut self, path: &str, mut bundle: Value) -> Value {
@@ -61,7 +70,7 @@ impl Azure {
         without_private_parts(bundle)
     }
 
-    fn token(&self) -> String {
+    pub(super) fn token(&self) -> String {
         format!("azure-access-token-{}", self.epoch)
     }
 
@@ -106,16 +115,22 @@ impl Azure {
             && claims["aud"].as_str().is_some_and(|audience| audience.starts_with(&endpoint))
     }
 
-    fn login(&self, request: &Request, path: &[&str]) -> Option<Response> {
-        let managed = request.parameter("resource").as_deref() == Some(RESOURCE)
+    pub(super) fn login(&self, request: &Request, path: &[&str]) -> Option<Response> {
+        let serves = |resource: &str| self.audiences.unwrap_or(&[RESOURCE]).contains(&resource);
+        let by_resource = if path == ["msi"] { "mi_res_id" } else { "msi_res_id" };
+        let managed = request.parameter("resource").is_some_and(|resource| serves(&resource))
+            && request.parameter(by_resource).is_none_or(|id| id == Self::RESOURCE_ID)
             && request.parameter("client_id").is_none_or(|id| id == Self::CLIENT_ID);
         let tenant = format!("https://{}/{}", Self::LOGIN, Self::TENANT);
         Some(match (request.method.as_str(), path) {
-            ("POST", [Self::TENANT, "oauth2", "token"]) => self
-                .grant(self.authenticates(request) && request.form("resource")? == RESOURCE, json!("3599")),
+            ("POST", [Self::TENANT, "oauth2", "token"]) => {
+                self.grant(self.authenticates(request) && serves(&request.form("resource")?), json!("3599"))
+            }
             ("POST", [Self::TENANT, "oauth2", "v2.0", "token"]) => {
-                let scoped =
-                    request.form("scope")?.split(' ').any(|scope| scope == format!("{RESOURCE}/.default"));
+                let scoped = request
+                    .form("scope")?
+                    .split(' ')
+                    .any(|scope| scope.strip_suffix("/.default").is_some_and(serves));
                 self.grant(self.authenticates(request) && scoped, json!(3599))
             }
             ("GET", [Self::TENANT, "v2.0", ".well-known", "openid-configuration"]) => Response::json(
@@ -126,6 +141,10 @@ impl Azure {
                     "token_endpoint": format!("{tenant}/oauth2/v2.0/token"),
                 }),
             ),
+            ("GET", ["common", "discovery", "instance"]) => {
+                let endpoint = format!("{tenant}/v2.0/.well-known/openid-configuration");
+                Response::json(200, &json!({"tenant_discovery_endpoint": endpoint}))
+            }
             ("GET", ["metadata", "identity", "oauth2", "token"]) => {
                 self.grant(managed && request.header("metadata") == "true", json!("3599"))
             }

@@ -1,23 +1,22 @@
 //! Chooses the identity and the token audience for a store.
 
-use http::Uri;
-
 use super::client::Client;
 use super::spec::{AuthType, Cloud};
 use crate::client::Method;
 use crate::contract::{ProviderError, Result, config};
-use crate::credentials::azure::{Application, Proof, managed_identity_token};
-use crate::credentials::oauth::{Grant, SUBJECT_TOKEN_SECONDS, is_host_label, text};
+use crate::credentials::azure::{
+    Application, CLIENT_ANNOTATION, Proof, TENANT_ANNOTATION, managed_identity_token,
+};
+use crate::credentials::identifiers::https_host;
+use crate::credentials::oauth::{Grant, text};
 use crate::references::{SecretKeySelector, ServiceAccountSelector};
 
-const CLIENT_ANNOTATION: &str = "azure.workload.identity/client-id";
-const TENANT_ANNOTATION: &str = "azure.workload.identity/tenant-id";
 const NO_TENANT: &str = "missing tenantID in store config";
 const NO_CREDENTIALS: &str = "missing accessKeyID/secretAccessKey in store config";
 
 impl Cloud {
     /// The login endpoint and Key Vault's token audience.
-    fn endpoints(self) -> (&'static str, &'static str) {
+    pub(crate) fn endpoints(self) -> (&'static str, &'static str) {
         match self {
             Self::Public | Self::Stack => ("https://login.microsoftonline.com", "https://vault.azure.net"),
             Self::UsGovernment => ("https://login.microsoftonline.us", "https://vault.usgovcloudapi.net"),
@@ -42,7 +41,7 @@ impl Client {
             }
             (AuthType::ServicePrincipal, _) => (self.service_principal().await?, false),
             (AuthType::WorkloadIdentity, Some(account)) => (self.workload_identity(account).await?, false),
-            (AuthType::WorkloadIdentity, None) => (self.operator_identity().await?, true),
+            (AuthType::WorkloadIdentity, None) => (Application::of_operator(&self.context).await?, true),
         };
         let configured = self.context.variable("AZURE_AUTHORITY_HOST").map(|url| url.trim_end_matches('/'));
         if is_operator && authority != standard && Some(authority) != configured {
@@ -120,21 +119,7 @@ impl Client {
         let tenant =
             tenant.or(annotated).or_else(|| self.context.variable("AZURE_TENANT_ID").map(str::to_owned));
         let tenant = tenant.ok_or_else(|| config(NO_TENANT))?;
-        let audiences = [&["api://AzureADTokenExchange".to_owned()], &selector.audiences[..]].concat();
-        let token = self.context.service_account_token(selector, &audiences, SUBJECT_TOKEN_SECONDS).await?;
-        Ok(Application { tenant, client_id, proof: Proof::Federated(token) })
-    }
-
-    async fn operator_identity(&self) -> Result<Application> {
-        let names = ["AZURE_CLIENT_ID", "AZURE_TENANT_ID", "AZURE_FEDERATED_TOKEN_FILE"];
-        let [Some(client_id), Some(tenant), Some(path)] = names.map(|name| self.context.variable(name))
-        else {
-            return Err(config(
-                "missing environment variables. AZURE_CLIENT_ID, AZURE_TENANT_ID and AZURE_FEDERATED_TOKEN_FILE must be set",
-            ));
-        };
-        let proof = Proof::Federated(self.context.read_file(path).await?);
-        Ok(Application { tenant: tenant.to_owned(), client_id: client_id.to_owned(), proof })
+        Ok(Application { tenant, client_id, proof: Proof::of_account(&self.context, selector).await? })
     }
 
     async fn resolve(&self, selector: Option<&SecretKeySelector>) -> Result<Option<String>> {
@@ -145,10 +130,7 @@ impl Client {
 
 /// Whether `vault` is served over HTTPS from a subdomain of the host of `audience`.
 fn is_within(vault: &str, audience: &str) -> bool {
-    let host = |url: &str| {
-        let uri =
-            url.parse::<Uri>().ok().filter(|uri| uri.scheme_str() == Some("https") && !url.contains('@'))?;
-        uri.host().filter(|host| host.split('.').all(is_host_label)).map(str::to_ascii_lowercase)
-    };
-    host(vault).zip(host(audience)).is_some_and(|(vault, domain)| vault.ends_with(&format!(".{domain}")))
+    https_host(vault)
+        .zip(https_host(audience))
+        .is_some_and(|(vault, domain)| vault.ends_with(&format!(".{domain}")))
 }

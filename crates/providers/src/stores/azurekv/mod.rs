@@ -8,6 +8,7 @@ mod spec;
 mod writer;
 
 use async_trait::async_trait;
+pub(crate) use spec::Cloud;
 pub use spec::Spec;
 
 use super::cloud;
@@ -48,7 +49,7 @@ impl StoreBackend for AzureKeyVault {
             Some(custom) if custom.active_directory_endpoint.is_empty() => {
                 "activeDirectoryEndpoint is required in CustomCloudConfig"
             }
-            None if spec.environment_type == spec::Cloud::Stack => {
+            None if spec.environment_type == Cloud::Stack => {
                 "CustomCloudConfig is required when EnvironmentType is AzureStackCloud"
             }
             _ => return Ok(Vec::new()),

@@ -45,7 +45,7 @@ pub(super) enum AuthType {
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Deserialize, JsonSchema)]
-pub(super) enum Cloud {
+pub(crate) enum Cloud {
     #[default]
     #[serde(rename = "PublicCloud")]
     Public,

@@ -1,0 +1,43 @@
+//! Secrets in Volcengine's Key Management Service.
+
+mod client;
+mod key;
+mod spec;
+
+use async_trait::async_trait;
+pub use spec::Spec;
+
+use super::cloud::check_namespaces;
+use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::credentials::oauth::is_host_label;
+
+/// The `volcengine` provider.
+pub struct Volcengine;
+
+#[async_trait]
+impl StoreBackend for Volcengine {
+    const KEY: &'static str = "volcengine";
+    const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    type Spec = Spec;
+
+    fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
+        if !is_host_label(&spec.region) {
+            return Err(config("region is required and may contain only letters, digits and hyphens"));
+        }
+        if let Some(auth) = &spec.auth {
+            let key = auth.secret_ref.as_ref();
+            let key = key.ok_or_else(|| config("SecretRef is required when using static credentials"))?;
+            let references = [
+                ("AccessKeyID", key.access_key_id.namespace.as_deref()),
+                ("SecretAccessKey", key.secret_access_key.namespace.as_deref()),
+                ("Token", key.token.as_ref().and_then(|token| token.namespace.as_deref())),
+            ];
+            check_namespaces(scope, &references)?;
+        }
+        Ok(Vec::new())
+    }
+
+    async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
+        client::Client::new(spec, context).await.map(Clients::read_only)
+    }
+}

@@ -1,0 +1,166 @@
+//! Reading and pushing Scaleway secrets.
+
+use async_trait::async_trait;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use coffer_types::SecretBytes;
+use serde_json::json;
+
+use super::api::{Api, Secret, revision_of};
+use crate::client::Method;
+use crate::contract::{
+    Document, Find, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter,
+    SecretsClient, Validation, config,
+};
+use crate::stores::cloud::{members, name_pattern, or};
+use crate::{json, property};
+
+const LATEST_ENABLED: &str = "latest_enabled";
+const PAGE_SIZE: usize = 50;
+
+/// A key of the form `name:NAME` or `path:/FOLDER/NAME`.
+struct Name<'a> {
+    folder: Option<&'a str>,
+    name: &'a str,
+}
+
+impl<'a> Name<'a> {
+    fn parse(key: &'a str) -> Result<Self> {
+        let (folder, name) = match key.split_once(':') {
+            None => return Err(config("invalid secret reference: missing colon ':'")),
+            Some(("name", name)) => (None, name),
+            Some(("path", path)) => {
+                let parts = path.rsplit_once('/').filter(|_| path.starts_with('/'));
+                let (folder, name) = parts.ok_or_else(|| config("ref is not a path"))?;
+                (Some(or(folder, "/")), name)
+            }
+            Some(("id", _)) => return Err(config("secrets can only be pushed or deleted by name or path")),
+            Some(_) => return Err(config(format!("invalid secret reference: {key:?}"))),
+        };
+        if name.is_empty() {
+            return Err(config("invalid secret reference: the name is empty"));
+        }
+        Ok(Self { folder, name })
+    }
+}
+
+#[async_trait]
+impl SecretsClient for Api {
+    async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
+        let id = match remote.key.strip_prefix("id:") {
+            Some(id) => id.to_owned(),
+            None => self.locate(&Name::parse(&remote.key)?).await?.ok_or(ProviderError::NotFound)?,
+        };
+        let revision = match remote.version.parse::<u32>() {
+            Ok(number) => Some(number.to_string()),
+            Err(_) => self.revision(&id, or(&remote.version, LATEST_ENABLED)).await?,
+        };
+        let revision = revision.ok_or(ProviderError::NotFound)?;
+        let value = self.access(&id, &revision).await?.ok_or(ProviderError::NotFound)?;
+        Ok(Document::new(value).with_version(revision))
+    }
+
+    fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
+        let path = &remote.property;
+        if path.is_empty() {
+            return Ok(SecretBytes::clone(&document.content));
+        }
+        let found = property::get(document.text()?, path)?.ok_or(ProviderError::NotFound)?;
+        // A lookup reformats a number, but keeps its source text when it collects it into a list.
+        if found.parse::<f64>().is_ok()
+            && let Some(list) = property::get(document.text()?, &format!("[{path}]"))?
+            && let Some([number]) = json::items(&list).as_deref()
+        {
+            return Ok(json::raw_bytes(number));
+        }
+        Ok(found.into())
+    }
+
+    fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
+        members(&self.value(document, remote)?, "failed to unmarshal secret")
+    }
+
+    async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
+        let pattern = name_pattern(find)?;
+        let mut filters: Vec<_> = find.tags.keys().map(|tag| ("tags", tag.as_str())).collect();
+        filters.extend(find.path.as_deref().map(|path| ("path", path)));
+        let mut found = SecretMap::new();
+        for Secret { id, name } in self.list(&filters, PAGE_SIZE, |_| false).await? {
+            if pattern.is_match(&name)
+                && let Some(value) = self.access(&id, LATEST_ENABLED).await?
+            {
+                found.insert(name, value);
+            }
+        }
+        Ok(found)
+    }
+
+    /// A key that cannot list may still read by ID.
+    async fn validate(&self) -> Result<Validation> {
+        let page = self.page(&[], 1, 1).await;
+        Ok(page.map_or_else(|error| Validation::Undetermined(error.to_string()), |_| Validation::Ready))
+    }
+}
+
+#[async_trait]
+impl SecretWriter for Api {
+    async fn push(&self, push: &Push<'_>) -> Result<()> {
+        if push.secret_key.is_empty() {
+            return Err(config("the scaleway provider cannot push a whole Secret: set secretKey"));
+        }
+        let (name, value) = (Name::parse(&push.remote.key)?, push.value()?);
+        let (id, previous) = match self.locate(&name).await? {
+            Some(id) => {
+                let previous = self.revision(&id, "latest").await?;
+                (id, previous)
+            }
+            None => (self.create(&name).await?, None),
+        };
+        if let Some(previous) = &previous
+            && self.access(&id, previous).await?.as_ref() == Some(&value)
+        {
+            return Ok(());
+        }
+        let request = self.request(Method::POST, &[&id, "versions"])?;
+        let request = request.json(&json!({"data": BASE64_STANDARD.encode(&value)}));
+        revision_of(&self.call("CreateSecretVersion", request).await?)?;
+        if let Some(previous) = &previous {
+            let request =
+                self.request(Method::POST, &[&id, "versions", previous, "disable"])?.json(&json!({}));
+            revision_of(&self.call("DisableSecretVersion", request.idempotent(true)).await?)?;
+        }
+        Ok(())
+    }
+
+    async fn delete(&self, remote: &PushRef) -> Result<()> {
+        let Some(id) = self.locate(&Name::parse(&remote.key)?).await? else { return Ok(()) };
+        match self.try_call("DeleteSecret", self.request(Method::DELETE, &[&id])?).await? {
+            Some(response) if !matches!(response.body.expose().trim_ascii(), b"" | b"{}") => {
+                Err(response.malformed())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn exists(&self, remote: &PushRef) -> Result<bool> {
+        let Some(id) = self.locate(&Name::parse(&remote.key)?).await? else { return Ok(false) };
+        // An interrupted push leaves a secret without a version.
+        Ok(self.revision(&id, "latest").await?.is_some())
+    }
+}
+
+impl Api {
+    /// The ID of the first secret with exactly this name.
+    async fn locate(&self, &Name { folder, name }: &Name<'_>) -> Result<Option<String>> {
+        let mut filters = vec![("name", name)];
+        filters.extend(folder.map(|folder| ("path", folder)));
+        let is_match = |secret: &Secret| secret.name == name;
+        Ok(self.list(&filters, 1, is_match).await?.into_iter().find(is_match).map(|secret| secret.id))
+    }
+
+    async fn create(&self, name: &Name<'_>) -> Result<String> {
+        let body =
+            json!({"project_id": self.project_id, "name": name.name, "path": name.folder.unwrap_or("/")});
+        let request = self.request(Method::POST, &[])?.json(&body);
+        Ok(self.call("CreateSecret", request).await?.json::<Secret>()?.id)
+    }
+}

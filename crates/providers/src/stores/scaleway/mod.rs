@@ -1,0 +1,54 @@
+//! Scaleway Secret Manager.
+
+mod api;
+mod client;
+mod spec;
+
+use async_trait::async_trait;
+pub use spec::Spec;
+
+use super::cloud::or;
+use super::support::require_namespace;
+use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::credentials::identifiers::is_uuid;
+use crate::credentials::oauth::is_host_label;
+
+const API_URL: &str = "https://api.scaleway.com";
+
+/// The `scaleway` provider.
+pub struct Scaleway;
+
+#[async_trait]
+impl StoreBackend for Scaleway {
+    const KEY: &'static str = "scaleway";
+    const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    type Spec = Spec;
+
+    fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
+        if !or(&spec.api_url, API_URL).parse::<http::Uri>().is_ok_and(|url| url.scheme().is_some()) {
+            return Err(config("invalid api url"));
+        }
+        if !is_host_label(&spec.region) || !spec.region.split('-').map(str::len).eq([2, 3]) {
+            return Err(config(format!("invalid region: {:?}", spec.region)));
+        }
+        if !is_uuid(&spec.project_id) {
+            return Err(config(format!("invalid project id: {:?}", spec.project_id)));
+        }
+        for (field, credential) in [("accessKey", &spec.access_key), ("secretKey", &spec.secret_key)] {
+            match (credential.value.is_empty(), &credential.secret_ref) {
+                (true, Some(selector)) => require_namespace(scope, selector.namespace.as_deref())?,
+                (false, None) => {}
+                _ => return Err(config(format!("{field} must have exactly one of value and secretRef"))),
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    fn endpoint(spec: &Spec) -> Option<String> {
+        Some(or(&spec.api_url, API_URL).to_owned())
+    }
+
+    async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
+        api::Api::new(spec, context).await.map(Clients::read_write)
+    }
+}

@@ -6,5 +6,5 @@ mod spec;
 mod vault;
 
 pub(crate) use login::Login;
-pub(crate) use spec::{Auth, SecretRef, WorkloadIdentity};
+pub(crate) use spec::{Auth, Federation, SecretRef, WorkloadIdentity};
 pub(crate) use vault::vault_jwt;

@@ -1,0 +1,193 @@
+//! Registry credentials for Azure Container Registry.
+
+use async_trait::async_trait;
+use coffer_types::SecretBytes;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::Value as Json;
+
+use crate::client::{HttpClient, Options, Request};
+use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap, config};
+use crate::credentials::azure::{
+    Application, CLIENT_ANNOTATION, Proof, TENANT_ANNOTATION, managed_identity_token,
+};
+use crate::credentials::identifiers::https_host;
+use crate::credentials::oauth::text;
+use crate::references::{SecretKeySelector, ServiceAccountSelector};
+use crate::stores::azurekv::Cloud;
+
+const USERNAME: &str = "00000000-0000-0000-0000-000000000000";
+const REGISTRY_DOMAINS: [&str; 3] = [".azurecr.io", ".azurecr.us", ".azurecr.cn"];
+
+/// The `ACRAccessToken` generator.
+pub struct AcrAccessToken;
+
+/// Requests a login for Azure Container Registry.
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Spec {
+    /// The credentials. Set one method.
+    auth: Auth,
+    /// The registry's host name.
+    registry: String,
+    /// The Microsoft Entra tenant.
+    #[serde(default)]
+    tenant_id: String,
+    /// Limits the token: `repository:NAME:pull`.
+    #[serde(default)]
+    scope: String,
+    /// The Azure cloud.
+    #[serde(default)]
+    #[schemars(extend("default" = "PublicCloud"))]
+    environment_type: Cloud,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct Auth {
+    /// An application with a client secret.
+    service_principal: Option<ServicePrincipal>,
+    /// The managed identity of the host.
+    managed_identity: Option<ManagedIdentity>,
+    /// Exchanges a ServiceAccount token.
+    workload_identity: Option<WorkloadIdentity>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct ServicePrincipal {
+    /// The application's credentials.
+    secret_ref: ClientSecret,
+}
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+struct ClientSecret {
+    /// The client ID.
+    client_id: SecretKeySelector,
+    /// The client secret.
+    client_secret: SecretKeySelector,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct ManagedIdentity {
+    /// The identity's client ID or resource ID.
+    #[serde(default)]
+    identity_id: String,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct WorkloadIdentity {
+    /// Defaults to the operator's own.
+    service_account_ref: Option<ServiceAccountSelector>,
+}
+
+#[async_trait]
+impl GeneratorBackend for AcrAccessToken {
+    const KIND: &'static str = "ACRAccessToken";
+    type Spec = Spec;
+
+    async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
+        let host = https_host(&format!("https://{}", spec.registry))
+            .filter(|_| !spec.registry.contains(['/', '?', '#']))
+            .ok_or_else(|| config("registry must be a host name"))?;
+        let entra = spec.entra_token(&host, context).await?;
+        let http = context.http("Azure/ContainerRegistry", Options::default())?;
+        let form =
+            [("grant_type", "access_token"), ("tenant", &spec.tenant_id), ("access_token", text(&entra)?)];
+        let mut token = spec.request(&http, "exchange", &form, "refresh_token").await?;
+        if !spec.scope.is_empty() {
+            let form =
+                [("grant_type", "refresh_token"), ("scope", &spec.scope), ("refresh_token", text(&token)?)];
+            token = spec.request(&http, "token", &form, "access_token").await?;
+        }
+        let data = [("username".to_owned(), USERNAME.to_owned().into()), ("password".to_owned(), token)];
+        Ok(SecretMap::from(data).into())
+    }
+}
+
+impl Spec {
+    async fn entra_token(&self, host: &str, context: &ProviderContext) -> Result<SecretBytes> {
+        let (resource_manager, service_management) = audiences(self.environment_type)?;
+        let (application, resource) =
+            if let Some(ServicePrincipal { secret_ref }) = &self.auth.service_principal {
+                if self.tenant_id.is_empty() {
+                    return Err(config("servicePrincipal requires tenantId"));
+                }
+                let client_id = text(&context.secret(&secret_ref.client_id).await?)?.to_owned();
+                let proof = Proof::Secret(context.secret(&secret_ref.client_secret).await?);
+                (Application { tenant: self.tenant_id.clone(), client_id, proof }, resource_manager)
+            } else if let Some(identity) = &self.auth.managed_identity {
+                require_azure_registry(host)?;
+                return Ok(managed_identity_token(context, &identity.identity_id, resource_manager).await?.0);
+            } else if let Some(identity) = &self.auth.workload_identity {
+                (identity.application(host, context).await?, service_management)
+            } else {
+                return Err(config("auth must set servicePrincipal, managedIdentity or workloadIdentity"));
+            };
+        Ok(application.token(context, self.environment_type.endpoints().0, resource).await?.0)
+    }
+
+    /// Calls one of the registry's OAuth endpoints and returns the token in `field`.
+    async fn request(
+        &self,
+        http: &HttpClient,
+        endpoint: &str,
+        form: &[(&str, &str)],
+        field: &str,
+    ) -> Result<SecretBytes> {
+        let form = [form, &[("service", self.registry.as_str())]].concat();
+        let request = Request::post(format!("https://{}/oauth2/{endpoint}", self.registry)).form(&form);
+        let response = http.send("GetToken", request.idempotent(true)).await?;
+        let body: Json = response.json().unwrap_or_default();
+        if !response.is_success() {
+            return Err(response.error(body["errors"][0]["message"].as_str().unwrap_or_default()));
+        }
+        let token = body[field].as_str().filter(|token| !token.is_empty());
+        Ok(token.ok_or_else(|| response.malformed())?.to_owned().into())
+    }
+}
+
+impl WorkloadIdentity {
+    async fn application(&self, host: &str, context: &ProviderContext) -> Result<Application> {
+        let Some(account) = &self.service_account_ref else {
+            require_azure_registry(host)?;
+            return Application::of_operator(context).await;
+        };
+        let mut annotations = context.service_account(account).await?.annotations;
+        let [client_id, tenant] = [CLIENT_ANNOTATION, TENANT_ANNOTATION].map(|name| {
+            annotations
+                .remove(name)
+                .ok_or_else(|| config(format!("service account is missing annotation: {name}")))
+        });
+        Ok(Application {
+            client_id: client_id?,
+            tenant: tenant?,
+            proof: Proof::of_account(context, account).await?,
+        })
+    }
+}
+
+/// The token audiences of Resource Manager and of Service Management.
+fn audiences(cloud: Cloud) -> Result<(&'static str, &'static str)> {
+    Ok(match cloud {
+        Cloud::Public => ("https://management.azure.com", "https://management.core.windows.net/"),
+        Cloud::UsGovernment => {
+            ("https://management.usgovcloudapi.net", "https://management.core.usgovcloudapi.net/")
+        }
+        Cloud::China => ("https://management.chinacloudapi.cn", "https://management.core.chinacloudapi.cn/"),
+        Cloud::German => ("https://management.microsoftazure.de", "https://management.core.cloudapi.de/"),
+        Cloud::Stack => return Err(config("AzureStackCloud is not supported: it has no fixed endpoints")),
+    })
+}
+
+/// A generator's author must not receive the operator's token by naming their own server as the registry.
+fn require_azure_registry(host: &str) -> Result<()> {
+    if REGISTRY_DOMAINS.iter().any(|domain| host.ends_with(domain)) {
+        return Ok(());
+    }
+    let domains = REGISTRY_DOMAINS.join(", ");
+    Err(config(format!("with the operator's identity, registry must end in one of {domains}")))
+}

@@ -32,13 +32,6 @@ pub use report::{
     Source, State, ValueCopy, Verdict, Workload,
 };
 
-/// Keeps stores from using the cloud identity of the caller's machine. The hosts are not valid in a URL.
-const NO_METADATA_SERVICE: [(&str, &str); 3] = [
-    ("AWS_EC2_METADATA_DISABLED", "true"),
-    ("GCE_METADATA_HOST", "[needs --ambient-credentials]"),
-    ("AZURE_POD_IDENTITY_AUTHORITY_HOST", "[needs --ambient-credentials]"),
-];
-
 /// The settings of a trace.
 #[derive(Clone)]
 #[non_exhaustive]
@@ -83,8 +76,7 @@ impl Options {
     /// Also reads external stores. They get no variables or files: a store that somebody else wrote must not
     /// receive the caller's cloud credentials.
     pub fn with_source(self, proxies: Proxies) -> Self {
-        let variables = NO_METADATA_SERVICE.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        let environment = Arc::new(StaticEnvironment { variables, ..StaticEnvironment::default() });
+        let environment = Arc::new(StaticEnvironment::without_identity());
         let network = Arc::new(SystemNetwork::new(proxies, self.clock.clone()));
         Self { source: Some(Ambient { network, environment }), ..self }
     }

@@ -4,13 +4,14 @@
 //! error decides which step failed.
 
 use coffer_http::HttpsError;
-use coffer_providers::contract::ProviderError;
+use coffer_providers::contract::{METADATA_DISABLED_ERROR, ProviderError};
 
-use super::observe::{Event, NO_METADATA, POD_TOKEN, Response};
+use super::observe::{Event, POD_TOKEN, Response};
 use super::{PROBE_KEY, Status, Step, StepName};
 
 /// Parts of the errors of providers that found no identity in the environment.
-const NO_IDENTITY: [&str; 4] = [
+const NO_IDENTITY: [&str; 5] = [
+    METADATA_DISABLED_ERROR,
     "the operator has no AWS credentials",
     "AWS_REGION is not set",
     "missing environment variables",
@@ -147,7 +148,7 @@ fn last_step(attempt: &Attempt<'_>) -> Step {
 }
 
 fn is_metadata(host: &str) -> bool {
-    host == NO_METADATA || host.starts_with("169.254.")
+    host.starts_with("169.254.")
 }
 
 fn no_identity(opted_in: bool, cause: &str) -> Step {

@@ -9,8 +9,6 @@ use coffer_providers::contract::{Access, Ambient, SecretMap, ServiceAccount, Sta
 use coffer_types::SecretBytes;
 use parking_lot::Mutex;
 
-/// Replaces the clouds' metadata services unless the caller opts in. Requests to it are never sent.
-pub(super) const NO_METADATA: &str = "metadata.invalid";
 /// Shorter values are not redacted, because they would match ordinary words.
 const MIN_REDACTED_LENGTH: usize = 8;
 /// What Go servers and nginx respond to plain HTTP on a TLS port.
@@ -63,16 +61,7 @@ impl Log {
         if credentials {
             return Ambient { network, environment: ambient.environment.clone() };
         }
-        let variables = [
-            ("AWS_EC2_METADATA_DISABLED", "true".to_owned()),
-            ("GCE_METADATA_HOST", NO_METADATA.to_owned()),
-            ("AZURE_POD_IDENTITY_AUTHORITY_HOST", format!("http://{NO_METADATA}")),
-        ];
-        let variables = variables.map(|(name, value)| (name.to_owned(), value)).into();
-        Ambient {
-            network,
-            environment: Arc::new(StaticEnvironment { variables, ..StaticEnvironment::default() }),
-        }
+        Ambient { network, environment: Arc::new(StaticEnvironment::without_identity()) }
     }
 
     pub(super) fn events(&self) -> Vec<Event> {
@@ -181,11 +170,7 @@ impl Transport for Observed<dyn Transport> {
         let port = uri.port_u16().map(|port| format!(":{port}")).unwrap_or_default();
         let host = format!("{}{port}", uri.host().unwrap_or_default());
         let pending = self.log.record(None, Event::Request { https, host: host.clone(), result: None });
-        let answer = if host == NO_METADATA {
-            Err(HttpsError::Invalid("the metadata service is not used".to_owned()))
-        } else {
-            self.inner.round_trip(request).await
-        };
+        let answer = self.inner.round_trip(request).await;
         let result = Some(answer.as_ref().map(summary).map_err(HttpsError::clone));
         self.log.record(pending, Event::Request { https, host, result });
         answer

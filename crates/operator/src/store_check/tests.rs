@@ -114,7 +114,7 @@ async fn spec_and_credentials_are_checked_without_a_request() {
     let pod = json!({"vault": {"server": url, "auth": {"kubernetes": {"mountPath": "k", "role": "r"}}}});
     for (provider, expected, text) in [
         (json!({"fake": {"data": []}}), "pssss", "no server"),
-        (json!({"akeyless": {}}), "f----", "coffer providers"),
+        (json!({"acme": {}}), "f----", "coffer providers"),
         (vault("vault.example.com", reference("good")), "f----", "must start with https://"),
         (vault(url, json!({"name": "good", "key": "k", "namespace": "other"})), "f----", "namespace"),
         (vault(url, reference("absent")), "pf---", "create Secret ns/absent"),
@@ -182,9 +182,14 @@ async fn a_login_that_validation_does_not_prove_is_probed() {
 async fn the_callers_cloud_identity_is_used_only_on_request() {
     let aws = json!({"aws": {"service": "ParameterStore", "region": "eu-west-1"}});
     let azure = |kind: &str| json!({"azurekv": {"vaultUrl": "https://kv.vault.azure.net", "authType": kind}});
-    for provider in
-        [&aws, &json!({"gcpsm": {"projectID": "p"}}), &azure("ManagedIdentity"), &azure("WorkloadIdentity")]
-    {
+    let oracle = json!({"oracle": {"region": "eu-frankfurt-1", "vault": "v"}});
+    for provider in [
+        &aws,
+        &oracle,
+        &json!({"gcpsm": {"projectID": "p"}}),
+        &azure("ManagedIdentity"),
+        &azure("WorkloadIdentity"),
+    ] {
         expect(provider, UNUSED, false, "pu---", "--ambient-credentials").await;
     }
     expect(&aws, Server(400, r#"{"__type": "ParameterNotFound"}"#), true, "psppp", "accepted").await;

@@ -7,10 +7,7 @@ use crate::harness::Scenario;
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     let mut scenario = Scenario::new("cloudru", mock, |mock| {
-        mock.secrets
-            .get_mut("db/password")
-            .unwrap()
-            .push(b"rotated".to_vec())
+        mock.secrets.get_mut("db/password").unwrap().push(b"rotated".to_vec())
     });
     scenario.hosts = CloudRu::HOSTS;
     let id = scenario.credential("id", CloudRu::KEY_ID);
@@ -21,33 +18,15 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.store("wrong-key", wrong);
     scenario.get("fails-login", json!({"key": "db/password"}));
     scenario.store("cluster", spec);
-    for (name, key) in [
-        ("path", "db/password".to_owned()),
-        ("id", CloudRu::id("db/password")),
-    ] {
+    for (name, key) in [("path", "db/password".to_owned()), ("id", CloudRu::id("db/password"))] {
         scenario.get(&format!("by-{name}"), json!({"key": key}));
-        scenario.get(
-            &format!("version-by-{name}"),
-            json!({"key": key, "version": "1"}),
-        );
-        scenario.get(
-            &format!("missing-by-{name}"),
-            json!({"key": key, "version": "9"}),
-        );
+        scenario.get(&format!("version-by-{name}"), json!({"key": key, "version": "1"}));
+        scenario.get(&format!("missing-by-{name}"), json!({"key": key, "version": "9"}));
     }
-    scenario.get(
-        "fails-version",
-        json!({"key": "db/password", "version": "first"}),
-    );
-    scenario.get(
-        "property",
-        json!({"key": "web/settings", "property": "nested.name"}),
-    );
+    scenario.get("fails-version", json!({"key": "db/password", "version": "first"}));
+    scenario.get("property", json!({"key": "web/settings", "property": "nested.name"}));
     scenario.get("number", json!({"key": "web/settings", "property": "port"}));
-    scenario.get(
-        "fails-property",
-        json!({"key": "web/settings", "property": "missing"}),
-    );
+    scenario.get("fails-property", json!({"key": "web/settings", "property": "missing"}));
     scenario.extract("object", json!({"key": "web/settings"}));
     scenario.extract("fails-text", json!({"key": "db/password"}));
     scenario.find("by-name", json!({"name": {"regexp": "pass"}}));
@@ -61,11 +40,8 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 
 fn mock() -> CloudRu {
     let mut mock = CloudRu::default();
-    let settings =
-        br#"{"text": "a\n\"b\"", "port": 5432, "none": null, "nested": {"name": "c\td"}}"#;
-    mock.secrets
-        .insert("db/password".to_owned(), vec![b"\xff\0".to_vec()]);
-    mock.secrets
-        .insert("web/settings".to_owned(), vec![settings.to_vec()]);
+    let settings = br#"{"text": "a\n\"b\"", "port": 5432, "none": null, "nested": {"name": "c\td"}}"#;
+    mock.secrets.insert("db/password".to_owned(), vec![b"\xff\0".to_vec()]);
+    mock.secrets.insert("web/settings".to_owned(), vec![settings.to_vec()]);
     mock
 }

@@ -7,30 +7,17 @@ use crate::harness::Scenario;
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     let mut scenario = Scenario::new("passbolt", mock, |mock| {
-        mock.resources
-            .get_mut(&Passbolt::id("plain"))
-            .unwrap()
-            .secret
-            .push('2')
+        mock.resources.get_mut(&Passbolt::id("plain")).unwrap().secret.push('2')
     });
     scenario.hosts = &["passbolt.test"];
     let auth = json!({
         "privateKeySecretRef": scenario.credential("key", Passbolt::PRIVATE_KEY),
         "passwordSecretRef": scenario.credential("passphrase", Passbolt::PASSPHRASE),
     });
-    scenario.store(
-        "store",
-        json!({"passbolt": {"host": "https://passbolt.test", "auth": auth}}),
-    );
-    scenario.get(
-        "password",
-        json!({"key": Passbolt::id("plain"), "property": "password"}),
-    );
+    scenario.store("store", json!({"passbolt": {"host": "https://passbolt.test", "auth": auth}}));
+    scenario.get("password", json!({"key": Passbolt::id("plain"), "property": "password"}));
     scenario.get("whole", json!({"key": Passbolt::id("described")}));
-    scenario.get(
-        "fails-property",
-        json!({"key": Passbolt::id("plain"), "property": "other"}),
-    );
+    scenario.get("fails-property", json!({"key": Passbolt::id("plain"), "property": "other"}));
     scenario.get("fails-missing", json!({"key": Passbolt::id("missing")}));
     scenario.extract("fails-extract", json!({"key": Passbolt::id("plain")}));
     scenario.find("by-name", json!({"name": {"regexp": "^pl"}}));

@@ -13,6 +13,12 @@ use tokio::io::AsyncReadExt as _;
 /// The largest credential file, equal to the largest Secret.
 const FILE_LIMIT: u64 = 1024 * 1024;
 
+/// While this variable is `true`, no provider uses a cloud's instance metadata service.
+pub(crate) const METADATA_DISABLED: &str = "COFFER_METADATA_DISABLED";
+/// The error of a login that [`StaticEnvironment::without_identity`] prevents.
+pub const METADATA_DISABLED_ERROR: &str =
+    "the store uses this machine's cloud identity, which needs --ambient-credentials";
+
 /// What providers may use of the process they run in.
 #[derive(Clone)]
 pub struct Ambient {
@@ -81,6 +87,13 @@ pub struct StaticEnvironment {
     pub variables: BTreeMap<String, String>,
     /// File contents by path.
     pub files: BTreeMap<String, SecretBytes>,
+}
+
+impl StaticEnvironment {
+    /// An environment in which a store cannot obtain the cloud identity of the user or the machine.
+    pub fn without_identity() -> Self {
+        Self { variables: [(METADATA_DISABLED.to_owned(), "true".to_owned())].into(), ..Self::default() }
+    }
 }
 
 #[async_trait]

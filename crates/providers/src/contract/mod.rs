@@ -16,7 +16,8 @@ mod reader;
 mod writer;
 
 pub use access::{Access, Calls, Context, RetrySettings, Scope, ServiceAccount};
-pub use ambient::{Ambient, Environment, ProcessEnvironment, StaticEnvironment};
+pub(crate) use ambient::METADATA_DISABLED;
+pub use ambient::{Ambient, Environment, METADATA_DISABLED_ERROR, ProcessEnvironment, StaticEnvironment};
 pub use backend::StoreBackend;
 pub use context::ProviderContext;
 pub use error::ProviderError;

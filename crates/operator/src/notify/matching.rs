@@ -139,12 +139,15 @@ fn parameter_name(id: &str) -> &str {
 /// Whether a search may return one of `names`. Events have no tags, so those are not compared.
 fn finds(find: &Find, provider: &str, names: &[&str]) -> bool {
     let (path, pattern) = match provider {
-        "bitwardensecretsmanager" => (None, None),
         // Its pattern selects fields, not items.
         "onepassword" => (find.path.as_deref(), None),
         "kubernetes" if !find.tags.is_empty() => (None, None),
         "azurekv" | "kubernetes" => (None, find.name.as_deref()),
-        _ => (find.path.as_deref(), find.name.as_deref()),
+        "aws" | "doppler" | "fake" | "gcpsm" | "openBao" | "vault" => {
+            (find.path.as_deref(), find.name.as_deref())
+        }
+        // The others give `path` and `name` meanings of their own.
+        _ => (None, None),
     };
     let path = path.unwrap_or_default().trim_start_matches('/');
     let Ok(pattern) = pattern.map(compile_name).transpose() else { return false };

@@ -11,6 +11,7 @@ use super::key::Key;
 use crate::client::{HttpClient, Request, Response};
 use crate::contract::{ProviderError, Result};
 use crate::credentials::TokenCache;
+use crate::credentials::identifiers::is_uuid;
 use crate::stores::cloud::{string, utf8};
 
 const SESSION_COOKIES: [&str; 3] = ["passbolt_session", "CAKEPHP", "PHPSESSID"];
@@ -105,11 +106,6 @@ impl Api {
     async fn send(&self, call: &'static str, request: Request) -> Result<Response> {
         self.http.send(call, request.header("accept", "application/json")).await
     }
-}
-
-pub(super) fn is_uuid(text: &str) -> bool {
-    text.split('-').map(str::len).eq([8, 4, 4, 4, 12])
-        && text.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit())
 }
 
 fn is_challenge(token: &str) -> bool {

@@ -6,11 +6,12 @@ use async_trait::async_trait;
 use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 
-use super::api::{Api, is_uuid};
+use super::api::Api;
 use super::key::Key;
 use crate::contract::{
     Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
 };
+use crate::credentials::identifiers::is_uuid;
 use crate::go_json;
 use crate::stores::cloud::{malformed, name_pattern, or, string, utf8};
 

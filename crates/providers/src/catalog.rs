@@ -170,6 +170,16 @@ pub fn generators() -> Vec<Entry> {
     kinds.map(|kind| entry(kind, GENERATORS, registry::generator(kind).is_some())).collect()
 }
 
+/// The Cargo feature of the store `key`, if this build lacks it.
+pub fn missing_feature(key: &str) -> Option<String> {
+    let is_missing = STORES.iter().any(|row| row.0 == key) && registry::store(key).is_none();
+    is_missing.then(|| format!("coffer-providers/{}", feature(key)))
+}
+
+fn feature(key: &str) -> String {
+    if key == "bitwardensecretsmanager" { "bitwarden".to_owned() } else { key.to_lowercase() }
+}
+
 fn entry(name: &'static str, rows: &[Row], built: bool) -> Entry {
     let row = rows.iter().find(|row| row.0 == name).copied();
     let status = match row {
@@ -205,8 +215,16 @@ mod tests {
     }
 
     #[test]
+    fn every_store_names_a_feature_that_exists() {
+        for (key, ..) in STORES {
+            assert!(include_str!("../Cargo.toml").contains(&format!("\n{} = [", feature(key))), "{key}");
+            assert_eq!(missing_feature(key).is_some(), registry::store(key).is_none(), "{key}");
+        }
+    }
+
+    #[test]
     fn a_disabled_feature_differs_from_a_missing_implementation() {
         assert_eq!(entry("aws", STORES, false).status, Status::NotBuilt);
-        assert_eq!(entry("akeyless", STORES, false).status, Status::NotImplemented);
+        assert_eq!(entry("acme", STORES, false).status, Status::NotImplemented);
     }
 }

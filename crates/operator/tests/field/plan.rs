@@ -40,9 +40,9 @@ async fn a_plan_names_every_difference_but_writes_nothing_and_shows_no_value() {
     world.remote.set("rotated", r#"{"p":"hunter3"}"#);
     world.remote.set("gone", "{}");
     world.api.edit(ES, "ns", "regenerated", |object| object["metadata"]["labels"] = json!({"edited": "yes"}));
-    world.api.put(STORES, "ns", "other", json!({"spec": {"provider": {"akeyless": {}}}}));
+    world.api.put(STORES, "ns", "other", json!({"spec": {"provider": {"acme": {}}}}));
     world.api.put(ES, "ns", "provider", external_secret("other", "1h", &["k=k"]));
-    world.api.put(ES, "ns", "kind", generated("Grafana", "g", "1h"));
+    world.api.put(ES, "ns", "kind", generated("Acme", "g", "1h"));
     world.api.put(ES, "ns", "new", reading("same"));
     let report = run().await;
     let lines: Vec<String> = report

@@ -105,9 +105,24 @@ pub(crate) fn operator() -> anyhow::Result<()> {
 pub(crate) fn providers(names: &[&str]) -> anyhow::Result<()> {
     install(&["external-secrets", "external-secrets-crds", "etcd", "kube-apiserver", "kubectl"])?;
     run(cargo()
-        .args(["test", "--package", "coffer-operator", "--features", "peers", "--test", "providers", "--"])
+        .args(["test", "--workspace", "--all-features", "--test", "providers", "--"])
         .args(names)
         .env("COFFER_PEERS", cache()?))
+}
+
+/// Tests the named providers, or all, against third-party servers, and their mocks with vendors' SDKs.
+pub(crate) fn witnesses(names: &[&str]) -> anyhow::Result<()> {
+    install(&[
+        "barbican",
+        "goiardi",
+        "cloudsmith-sdk",
+        "dvls-sdk",
+        "gitlab-sdk",
+        "infisical-sdk",
+        "keeper-sdk",
+    ])?;
+    install(&["nebius-sdk", "ngrok-sdk", "onepassword-sdk", "ovh-sdk", "volcengine-sdk"])?;
+    Suite::new("providers/witnesses", names)?.run()
 }
 
 /// ESO and Coffer take turns on one cluster, in a network namespace that has only loopback.

@@ -79,6 +79,8 @@ Long suites:
   conformance providers [NAME ...]
                          Run the External Secrets Operator and Coffer against the same mocks and compare
                          requests and results; needs user namespaces, unshare and ip
+  conformance witnesses [NAME ...]
+                         Test providers against third-party servers, and their mocks with vendors' SDKs
   conformance switch     Switch between the External Secrets Operator and Coffer three times; needs unshare and ip
   conformance crds PATH  Compare the CRDs with upstream's, given as the output of `kubectl get crd -o json`
   conformance cel [--seconds N]
@@ -167,6 +169,7 @@ fn main() -> ExitCode {
         ["conformance", "trace"] => trace::conformance(),
         ["conformance", "templates"] => templates::conformance(),
         ["conformance", "providers", names @ ..] => conformance::providers(names),
+        ["conformance", "witnesses", names @ ..] => conformance::witnesses(names),
         ["conformance", "switch"] => conformance::switch(),
         ["conformance", "crds", path] => crds::compare(path),
         ["conformance", "cel"] => conformance::cel(60),

@@ -61,8 +61,9 @@ fn tests(stages: &Stages, tier: Tier, filters: &[&str]) -> anyhow::Result<()> {
 
 fn clippy() -> anyhow::Result<()> {
     in_idle_time("clippy", &["--all-targets", "--", "-D", "warnings"])?;
-    // Not among all targets: only `cargo xtask conformance` runs it.
-    in_idle_time("clippy", &["--test", "conformance", "--", "-D", "warnings"])
+    // Not among all targets: only `cargo xtask conformance` runs them.
+    let targets = ["--test=conformance", "--test=providers", "--test=witnesses"];
+    in_idle_time("clippy", &[&targets[..], &["--", "-D", "warnings"]].concat())
 }
 
 /// Runs cargo on the workspace at a lower priority, so that it fills the time in which tests wait.

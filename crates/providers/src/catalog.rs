@@ -170,14 +170,10 @@ pub fn generators() -> Vec<Entry> {
     kinds.map(|kind| entry(kind, GENERATORS, registry::generator(kind).is_some())).collect()
 }
 
-/// The Cargo feature of the store `key`, if this build lacks it.
-pub fn missing_feature(key: &str) -> Option<String> {
-    let is_missing = STORES.iter().any(|row| row.0 == key) && registry::store(key).is_none();
-    is_missing.then(|| format!("coffer-providers/{}", feature(key)))
-}
-
-fn feature(key: &str) -> String {
-    if key == "bitwardensecretsmanager" { "bitwarden".to_owned() } else { key.to_lowercase() }
+/// The Cargo feature that builds the store `key`, if Coffer implements it.
+pub fn feature(key: &str) -> Option<String> {
+    let name = if key == "bitwardensecretsmanager" { "bitwarden".to_owned() } else { key.to_lowercase() };
+    STORES.iter().any(|row| row.0 == key).then_some(name)
 }
 
 fn entry(name: &'static str, rows: &[Row], built: bool) -> Entry {
@@ -217,8 +213,10 @@ mod tests {
     #[test]
     fn every_store_names_a_feature_that_exists() {
         for (key, ..) in STORES {
-            assert!(include_str!("../Cargo.toml").contains(&format!("\n{} = [", feature(key))), "{key}");
-            assert_eq!(missing_feature(key).is_some(), registry::store(key).is_none(), "{key}");
+            assert!(
+                include_str!("../Cargo.toml").contains(&format!("\n{} = [", feature(key).unwrap())),
+                "{key}"
+            );
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_providers::catalog;
 use coffer_providers::contract::{Capabilities, Maintenance, ProviderError, Validation};
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::events::{Reference, Severity};
@@ -42,6 +43,8 @@ struct Verdict {
     capabilities: Option<Capabilities>,
     /// Whether it is tried again after a back-off.
     failed: bool,
+    /// The Cargo feature that would add the store's provider.
+    feature: Option<String>,
 }
 
 impl Controller {
@@ -139,7 +142,10 @@ impl Controller {
     async fn validate(&self, store: &Store) -> Verdict {
         let (provider, spec) = match self.shared.manager.provider(store) {
             Ok(found) => found,
-            Err(error) => return verdict(Err(Failed::Connect(error)), None),
+            Err(error) => {
+                let feature = store.provider.as_ref().ok().and_then(|(key, _)| catalog::feature(key));
+                return Verdict { feature, ..verdict(Err(Failed::Connect(error)), None) };
+            }
         };
         let scope = coffer_providers::contract::Scope {
             cluster: store.key.cluster,
@@ -182,7 +188,15 @@ impl Controller {
     }
 
     async fn write(&self, store: &Store, verdict: &Verdict) -> Result<(), Outcome> {
-        let conditions = set_condition(&store.conditions, "Ready", verdict.ready, self.shared.clock.now());
+        let (ready, reason, message) = verdict.ready;
+        let message = match &verdict.feature {
+            Some(feature) => {
+                format!("{message}: this build lacks the Cargo feature coffer-providers/{feature}")
+            }
+            None => message.to_owned(),
+        };
+        let conditions =
+            set_condition(&store.conditions, "Ready", (ready, reason, &message), self.shared.clock.now());
         let (name, namespace) = (&store.key.name, &store.key.namespace);
         for condition in &conditions {
             self.metrics(&store.key).condition(name, namespace, condition);
@@ -241,6 +255,7 @@ fn verdict(result: Result<Validation, Failed>, capabilities: Option<Capabilities
         event: (Severity::Warning, error.to_string()),
         capabilities: None,
         failed: true,
+        feature: None,
     };
     match result {
         Ok(Validation::Ready | Validation::Unknown) => Verdict {
@@ -248,12 +263,14 @@ fn verdict(result: Result<Validation, Failed>, capabilities: Option<Capabilities
             event: (Severity::Normal, "store validated".to_owned()),
             capabilities,
             failed: false,
+            feature: None,
         },
         Ok(Validation::Undetermined(why)) => Verdict {
             ready: (true, "ValidationUnknown", "could not determine validation status"),
             event: (Severity::Warning, why),
             capabilities: None,
             failed: false,
+            feature: None,
         },
         Err(Failed::Connect(error)) => failed("unable to create client", error),
         Err(Failed::Validate(error)) => failed("unable to validate store", error),

@@ -120,12 +120,8 @@ impl Manager {
         let (key, spec) = store.provider.clone().map_err(ProviderError::Config)?;
         let provider = self.providers.get(key.as_str()).cloned().ok_or_else(|| {
             let name = &store.key.name;
-            let feature = coffer_providers::catalog::missing_feature(&key);
-            let hint = feature
-                .map(|feature| format!("; build Coffer with --features {feature}"))
-                .unwrap_or_default();
             ProviderError::Config(format!(
-                "failed to find registered store backend for type: {key}, name: {name}{hint}"
+                "failed to find registered store backend for type: {key}, name: {name}"
             ))
         })?;
         Ok((provider, spec))

@@ -5,6 +5,7 @@
 mod access;
 mod api;
 mod drift;
+mod features;
 mod generators;
 mod handover;
 mod lead;

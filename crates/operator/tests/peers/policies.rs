@@ -236,12 +236,12 @@ async fn s19_s23_what_is_refused() {
         world.event(name, &format!("UpdateFailed {text}")).await;
         assert_eq!(world.get(&SECRETS, name).await, None);
     }
-    // What this operator does not do is named.
+    // A missing generator is named.
     let generator = json!({"generatorRef": {"kind": "Grafana", "name": "g"}});
     world
         .create(&EXTERNAL_SECRETS, "generator", json!({"spec": {"dataFrom": [{"sourceRef": generator}]}}))
         .await;
-    let why = "unable to get generator: generatorRef has unknown kind Grafana";
+    let why = r#"unable to get generator: Grafana.generators.external-secrets.io "g" not found"#;
     world
         .event(
             "generator",

@@ -84,8 +84,8 @@ impl Mock for Conjur {
             _ if !self.sessions.iter().any(is_presented) => {
                 Some(Response::new(401, "Unauthorized: Invalid token"))
             }
-            ("GET", ["resources", "acme"]) => self.resources(request),
-            ("GET", ["secrets"]) => self.batch(&request.parameter("variable_ids")?),
+            ("GET", ["resources", "acme"] | ["resources", "acme", ""]) => self.resources(request),
+            ("GET", ["secrets"] | ["secrets", ""]) => self.batch(&request.parameter("variable_ids")?),
             ("GET", ["secrets", "acme", "variable", id]) => Some(match self.variables.get(*id) {
                 Some(value) => {
                     Response::new(200, value.clone()).header("content-type", "application/octet-stream")
@@ -99,8 +99,8 @@ impl Mock for Conjur {
         }
     }
 
-    /// An absent offset is 0.
+    /// An absent offset is 0, and a trailing slash is optional.
     fn describe(&self, request: &Request) -> String {
-        request.summary().replace("&offset=0", "")
+        request.summary().replace("&offset=0", "").replace("/?", "?")
     }
 }

@@ -144,13 +144,10 @@ impl Mock for Infisical {
         json!(self.secrets)
     }
 
-    /// Omits tokens and the default secret type.
+    /// Omits tokens, the body of a GET request and the default secret type.
     fn describe(&self, request: &Request) -> String {
-        if request.path.ends_with("/revoke") {
-            request.line()
-        } else {
-            request.summary().replace("&type=shared", "")
-        }
+        let has_content = request.method != "GET" && !request.path.ends_with("/revoke");
+        if has_content { request.summary() } else { request.line().replace("&type=shared", "") }
     }
 }
 

@@ -1,0 +1,90 @@
+//! The Password Depot provider against a mock API.
+
+use std::sync::Arc;
+
+use coffer_providers::contract::{ProviderError, RemoteRef};
+use coffer_sim::mocks::MockServer;
+use coffer_sim::mocks::password_depot::PasswordDepot;
+use serde_json::{Value as Json, json};
+
+use crate::subject::{Feature, Subject};
+use crate::suite;
+use crate::world::{World, read, remote_ref};
+
+struct Api {
+    world: World,
+    server: Arc<MockServer<PasswordDepot>>,
+}
+
+impl Default for Api {
+    fn default() -> Self {
+        let (world, server) = (World::default(), Arc::new(MockServer::http(PasswordDepot::default())));
+        let routed = server.clone();
+        world.network.route("depot.test", move |request| routed.handle(request));
+        world.secret("depot", "username", PasswordDepot::USER);
+        world.secret("depot", "password", PasswordDepot::PASSWORD);
+        Self { world, server }
+    }
+}
+
+impl Subject for Api {
+    fn key(&self) -> &'static str {
+        "passworddepot"
+    }
+
+    fn features(&self) -> &'static [Feature] {
+        &[Feature::Read, Feature::Empty, Feature::Login]
+    }
+
+    fn spec(&self) -> Json {
+        json!({"host": "depot.test", "database": "shop", "auth": {"secretRef": {"credentials": {"name": "depot"}}}})
+    }
+
+    fn seed(&self, name: &str, value: &[u8]) {
+        self.server.mock().entries.insert(name.to_owned(), String::from_utf8(value.to_vec()).unwrap());
+    }
+
+    fn reference(&self, name: &str) -> RemoteRef {
+        remote_ref(name, "pass")
+    }
+
+    fn expire_tokens(&self) {
+        self.server.mock().sessions.clear();
+    }
+}
+
+#[tokio::test]
+async fn passes_the_suite() {
+    let api = Api::default();
+    suite::run(&api.world, &api).await;
+    assert_eq!(api.server.unknown(), [""; 0]);
+}
+
+#[tokio::test]
+async fn an_exact_name_wins_over_an_earlier_partial_match() {
+    let api = Api::default();
+    api.seed("prod/backup-db", b"partial");
+    api.seed("prod/db", b"exact");
+    let clients = api.world.open("passworddepot", &api.spec()).await.unwrap();
+    assert_eq!(read(&clients, "prod.db", "pass").await.unwrap(), "exact");
+    assert_eq!(read(&clients, "pro.backup", "pass").await.unwrap(), "partial");
+    for (key, property) in [("prod.", "pass"), ("prod.db", ""), ("prod.db", "date")] {
+        assert!(
+            matches!(read(&clients, key, property).await, Err(ProviderError::Config(_))),
+            "{key} {property}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_host_cannot_carry_other_parts_of_a_url() {
+    let api = Api::default();
+    for host in ["https://depot.test", "depot.test:443", "depot.test/x", "user@depot.test", ""] {
+        let mut spec = api.spec();
+        spec["host"] = json!(host);
+        assert!(
+            matches!(api.world.open("passworddepot", &spec).await, Err(ProviderError::Config(_))),
+            "{host}"
+        );
+    }
+}

@@ -1,0 +1,109 @@
+//! Reading and decrypting Onboardbase secrets.
+
+use async_trait::async_trait;
+use aws_lc_rs::cipher::{AES_256, DecryptionContext, PaddedBlockDecryptingKey, UnboundCipherKey};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use coffer_types::SecretBytes;
+use md5::{Digest as _, Md5};
+use serde_json::Value as Json;
+use zeroize::Zeroizing;
+
+use super::{API, Spec};
+use crate::client::{HttpClient, Request};
+use crate::contract::{
+    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+};
+use crate::property;
+use crate::stores::cloud::{list, members, name_pattern, string};
+
+const UNREADABLE: &str = "unable to decrypt secret payload: check the passcode";
+
+pub(super) struct Client {
+    pub(super) http: HttpClient,
+    pub(super) spec: Spec,
+    pub(super) api_key: SecretBytes,
+    pub(super) passcode: SecretBytes,
+}
+
+impl Client {
+    async fn send(&self, call: &'static str, request: Request) -> Result<Json> {
+        let request = request.secret_header("api_key", self.api_key.expose());
+        self.http.send(call, request).await?.success()?.json()
+    }
+
+    /// Names are encrypted too, so every read downloads the whole environment.
+    async fn secrets(&self) -> Result<SecretMap> {
+        let mut request = Request::get(format!("{API}/secrets"));
+        for (name, value) in [("environment", &self.spec.environment), ("project", &self.spec.project)] {
+            if !value.is_empty() {
+                request = request.query(name, value);
+            }
+        }
+        let body = self.send("GetSecrets", request).await?;
+        let open = |secret: &Json, field: &str| {
+            decrypt(string(secret, field)?, self.passcode.expose())
+                .ok_or_else(|| ProviderError::Auth(UNREADABLE.to_owned()))
+        };
+        let secrets = list(&body["data"], "secrets")?.iter();
+        secrets.map(|secret| Ok((open(secret, "key")?, open(secret, "value")?.into()))).collect()
+    }
+}
+
+#[async_trait]
+impl SecretsClient for Client {
+    async fn fetch(&self, RemoteKey { key, .. }: &RemoteKey) -> Result<Document> {
+        let value = self.secrets().await?.remove(key).filter(|value| !value.is_empty());
+        // Not `NotFound`: upstream applies no deletion policy to this provider.
+        value.map(Document::new).ok_or_else(|| ProviderError::Retryable(format!("secret {key} not found")))
+    }
+
+    fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
+        let (text, path, key) = (document.text()?, &remote.property, &remote.remote.key);
+        if path.is_empty() {
+            return Ok(SecretBytes::clone(&document.content));
+        }
+        // Upstream returns the JSON text, so a string keeps its quotes.
+        let raw = property::get(text, path)?.and(property::get(text, &format!("{path}|@tostr"))?);
+        raw.map(Into::into)
+            .ok_or_else(|| config(format!("cannot find property {path} in secret data for key: {key:?}")))
+    }
+
+    fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
+        members(&self.value(document, remote)?, &format!("unable to unmarshal secret {}", remote.remote.key))
+    }
+
+    async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
+        if !find.tags.is_empty() {
+            return Err(config("find by tags not supported"));
+        }
+        let (pattern, prefix) = (name_pattern(find)?, find.path.as_deref().unwrap_or_default());
+        let mut found = self.secrets().await?;
+        found.retain(|name, _| pattern.is_match(name) && name.starts_with(prefix));
+        Ok(found)
+    }
+
+    async fn validate(&self) -> Result<Validation> {
+        self.send("Authenticate", Request::get(format!("{API}/team/members")))
+            .await
+            .map(|_| Validation::Ready)
+    }
+}
+
+/// Decrypts CryptoJS's format: AES-256-CBC, with the key and IV from OpenSSL's `EVP_BytesToKey`.
+fn decrypt(encoded: &str, passcode: &[u8]) -> Option<String> {
+    let mut sealed = Zeroizing::new(BASE64_STANDARD.decode(encoded).ok()?);
+    let (header, data) = sealed.split_at_mut_checked(16)?;
+    let salt = header.strip_prefix(b"Salted__")?;
+    let mut material = Zeroizing::new(Vec::<u8>::with_capacity(48));
+    for _ in 0..3 {
+        let previous = &material[material.len().saturating_sub(16)..];
+        let block = Md5::new().chain_update(previous).chain_update(passcode).chain_update(salt).finalize();
+        material.extend(block);
+    }
+    let (key, iv) = material.split_last_chunk::<16>()?;
+    let key = PaddedBlockDecryptingKey::cbc_pkcs7(UnboundCipherKey::new(&AES_256, key).ok()?).ok()?;
+    if data.is_empty() {
+        return None;
+    }
+    String::from_utf8(key.decrypt(data, DecryptionContext::Iv128((*iv).into())).ok()?.to_vec()).ok()
+}

@@ -1,0 +1,45 @@
+//! Onboardbase.
+
+mod client;
+mod spec;
+
+use async_trait::async_trait;
+pub use spec::Spec;
+
+use super::support::require_namespace;
+use crate::client::Options;
+use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+
+const API: &str = "https://public.onboardbase.com/api/v1";
+
+/// The `onboardbase` provider.
+pub struct Onboardbase;
+
+#[async_trait]
+impl StoreBackend for Onboardbase {
+    const KEY: &'static str = "onboardbase";
+    const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    type Spec = Spec;
+
+    fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
+        for (field, selector) in
+            [("apiKeyRef", &spec.auth.api_key_ref), ("passcodeRef", &spec.auth.passcode_ref)]
+        {
+            require_namespace(scope, selector.namespace.as_deref())?;
+            if selector.name.is_empty() {
+                return Err(config(format!("invalid store: {field}.name cannot be empty")));
+            }
+        }
+        let ignored = spec.api_host.trim_end_matches('/') != API;
+        Ok(Vec::from_iter(ignored.then(|| format!("apiHost is ignored: requests go to {API}"))))
+    }
+
+    async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
+        Ok(Clients::read_only(client::Client {
+            api_key: context.secret_text(&spec.auth.api_key_ref).await?,
+            passcode: context.secret(&spec.auth.passcode_ref).await?,
+            http: context.http("Onboardbase", Options::default())?,
+            spec,
+        }))
+    }
+}

@@ -1,0 +1,106 @@
+//! The ngrok provider against a mock API.
+
+use coffer_providers::contract::{Push, SourceSecret};
+use coffer_sim::mocks::ngrok::Ngrok;
+use coffer_sim::mocks::{MockServer, Response};
+use serde_json::{Value as Json, json};
+
+use crate::subject::{Feature, Subject};
+use crate::suite;
+use crate::world::{World, push, push_ref};
+
+struct Api {
+    world: World,
+    server: MockServer<Ngrok>,
+}
+
+impl Default for Api {
+    fn default() -> Self {
+        let (world, server) = (World::default(), MockServer::http(Ngrok::default()));
+        world.secret("ngrok", "key", Ngrok::API_KEY);
+        Self { world, server }
+    }
+}
+
+impl Subject for Api {
+    fn key(&self) -> &'static str {
+        "ngrok"
+    }
+
+    fn features(&self) -> &'static [Feature] {
+        &[Feature::Push, Feature::Exists, Feature::Delete]
+    }
+
+    fn spec(&self) -> Json {
+        let auth = json!({"apiKey": {"secretRef": {"name": "ngrok", "key": "key"}}});
+        json!({"apiUrl": self.server.url(), "vault": {"name": "shop"}, "auth": auth})
+    }
+
+    fn seed(&self, name: &str, value: &[u8]) {
+        self.server
+            .mock()
+            .secrets
+            .insert(key("shop", name), json!({"value": String::from_utf8(value.to_vec()).unwrap()}));
+    }
+
+    fn stored(&self, name: &str) -> Option<Vec<u8>> {
+        Some(self.server.mock().secrets.get(&key("shop", name))?["value"].as_str()?.into())
+    }
+}
+
+#[tokio::test]
+async fn passes_the_suite() {
+    let api = Api::default();
+    suite::run(&api.world, &api).await;
+    assert_eq!(api.server.unknown(), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_push_updates_only_the_secret_in_its_vault() {
+    let (api, name) = (Api::default(), "a\" || true");
+    api.server.mock().secrets.insert(key("other", name), json!({"value": "kept"}));
+    api.seed(name, b"old");
+    let writer = api.world.open("ngrok", &api.spec()).await.unwrap().writer.unwrap();
+    let secret =
+        SourceSecret { data: [("k".to_owned(), vec![0xff].into())].into(), ..SourceSecret::default() };
+    let metadata = json!({
+        "apiVersion": "kubernetes.external-secrets.io/v1alpha1", "kind": "PushSecretMetadata",
+        "spec": {"description": "mine", "metadata": {"team": "a"}},
+    });
+    let whole =
+        Push { secret: &secret, secret_key: "", remote: &push_ref(name, ""), metadata: Some(&metadata) };
+    writer.push(&whole).await.unwrap();
+    let secrets = api.server.mock().secrets.clone();
+    let metadata =
+        r#"{"_sha256":"b6517f603234354540b045aec1c56416e06f69fe2937fce2678effed70d83a54","team":"a"}"#;
+    assert_eq!(
+        secrets[&key("shop", name)],
+        json!({"value": r#"{"k":"/w=="}"#, "description": "mine", "metadata": metadata})
+    );
+    assert_eq!(secrets[&key("other", name)], json!({"value": "kept"}));
+}
+
+#[tokio::test]
+async fn a_missing_vault_has_no_secrets_and_takes_none() {
+    let (api, remote) = (Api::default(), push_ref("db", ""));
+    let mut spec = api.spec();
+    spec["vault"]["name"] = json!("absent");
+    let clients = api.world.open("ngrok", &spec).await.unwrap();
+    clients.reader.validate().await.unwrap_err();
+    push(&clients, &remote, b"value").await.unwrap_err();
+    assert_eq!(clients.writer.unwrap().exists(&remote).await, Ok(false));
+}
+
+#[tokio::test]
+async fn the_next_page_is_never_requested_from_another_host() {
+    let api = Api::default();
+    let reader = api.world.open("ngrok", &api.spec()).await.unwrap().reader;
+    let page = json!({"vaults": [], "next_page_uri": "https://elsewhere.test/vaults?before_id=vault_other"});
+    api.world.network.inject(0..1, Ok(Response::json(200, &page)));
+    reader.validate().await.unwrap();
+    assert!(api.world.network.reset().iter().all(|request| request.uri().host() == Some("127.0.0.1")));
+}
+
+fn key(vault: &str, name: &str) -> (String, String) {
+    (vault.to_owned(), name.to_owned())
+}

@@ -1,0 +1,110 @@
+//! Reading and finding Barbican secrets.
+
+use async_trait::async_trait;
+use coffer_types::SecretBytes;
+use serde::Deserialize;
+
+use super::keystone::Api;
+use crate::client::PAGE_LIMIT;
+use crate::contract::{
+    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+};
+use crate::https::segment;
+use crate::json;
+use crate::stores::cloud::{name_pattern, read_all};
+
+#[derive(Deserialize)]
+struct Page {
+    secrets: Vec<Listed>,
+    total: usize,
+}
+
+#[derive(Deserialize)]
+struct Listed {
+    name: Option<String>,
+    secret_ref: String,
+}
+
+impl Api {
+    async fn payload(&self, id: &str) -> Result<Document> {
+        let (path, mut accept) = (format!("secrets/{}/payload", segment(id)?), "text/plain");
+        let mut response = self.get("GetPayload", &path, accept).await?;
+        if response.status == 406 {
+            accept = "application/octet-stream";
+            response = self.get("GetPayload", &path, accept).await?;
+        }
+        let response = response.success()?;
+        // A payload has no structure, so only its type tells it from a proxy's page.
+        if response.status != 200
+            || !response.header("content-type").is_some_and(|kind| kind.starts_with(accept))
+        {
+            return Err(response.malformed());
+        }
+        Ok(Document::new(response.body))
+    }
+
+    async fn list(&self) -> Result<Vec<Listed>> {
+        let (mut secrets, mut total) = (Vec::new(), None);
+        for _ in 0..PAGE_LIMIT {
+            let path = format!("secrets?limit=100&offset={}", secrets.len());
+            let page: Page = self.get("ListSecrets", &path, "application/json").await?.success()?.json()?;
+            // A deletion shifts the offsets, which would skip a secret.
+            if *total.get_or_insert(page.total) != page.total || (page.secrets.is_empty() && page.total > 0) {
+                return Err(ProviderError::Retryable(
+                    "the secrets changed while they were listed".to_owned(),
+                ));
+            }
+            secrets.extend(page.secrets);
+            if secrets.len() >= page.total {
+                return Ok(secrets);
+            }
+        }
+        Err(config(format!("the list has more than {PAGE_LIMIT} pages")))
+    }
+}
+
+#[async_trait]
+impl SecretsClient for Api {
+    async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
+        self.payload(&remote.key).await
+    }
+
+    fn value(&self, document: &Document, RemoteRef { property, .. }: &RemoteRef) -> Result<SecretBytes> {
+        if property.is_empty() {
+            return Ok(SecretBytes::clone(&document.content));
+        }
+        let value = raw_members(&document.content)?.remove(property);
+        value.ok_or_else(|| config(format!("property {property} not found in secret payload")))
+    }
+
+    fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
+        raw_members(&self.value(document, remote)?)
+    }
+
+    async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
+        if find.name.as_deref().is_none_or(str::is_empty) {
+            return Err(config("find requires name.regexp"));
+        }
+        let (pattern, secrets) = (name_pattern(find)?, self.list().await?);
+        let ids: Vec<String> = secrets
+            .iter()
+            .filter(|secret| pattern.is_match(secret.name.as_deref().unwrap_or_default()))
+            .map(|secret| secret.secret_ref.rsplit('/').next().unwrap_or_default().to_owned())
+            .collect();
+        if ids.is_empty() {
+            return Err(ProviderError::Retryable("no secrets found".to_owned()));
+        }
+        read_all(ids, |id| async move { self.payload(&id).await.map(Some) }).await
+    }
+
+    async fn validate(&self) -> Result<Validation> {
+        Ok(Validation::Unknown)
+    }
+}
+
+/// The members of an object as JSON text. As upstream, strings keep their quotes.
+fn raw_members(payload: &SecretBytes) -> Result<SecretMap> {
+    let members = std::str::from_utf8(payload.expose()).ok().and_then(json::members);
+    let members = members.ok_or_else(|| config("the payload is not a JSON object"))?;
+    Ok(members.into_iter().map(|(name, value)| (name, value.get().to_owned().into())).collect())
+}

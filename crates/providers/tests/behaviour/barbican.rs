@@ -1,0 +1,84 @@
+//! The Barbican provider against a mock API.
+
+use coffer_providers::contract::{ProviderError, RemoteRef};
+use coffer_sim::mocks::barbican::Barbican;
+use coffer_sim::mocks::{MockServer, Response};
+use serde_json::{Value as Json, json};
+
+use crate::subject::{Feature, Subject};
+use crate::suite;
+use crate::world::{World, read, remote_ref, shown};
+
+struct Api {
+    world: World,
+    server: MockServer<Barbican>,
+}
+
+impl Default for Api {
+    fn default() -> Self {
+        let (world, server) = (World::default(), MockServer::http(Barbican::default()));
+        world.secret("keystone", "password", Barbican::PASSWORD);
+        Self { world, server }
+    }
+}
+
+impl Subject for Api {
+    fn key(&self) -> &'static str {
+        "barbican"
+    }
+
+    fn features(&self) -> &'static [Feature] {
+        &[Feature::Read, Feature::Binary, Feature::Find, Feature::Login]
+    }
+
+    fn spec(&self) -> Json {
+        json!({
+        "authURL": format!("{}/v3/", self.server.url()), "tenantName": "shop", "domainName": "Default", "region": "two",
+        "auth": {"username": {"value": "ada"}, "password": {"secretRef": {"name": "keystone", "key": "password"}}},
+        })
+    }
+
+    fn seed(&self, name: &str, value: &[u8]) {
+        self.server.mock().secrets.insert(name.to_owned(), value.to_vec());
+    }
+
+    fn reference(&self, name: &str) -> RemoteRef {
+        remote_ref(&format!("id-{name}"), "")
+    }
+
+    fn expire_tokens(&self) {
+        self.server.mock().sessions.clear();
+    }
+}
+
+#[tokio::test]
+async fn passes_the_suite() {
+    let api = Api::default();
+    suite::run(&api.world, &api).await;
+    assert_eq!(api.server.unknown(), [""; 0]);
+}
+
+#[tokio::test]
+async fn properties_are_json_text() {
+    let api = Api::default();
+    api.seed("db", br#"{"a.b": "x", "pool": {"user": "ada"}}"#);
+    let mut spec = api.spec();
+    spec["auth"]["username"] = json!({"secretRef": api.world.secret("keystone", "user", "ada")});
+    spec["authURL"] = json!(api.server.url());
+    let clients = api.world.open("barbican", &spec).await.unwrap();
+    assert_eq!(read(&clients, "id-db", "a.b").await.unwrap(), r#""x""#);
+    let pool = clients.reader.get_secret_map(&remote_ref("id-db", "pool")).await.unwrap();
+    assert_eq!(shown(&pool), json!({"user": r#""ada""#}));
+}
+
+#[tokio::test]
+async fn find_fails_if_nothing_matches_or_the_list_changes() {
+    let api = Api::default();
+    api.seed("db", b"value");
+    let reader = api.world.open("barbican", &api.spec()).await.unwrap().reader;
+    assert!(matches!(reader.get_all_secrets(&api.find("absent")).await, Err(ProviderError::Retryable(_))));
+    let page = json!({"secrets": [{"name": "db", "secret_ref": "/id-db"}], "total": 2});
+    api.world.network.inject(0..1, Ok(Response::json(200, &page)));
+    let error = reader.get_all_secrets(&api.find("db")).await.unwrap_err();
+    assert_eq!(error.to_string(), "the secrets changed while they were listed");
+}

@@ -29,6 +29,8 @@ async fn passes_the_suite_and_follows_esos_rules() {
     labels_are_merged_extracted_and_searched(&remote, &clients).await;
     only_a_cluster_store_pushes_to_another_namespace(&remote, &clients).await;
     find_pages_past_large_secrets(&remote, &clients).await;
+    #[cfg(feature = "crd")]
+    crate::crd::passes_the_suite_and_follows_esos_rules(&remote.server).await;
 }
 
 async fn each_credential_works(remote: &Remote) {

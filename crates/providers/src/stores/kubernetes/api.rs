@@ -2,18 +2,24 @@
 
 use std::time::Duration;
 
-use coffer_types::SecretBytes;
+use coffer_types::{SecretBytes, names};
 use serde::Deserialize;
+use serde_json::{Value as Json, json};
 
-use super::spec::Auth;
-use super::{Spec, kubeconfig};
-use crate::client::{HttpClient, Method, Request, Response, Tls};
+use super::kubeconfig;
+use super::spec::{Auth, Server};
+use crate::client::{HttpClient, Method, PAGE_LIMIT, Request, Response, Tls};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::credentials::TokenCache;
-use crate::references::ServiceAccountSelector;
+use crate::https::segment;
+use crate::references::{SecretKeySelector, ServiceAccountSelector};
 
 /// The lifetime of a requested ServiceAccount token.
 const TOKEN_SECONDS: u32 = 3600;
+const METADATA_LIST: &str =
+    "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
+/// A page fits the response size limit even if each object has the maximum of 256 KiB of annotations.
+const PAGE_SIZE: &str = "50";
 
 /// An API server and the credentials for it.
 pub(super) struct Endpoint {
@@ -27,7 +33,9 @@ pub(super) enum Bearer {
     ServiceAccount(ServiceAccountSelector),
 }
 
-pub(super) struct Api {
+pub(crate) struct Api {
+    /// The plural name of the resource whose objects can be [`ProviderError::NotFound`].
+    pub(crate) resource: String,
     pub(super) context: ProviderContext,
     http: HttpClient,
     base: String,
@@ -51,15 +59,41 @@ struct Details {
     kind: String,
 }
 
+#[derive(Deserialize)]
+struct Page {
+    metadata: Json,
+    items: Option<Vec<Item>>,
+}
+
+#[derive(Deserialize)]
+struct Item {
+    metadata: Listed,
+}
+
+/// An object in a list.
+#[derive(Deserialize)]
+pub(crate) struct Listed {
+    pub(crate) name: String,
+    #[cfg(feature = "crd")]
+    #[serde(default)]
+    pub(crate) namespace: String,
+}
+
 impl Api {
-    pub(super) async fn connect(spec: Spec, context: &ProviderContext) -> Result<Self> {
-        let Endpoint { url, tls, bearer } = endpoint(spec, context).await?;
+    pub(crate) async fn connect(
+        server: Server,
+        auth: Option<Auth>,
+        auth_ref: Option<SecretKeySelector>,
+        context: &ProviderContext,
+    ) -> Result<Self> {
+        let Endpoint { url, tls, bearer } = endpoint(server, auth, auth_ref, context).await?;
         let http = context
             .http("Kubernetes", tls.into())
             .map_err(|error| error.context("error configuring clientset"))?;
         let url = url.trim_end_matches('/');
         let base = if url.contains("://") { url.to_owned() } else { format!("https://{url}") };
         let api = Self {
+            resource: "secrets".to_owned(),
             context: context.clone(),
             http,
             base,
@@ -70,13 +104,13 @@ impl Api {
         Ok(api)
     }
 
-    pub(super) fn request(&self, method: Method, path: &str) -> Request {
+    pub(crate) fn request(&self, method: Method, path: &str) -> Request {
         Request::new(method, format!("{}{path}", self.base)).header("accept", "application/json")
     }
 
     /// Returns a successful response that has one of `kinds`. Only the API server's own Status about a
-    /// missing Secret becomes [`ProviderError::NotFound`].
-    pub(super) async fn send(
+    /// missing object becomes [`ProviderError::NotFound`].
+    pub(crate) async fn send(
         &self,
         call: &'static str,
         request: Request,
@@ -91,11 +125,41 @@ impl Api {
             200..=299 if kinds.contains(&header.kind.as_str()) => Ok(response),
             200..=299 => Err(response.malformed()),
             _ if header.kind != "Status" => Err(response.error("")),
-            404 if header.reason == "NotFound" && header.details.kind == "secrets" => {
+            404 if header.reason == "NotFound" && header.details.kind == self.resource => {
                 Err(ProviderError::NotFound)
             }
             status => Err(ProviderError::from_status(status, response.redact(&header.message))),
         }
+    }
+
+    /// Lists metadata only, so that the data of unrelated objects is not transferred.
+    pub(crate) async fn list(
+        &self,
+        call: &'static str,
+        path: &str,
+        kind: &str,
+        selector: &str,
+    ) -> Result<Vec<Listed>> {
+        let first = self.request(Method::GET, path).header("accept", METADATA_LIST);
+        let first = first.query("labelSelector", selector).query("limit", PAGE_SIZE);
+        let (mut request, mut objects, full_list) = (first.clone(), Vec::new(), format!("{kind}List"));
+        for _ in 0..PAGE_LIMIT {
+            let page: Page =
+                self.send(call, request, &["PartialObjectMetadataList", &full_list]).await?.json()?;
+            objects.extend(page.items.into_iter().flatten().map(|item| item.metadata));
+            match page.metadata["continue"].as_str() {
+                None | Some("") => return Ok(objects),
+                Some(token) => request = first.clone().query("continue", token),
+            }
+        }
+        Err(config(format!("the list has more than {PAGE_LIMIT} pages")))
+    }
+
+    pub(crate) async fn review(&self, call: &'static str, spec: Json) -> Result<Json> {
+        let kind = call.trim_start_matches("Create");
+        let path = format!("/apis/authorization.k8s.io/v1/{}s", kind.to_lowercase());
+        let body = json!({"apiVersion": "authorization.k8s.io/v1", "kind": kind, "spec": spec});
+        self.send(call, self.request(Method::POST, &path).json(&body), &[kind]).await?.json()
     }
 
     async fn authorized(&self, call: &'static str, request: Request) -> Result<Response> {
@@ -121,17 +185,30 @@ impl Api {
     }
 }
 
-async fn endpoint(spec: Spec, context: &ProviderContext) -> Result<Endpoint> {
-    let auth = match (spec.auth_ref, spec.auth) {
+/// The API server routes on the decoded path, so escaping a slash is not enough.
+pub(crate) fn name_segment(name: &str) -> Result<String> {
+    match names::is_path_segment(name).first() {
+        Some(problem) => Err(config(format!("invalid resource name {name:?}: [{problem}]"))),
+        None => segment(name),
+    }
+}
+
+async fn endpoint(
+    server: Server,
+    auth: Option<Auth>,
+    auth_ref: Option<SecretKeySelector>,
+    context: &ProviderContext,
+) -> Result<Endpoint> {
+    let auth = match (auth_ref, auth) {
         (Some(_), Some(_)) => return Err(config("authRef and inline auth cannot both be set")),
         (Some(selector), None) => {
             let file = context.secret(&selector).await?;
             return kubeconfig::parse(file.expose()).map_err(|error| error.context("invalid kubeconfig"));
         }
-        (None, Some(_)) if spec.server.url.is_empty() => return Err(config("no server URL provided")),
+        (None, Some(_)) if server.url.is_empty() => return Err(config("no server URL provided")),
         (None, auth) => auth.unwrap_or_default(),
     };
-    let mut tls = Tls { authority: spec.server.trust.authority(context).await?, identity: None };
+    let mut tls = Tls { authority: server.trust.authority(context).await?, identity: None };
     let bearer = match auth {
         Auth { cert: None, token: None, service_account: None } => {
             return Err(config("no auth provider given"));
@@ -161,5 +238,5 @@ async fn endpoint(spec: Spec, context: &ProviderContext) -> Result<Endpoint> {
             ));
         }
     };
-    Ok(Endpoint { url: spec.server.url, tls, bearer })
+    Ok(Endpoint { url: server.url, tls, bearer })
 }

@@ -2,33 +2,21 @@
 
 use async_trait::async_trait;
 use coffer_types::{SecretBytes, names};
-use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
-use super::api::Api;
+use super::api::{Api, Listed, name_segment};
 use super::secret::{Secret, Strings, resource_version};
-use crate::client::{Method, PAGE_LIMIT};
+use crate::client::Method;
 use crate::contract::{
     Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
 };
-use crate::https::segment;
 use crate::{go_json, strategies};
 
 const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
-const METADATA_LIST: &str =
-    "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
-/// A page fits the response size limit even if each Secret has the maximum of 256 KiB of annotations.
-const PAGE_SIZE: &str = "50";
 
 pub(super) struct Client {
     pub(super) api: Api,
     pub(super) namespace: String,
-}
-
-#[derive(Deserialize)]
-struct Page {
-    metadata: Json,
-    items: Option<Vec<Secret>>,
 }
 
 #[async_trait]
@@ -65,9 +53,10 @@ impl SecretsClient for Client {
             Some(name) => Some(strategies::compile_name(name)?),
             None => return Err(config("unexpected find operator: neither name nor tags are set")),
         };
-        let names = self.names(&selector(&find.tags)?).await;
+        let (path, selector) = (secrets_path(&self.namespace)?, selector(&find.tags)?);
+        let listed = self.api.list("ListSecrets", &path, "Secret", &selector).await;
         let mut found = SecretMap::new();
-        for name in names.map_err(|error| error.context("unable to list secrets"))? {
+        for Listed { name, .. } in listed.map_err(|error| error.context("unable to list secrets"))? {
             if pattern.as_ref().is_none_or(|pattern| pattern.is_match(&name))
                 && let Some(secret) = self.get(&self.namespace, &name).await?
             {
@@ -108,39 +97,16 @@ impl Client {
         Ok(self.api.send("GetSecret", request, &["Secret"]).await?.body)
     }
 
-    /// Lists metadata only, so that the data of unrelated Secrets is not transferred.
-    async fn names(&self, selector: &str) -> Result<Vec<String>> {
-        let first =
-            self.api.request(Method::GET, &secrets_path(&self.namespace)?).header("accept", METADATA_LIST);
-        let first = first.query("labelSelector", selector).query("limit", PAGE_SIZE);
-        let (mut request, mut names) = (first.clone(), Vec::new());
-        for _ in 0..PAGE_LIMIT {
-            let response =
-                self.api.send("ListSecrets", request, &["PartialObjectMetadataList", "SecretList"]);
-            let page: Page = response.await?.json()?;
-            names.extend(page.items.into_iter().flatten().map(|secret| secret.metadata.name));
-            match page.metadata["continue"].as_str() {
-                None | Some("") => return Ok(names),
-                Some(token) => request = first.clone().query("continue", token),
-            }
-        }
-        Err(config(format!("the list has more than {PAGE_LIMIT} pages")))
-    }
-
     async fn may_get_secrets(&self) -> Result<bool> {
-        if allows(&self.review("CreateSelfSubjectRulesReview", json!({"namespace": self.namespace})).await?) {
+        if allows(
+            &self.api.review("CreateSelfSubjectRulesReview", json!({"namespace": self.namespace})).await?,
+        ) {
             return Ok(true);
         }
         let attributes = json!({"namespace": self.namespace, "verb": "get", "resource": "secrets"});
-        let review = self.review("CreateSelfSubjectAccessReview", json!({"resourceAttributes": attributes}));
+        let review =
+            self.api.review("CreateSelfSubjectAccessReview", json!({"resourceAttributes": attributes}));
         Ok(review.await?["status"]["allowed"] == true)
-    }
-
-    async fn review(&self, call: &'static str, spec: Json) -> Result<Json> {
-        let kind = call.trim_start_matches("Create");
-        let path = format!("/apis/authorization.k8s.io/v1/{}s", kind.to_lowercase());
-        let body = json!({"apiVersion": "authorization.k8s.io/v1", "kind": kind, "spec": spec});
-        self.api.send(call, self.api.request(Method::POST, &path).json(&body), &[kind]).await?.json()
     }
 }
 
@@ -150,14 +116,6 @@ pub(super) fn secrets_path(namespace: &str) -> Result<String> {
 
 pub(super) fn secret_path(namespace: &str, name: &str) -> Result<String> {
     Ok(format!("{}/{}", secrets_path(namespace)?, name_segment(name)?))
-}
-
-/// The API server routes on the decoded path, so escaping a slash is not enough.
-fn name_segment(name: &str) -> Result<String> {
-    match names::is_path_segment(name).first() {
-        Some(problem) => Err(config(format!("invalid resource name {name:?}: [{problem}]"))),
-        None => segment(name),
-    }
 }
 
 fn selector(tags: &Strings) -> Result<String> {

@@ -25,17 +25,17 @@ pub struct Spec {
 
 #[derive(Deserialize, JsonSchema, Default)]
 #[serde(default)]
-pub(super) struct Server {
+pub(crate) struct Server {
     /// The API server's URL. The scheme defaults to `https`.
     #[schemars(extend("default" = "kubernetes.default"))]
-    pub(super) url: String,
+    pub(crate) url: String,
     #[serde(flatten)]
     pub(super) trust: Trust,
 }
 
 #[derive(Deserialize, JsonSchema, Default)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Auth {
+pub(crate) struct Auth {
     /// A client certificate.
     pub(super) cert: Option<CertAuth>,
     /// A stored token.

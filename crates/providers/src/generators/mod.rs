@@ -10,6 +10,8 @@ pub mod cloudsmith;
 pub mod ecr;
 #[cfg(feature = "fake")]
 pub mod fake;
+#[cfg(any(feature = "cloudsmith", feature = "quay"))]
+mod federation;
 #[cfg(feature = "gcr")]
 pub mod gcr;
 #[cfg(feature = "github-token")]

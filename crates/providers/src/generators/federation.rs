@@ -1,0 +1,35 @@
+//! Exchanging a ServiceAccount token for the login of a registry.
+
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine as _};
+use coffer_types::SecretBytes;
+use serde_json::Value as Json;
+
+use crate::client::Response;
+use crate::contract::{ProviderContext, Result, SecretMap};
+use crate::references::ServiceAccountSelector;
+
+/// The API server's default lifetime.
+const TOKEN_SECONDS: i64 = 3600;
+
+/// A token of `account` for its own audiences.
+pub(super) async fn identity(
+    account: &ServiceAccountSelector,
+    context: &ProviderContext,
+) -> Result<SecretBytes> {
+    let token = context.service_account_token(account, &account.audiences, TOKEN_SECONDS).await;
+    token.map_err(|error| error.context("failed to fetch service account token"))
+}
+
+/// The keys `auth` and `expiry` from a response whose `token` is a JWT.
+pub(super) fn login(user: &str, response: &Response) -> Result<SecretMap> {
+    let body: Json = response.json()?;
+    let token = body["token"].as_str().unwrap_or_default();
+    let expiry = expiry(token).ok_or_else(|| response.malformed().context("no token with an exp claim"))?;
+    let auth = BASE64_STANDARD.encode(SecretBytes::from(format!("{user}:{token}")));
+    Ok(SecretMap::from([("auth".to_owned(), auth.into()), ("expiry".to_owned(), expiry.to_string().into())]))
+}
+
+fn expiry(token: &str) -> Option<f64> {
+    let [_, claims, _] = token.split('.').collect::<Vec<_>>()[..] else { return None };
+    serde_json::from_slice::<Json>(&BASE64_URL_SAFE_NO_PAD.decode(claims).ok()?).ok()?["exp"].as_f64()
+}

@@ -1,0 +1,47 @@
+//! Tokens of a Cloudsmith service account.
+
+use async_trait::async_trait;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::federation;
+use crate::client::{Options, Request};
+use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result};
+use crate::https::segment;
+use crate::references::ServiceAccountSelector;
+
+/// The `CloudsmithAccessToken` generator.
+pub struct CloudsmithAccessToken;
+
+/// Requests a Cloudsmith token through OIDC.
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Spec {
+    /// Defaults to `https://api.cloudsmith.io`.
+    #[serde(default)]
+    api_url: String,
+    /// Slug of the organization.
+    org_slug: String,
+    /// Slug of the Cloudsmith service.
+    service_slug: String,
+    /// The ServiceAccount that the service trusts.
+    service_account_ref: ServiceAccountSelector,
+}
+
+#[async_trait]
+impl GeneratorBackend for CloudsmithAccessToken {
+    const KIND: &'static str = "CloudsmithAccessToken";
+    type Spec = Spec;
+
+    async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
+        let base = if spec.api_url.is_empty() { "https://api.cloudsmith.io" } else { &spec.api_url };
+        let url = format!("{}/openid/{}/", base.trim_end_matches('/'), segment(&spec.org_slug)?);
+        let identity = federation::identity(&spec.service_account_ref, context).await?;
+        let body = json!({"oidc_token": String::from_utf8_lossy(identity.expose()), "service_slug": spec.service_slug});
+        let http = context.http("Cloudsmith", Options::default())?;
+        let response = http.send("ExchangeToken", Request::post(url).json(&body)).await?;
+        let response = response.success().map_err(|error| error.context("unable to exchange OIDC token"))?;
+        Ok(federation::login("token", &response)?.into())
+    }
+}

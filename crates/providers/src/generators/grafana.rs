@@ -1,0 +1,214 @@
+//! Tokens of a Grafana service account.
+
+use async_trait::async_trait;
+use coffer_types::{SecretBytes, random};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
+
+use crate::client::{HttpClient, Method, Options, PAGE_LIMIT, Request, Response};
+use crate::contract::{
+    Generated, GeneratorBackend, ProviderContext, ProviderError, Result, SecretMap, config, parse,
+};
+use crate::references::{KEY_PATTERN, NAME_PATTERN, SecretKeySelector};
+use crate::stores::support::basic_auth;
+
+/// The `Grafana` generator.
+pub struct Grafana;
+
+/// Creates a Grafana token and deletes it after use.
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Spec {
+    /// Grafana's URL.
+    url: String,
+    /// Credentials that can manage service accounts.
+    auth: Auth,
+    /// The token's account; created if missing.
+    service_account: AccountSpec,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct AccountSpec {
+    /// Name of the service account.
+    name: String,
+    /// Role of a new account, such as `Viewer`.
+    role: String,
+    /// The token's lifetime. Defaults to unlimited.
+    #[schemars(range(min = 1))]
+    seconds_to_live: Option<i64>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct Auth {
+    /// A service account token. Overrides `basic`.
+    token: Option<LocalSecret>,
+    /// A user name and password.
+    basic: Option<Basic>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct Basic {
+    /// The user name.
+    username: String,
+    /// The password.
+    password: LocalSecret,
+}
+
+#[derive(Deserialize, JsonSchema, Default)]
+#[serde(default)]
+struct LocalSecret {
+    /// Name of the Secret.
+    #[schemars(length(min = 1, max = 253), pattern(NAME_PATTERN))]
+    name: String,
+    /// The key in the Secret.
+    #[schemars(length(min = 1, max = 253), pattern(KEY_PATTERN))]
+    key: String,
+}
+
+impl From<LocalSecret> for SecretKeySelector {
+    fn from(LocalSecret { name, key }: LocalSecret) -> Self {
+        Self { name, key, namespace: None }
+    }
+}
+
+/// Upstream's format, so that either operator can delete the other's tokens.
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct State {
+    service_account: Issued,
+}
+
+#[derive(Deserialize, Serialize)]
+struct Issued {
+    id: u64,
+    login: String,
+    #[serde(rename = "tokenID")]
+    token: u64,
+}
+
+#[derive(Deserialize)]
+struct Account {
+    id: u64,
+    name: String,
+    login: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Page {
+    service_accounts: Vec<Account>,
+    total_count: usize,
+}
+
+#[derive(Deserialize)]
+struct Token {
+    id: u64,
+    key: String,
+}
+
+#[async_trait]
+impl GeneratorBackend for Grafana {
+    const KIND: &'static str = "Grafana";
+    type Spec = Spec;
+
+    async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
+        let api = Api::new(&spec.url, spec.auth, context).await?;
+        let AccountSpec { name, role, seconds_to_live } = spec.service_account;
+        let Account { id, login, .. } = match api.find(&name).await? {
+            Some(account) => account,
+            None => {
+                let request = Request::post(&api.accounts).json(&json!({"name": name, "role": role}));
+                success(api.send("CreateServiceAccount", request).await?)?.json()?
+            }
+        };
+        let name = random::uuid(context.random().as_ref());
+        let mut body = json!({"name": name.map_err(|error| ProviderError::Retryable(error.to_string()))?});
+        if let Some(seconds) = seconds_to_live {
+            body["secondsToLive"] = seconds.into();
+        }
+        let request = Request::post(format!("{}/{id}/tokens", api.accounts)).json(&body);
+        let response = success(api.send("CreateToken", request).await?)?;
+        let Token { id: token, key } = response.json()?;
+        if key.is_empty() {
+            return Err(response.malformed());
+        }
+        let data =
+            SecretMap::from([("login".to_owned(), login.clone().into()), ("token".to_owned(), key.into())]);
+        Ok(Generated { data, state: Some(json!(State { service_account: Issued { id, login, token } })) })
+    }
+
+    async fn release(spec: Spec, state: &Json, context: &ProviderContext) -> Result<()> {
+        let state: Option<State> = parse(state, "error parsing generator state")?;
+        let Some(State { service_account: Issued { id, token, .. } }) = state else { return Ok(()) };
+        let api = Api::new(&spec.url, spec.auth, context).await?;
+        let request = Request::new(Method::DELETE, format!("{}/{id}/tokens/{token}", api.accounts));
+        let response = api.send("DeleteToken", request.idempotent(true)).await?;
+        match (response.status, message(&response).as_deref()) {
+            (200, Some(_)) => Ok(()),
+            (404, Some("service account token not found" | "service account not found")) => Ok(()),
+            (_, message) => Err(response.error(message.unwrap_or_default()).context("error deleting token")),
+        }
+    }
+}
+
+struct Api {
+    http: HttpClient,
+    /// The URL of all service accounts.
+    accounts: String,
+    /// Set for Basic authentication.
+    user: Option<String>,
+    credential: SecretBytes,
+}
+
+impl Api {
+    async fn new(url: &str, auth: Auth, context: &ProviderContext) -> Result<Self> {
+        let (user, credential) = match (auth.token, auth.basic) {
+            (Some(token), _) => (None, context.secret_text(&token.into()).await?),
+            (None, Some(basic)) => (Some(basic.username), context.secret(&basic.password.into()).await?),
+            (None, None) => return Err(config("no auth configuration found")),
+        };
+        let accounts = format!("{}/api/serviceaccounts", url.trim_end_matches('/'));
+        Ok(Self { http: context.http("Grafana", Options::default())?, accounts, user, credential })
+    }
+
+    async fn send(&self, call: &'static str, request: Request) -> Result<Response> {
+        let request = match &self.user {
+            Some(user) => basic_auth(request, user.as_bytes(), self.credential.expose()),
+            None => request.bearer(&self.credential),
+        };
+        self.http.send(call, request.header("accept", "application/json")).await
+    }
+
+    /// The account with exactly this name. Grafana's search also matches parts of names.
+    async fn find(&self, name: &str) -> Result<Option<Account>> {
+        let mut seen = 0;
+        for number in 1..=PAGE_LIMIT {
+            let mut request = Request::get(format!("{}/search", self.accounts)).query("query", name);
+            if number > 1 {
+                request = request.query("page", &number.to_string());
+            }
+            let page: Page = success(self.send("SearchServiceAccounts", request).await?)?.json()?;
+            seen += page.service_accounts.len();
+            let is_last = page.service_accounts.is_empty() || seen >= page.total_count;
+            let found = page.service_accounts.into_iter().find(|account| account.name == name);
+            if found.is_some() || is_last {
+                return Ok(found);
+            }
+        }
+        Err(ProviderError::Retryable("the search for the service account has too many pages".to_owned()))
+    }
+}
+
+fn message(response: &Response) -> Option<String> {
+    response.json::<Json>().ok()?["message"].as_str().map(str::to_owned)
+}
+
+fn success(response: Response) -> Result<Response> {
+    if response.is_success() {
+        Ok(response)
+    } else {
+        Err(response.error(&message(&response).unwrap_or_default()))
+    }
+}

@@ -3,6 +3,7 @@
 pub(crate) mod aws;
 #[cfg(feature = "azurekv")]
 pub(crate) mod azure;
+pub(crate) mod encrypted_key;
 pub(crate) mod gcp;
 pub(crate) mod identifiers;
 pub(crate) mod jwt;

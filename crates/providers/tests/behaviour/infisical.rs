@@ -165,6 +165,8 @@ async fn logs_in_with_plain_and_encrypted_oci_keys() {
         (traditional, Some("passphrase"), "eu-frankfurt-1", true),
         (traditional, Some("wrong"), "eu-frankfurt-1", false),
         (pkcs8, Some("passphrase"), "eu-frankfurt-1", true),
+        (include_str!("cases/test-key-scrypt.pem"), Some("passphrase"), "eu-frankfurt-1", false),
+        (include_str!("cases/test-key-costly.pem"), Some("passphrase"), "eu-frankfurt-1", false),
     ] {
         let mut fields = vec![("tenancyId", "tenancy"), ("userId", "user"), ("fingerprint", "fingerprint")];
         fields.extend([("privateKey", key), ("region", region)]);

@@ -6,13 +6,12 @@ use aws_lc_rs::cipher::{
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use coffer_types::SecretBytes;
 use md5::{Digest as _, Md5};
-use pkcs8::der::Decode as _;
-use pkcs8::der::asn1::AnyRef;
 use serde_json::{Value as Json, json};
 
 use super::login::read;
 use super::spec::Oci;
 use crate::contract::{ProviderContext, Result, config};
+use crate::credentials::encrypted_key;
 use crate::credentials::jwt::RsaKey;
 use crate::credentials::oauth::is_host_label;
 
@@ -49,15 +48,7 @@ pub(super) async fn proof(auth: &Oci, context: &ProviderContext) -> Result<Json>
 fn decrypt(pem: &SecretBytes, passphrase: &[u8]) -> Option<SecretBytes> {
     let block = pem::parse(pem).ok()?;
     if block.tag() == "ENCRYPTED PRIVATE KEY" {
-        let [scheme, data] = Vec::<AnyRef<'_>>::from_der(block.contents()).ok()?[..] else { return None };
-        return Some(
-            scheme
-                .decode_as::<pkcs5::EncryptionScheme>()
-                .ok()?
-                .decrypt(passphrase, data.value())
-                .ok()?
-                .into(),
-        );
+        return encrypted_key::decrypt(block.contents(), passphrase);
     }
     let mut data = zeroize::Zeroizing::new(block.contents().to_vec());
     let Some(info) = block.headers().get("DEK-Info") else { return Some(data.to_vec().into()) };

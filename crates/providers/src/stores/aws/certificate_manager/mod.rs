@@ -12,7 +12,6 @@ use coffer_types::random::uuid;
 use parking_lot::Mutex;
 use pem::{EncodeConfig, LineEnding, Pem};
 use pkcs8::der::Decode as _;
-use pkcs8::der::asn1::AnyRef;
 use serde_json::{Value as Json, json};
 
 use crate::contract::{
@@ -20,6 +19,7 @@ use crate::contract::{
     Validation, config,
 };
 use crate::credentials::aws::Api;
+use crate::credentials::encrypted_key;
 use crate::stores::cloud::{malformed, string};
 
 const UNSUPPORTED: &str = "operation not supported by AWS Certificate Manager provider";
@@ -121,9 +121,7 @@ fn decrypt(encrypted: &str, passphrase: &str) -> Option<String> {
     if block.tag() == "PRIVATE KEY" {
         return Some(encrypted.to_owned());
     }
-    let [scheme, ciphertext] = Vec::<AnyRef<'_>>::from_der(block.contents()).ok()?[..] else { return None };
-    let key =
-        scheme.decode_as::<pkcs5::EncryptionScheme>().ok()?.decrypt(passphrase, ciphertext.value()).ok()?;
-    pkcs8::PrivateKeyInfoRef::from_der(&key).ok()?;
-    Some(pem::encode_config(&Pem::new("PRIVATE KEY", key), UNIX_LINES))
+    let key = encrypted_key::decrypt(block.contents(), passphrase.as_bytes())?;
+    pkcs8::PrivateKeyInfoRef::from_der(key.expose()).ok()?;
+    Some(pem::encode_config(&Pem::new("PRIVATE KEY", key.expose()), UNIX_LINES))
 }

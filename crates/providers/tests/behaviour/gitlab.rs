@@ -97,3 +97,13 @@ async fn find_rejects_criteria_that_gitlab_lacks() {
         assert!(error.to_string().contains(message), "{error}");
     }
 }
+
+#[tokio::test]
+async fn a_hidden_variable_fails_a_search() {
+    let api = Api::new("projects/1", json!({"projectID": "1"}));
+    let clients = api.open().await;
+    let hidden = json!([{"key": "A", "value": null, "environment_scope": "*"}]);
+    api.world.network.inject(0..1, Ok(Response::json(200, &hidden).header("x-next-page", "")));
+    let error = clients.reader.get_all_secrets(&api.find("A")).await.unwrap_err();
+    assert!(error.to_string().contains("is hidden"), "{error}");
+}

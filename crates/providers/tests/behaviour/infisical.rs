@@ -226,3 +226,14 @@ async fn properties_are_pushed_and_deleted_in_place() {
     writer.delete(&push_ref("A", "list")).await.unwrap();
     assert_eq!(api.stored("A"), None);
 }
+
+#[tokio::test]
+async fn a_whole_secret_with_a_binary_value_is_not_pushed() {
+    use coffer_providers::contract::{Push, SecretMap, SourceSecret};
+    let api = Api::new();
+    let data = SecretMap::from([("binary".to_owned(), vec![0xff].into())]);
+    let (secret, remote) = (SourceSecret { data, ..SourceSecret::default() }, push_ref("A", ""));
+    let whole = Push { secret: &secret, secret_key: "", remote: &remote, metadata: None };
+    api.open().await.unwrap().writer.unwrap().push(&whole).await.unwrap_err();
+    assert_eq!(api.stored("A"), None);
+}

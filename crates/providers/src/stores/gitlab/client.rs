@@ -114,7 +114,8 @@ impl Client {
                     false => is_wildcard(environment) || scope == environment,
                 };
                 if applies && pattern.is_match(&key) {
-                    found.insert(key, value.unwrap_or_default().into());
+                    let value = value.ok_or_else(|| config(format!("the variable {key} is hidden")))?;
+                    found.insert(key, value.into());
                 }
             }
         }

@@ -14,8 +14,12 @@ use crate::{go_json, json, property};
 #[async_trait]
 impl SecretWriter for Api {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let value =
-            if push.secret_key.is_empty() { go_json::object(&push.secret.data, true) } else { push.value()? };
+        let value = if push.secret_key.is_empty() {
+            push.secret.data.values().try_for_each(|value| utf8(value).map(drop))?;
+            go_json::object(&push.secret.data, true)
+        } else {
+            push.value()?
+        };
         let current = self.current(push.remote).await?;
         let value = with_property(current.as_ref(), &push.remote.property, value)?;
         match current {

@@ -1,0 +1,52 @@
+//! Delinea Secret Server, directly or through the Delinea Platform.
+
+mod api;
+mod reader;
+mod secret;
+mod spec;
+mod writer;
+
+use async_trait::async_trait;
+pub use spec::Spec;
+
+use super::support::require_namespace;
+use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+
+const NO_AUTH: &str = "either token, or both username and password, must be set";
+
+/// The `secretserver` provider.
+pub struct SecretServer;
+
+#[async_trait]
+impl StoreBackend for SecretServer {
+    const KEY: &'static str = "secretserver";
+    const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    type Spec = Spec;
+
+    fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
+        if spec.server_url.is_empty() {
+            return Err(config("serverURL must be set"));
+        }
+        let credentials = match (&spec.token, &spec.username, &spec.password) {
+            (Some(token), ..) => vec![token],
+            (None, Some(username), Some(password)) => vec![username, password],
+            _ => return Err(config(NO_AUTH)),
+        };
+        for credential in credentials {
+            match (credential.value.is_empty(), &credential.secret_ref) {
+                (true, Some(selector)) => require_namespace(scope, selector.namespace.as_deref())?,
+                (false, None) => {}
+                _ => return Err(config("exactly one of value or secretRef must be set")),
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    fn endpoint(spec: &Spec) -> Option<String> {
+        Some(spec.server_url.clone())
+    }
+
+    async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
+        api::Api::new(spec, context).await.map(Clients::read_write)
+    }
+}

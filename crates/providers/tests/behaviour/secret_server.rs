@@ -1,0 +1,148 @@
+//! The Secret Server provider against a mock API.
+
+use coffer_providers::contract::{Clients, ProviderError, Push, RemoteRef, SecretMap, SourceSecret};
+use coffer_sim::mocks::secret_server::SecretServer;
+use coffer_sim::mocks::{MockServer, Response};
+use serde_json::{Value as Json, json};
+
+use crate::subject::{Feature, Subject};
+use crate::suite;
+use crate::world::{World, push, push_ref, read, remote_ref, shown};
+
+struct Api {
+    world: World,
+    server: MockServer<SecretServer>,
+    spec: Json,
+}
+
+fn api(path: &str) -> Api {
+    let (world, server) = (World::default(), MockServer::http(SecretServer::default()));
+    server.mock().vault_url = server.url().to_owned();
+    let spec = json!({
+        "serverURL": format!("{}{path}", server.url()), "domain": "corp", "username": {"value": SecretServer::USER},
+        "password": {"secretRef": world.secret("tss", "password", SecretServer::PASSWORD)},
+    });
+    Api { world, server, spec }
+}
+
+impl Api {
+    async fn open(&self) -> Clients {
+        self.world.open("secretserver", &self.spec).await.unwrap()
+    }
+}
+
+impl Subject for Api {
+    fn key(&self) -> &'static str {
+        "secretserver"
+    }
+
+    /// Creating a secret needs metadata, which the suite's pushes lack.
+    fn features(&self) -> &'static [Feature] {
+        use Feature::*;
+        if self.spec["token"].is_null() { &[Read, Empty, Login] } else { &[Read, Empty] }
+    }
+
+    fn spec(&self) -> Json {
+        self.spec.clone()
+    }
+
+    fn seed(&self, name: &str, value: &[u8]) {
+        let mut mock = self.server.mock();
+        mock.secrets.retain(|_, secret| secret.name != name);
+        mock.add(1, name, [b"", value, b""]);
+    }
+
+    fn reference(&self, name: &str) -> RemoteRef {
+        remote_ref(name, "password")
+    }
+
+    fn expire_tokens(&self) {
+        self.server.mock().epoch += 1;
+    }
+}
+
+async fn create(clients: &Clients, key: &str, property: &str, value: &str) -> Result<(), ProviderError> {
+    let data = SecretMap::from([("value".to_owned(), value.to_owned().into())]);
+    let metadata = json!({
+        "apiVersion": "kubernetes.external-secrets.io/v1alpha1", "kind": "PushSecretMetadata",
+        "spec": {"folderId": 4, "secretTemplateId": 6},
+    });
+    let (secret, remote) = (SourceSecret { data, ..SourceSecret::default() }, push_ref(key, property));
+    let push = Push { secret: &secret, secret_key: "value", remote: &remote, metadata: Some(&metadata) };
+    clients.writer.as_ref().unwrap().push(&push).await
+}
+
+#[tokio::test]
+async fn passes_the_suite_with_a_password_a_platform_and_a_token() {
+    let mut with_token = api("");
+    let token = with_token.world.secret("tss", "token", SecretServer::TOKEN);
+    with_token.spec = json!({"serverURL": with_token.server.url(), "token": {"secretRef": token}});
+    for api in [api(""), api("/platform"), with_token] {
+        suite::run(&api.world, &api).await;
+        assert_eq!(api.server.unknown(), [""; 0]);
+    }
+}
+
+#[tokio::test]
+async fn keys_are_ids_paths_or_names_on_any_page() {
+    let api = api("");
+    for folder in 1..=31 {
+        api.server.mock().add(folder, "a b", [format!(r#"{{"n":{folder}}}"#).as_bytes(), b"", b""]);
+    }
+    api.server.mock().add(1, "99", [b"text", b"word", b"\xff"]);
+    let clients = api.open().await;
+    for (key, expected) in [("a b", "1"), ("2", "2"), ("/3/a b", "3"), ("folderId:31/a b", "31")] {
+        assert_eq!(read(&clients, key, "n").await.unwrap(), expected, "{key}");
+    }
+    assert_eq!(read(&clients, "99", "none").await, Err(ProviderError::NotFound));
+    assert_eq!(clients.reader.get_secret(&remote_ref("99", "Key File")).await.unwrap().expose(), b"\xff");
+    let whole = read(&clients, "99", "").await.unwrap();
+    assert!(whole.starts_with(r#"{"Name":"99","FolderID":1,"ID":32,"SiteID":1,"#), "{whole}");
+    for (key, property, expected) in [
+        ("2", "", json!({"n": "2"})),
+        ("99", "password", json!({"password": "word"})),
+        ("99", "", json!({"data": "text", "password": "word", "key-file": "\u{fffd}"})),
+    ] {
+        assert_eq!(
+            shown(&clients.reader.get_secret_map(&remote_ref(key, property)).await.unwrap()),
+            expected
+        );
+    }
+}
+
+#[tokio::test]
+async fn pushes_change_one_field_and_deletes_remove_the_secret() {
+    let api = api("");
+    let (clients, remote) = (api.open().await, push_ref("db", ""));
+    push(&clients, &remote, b"needs metadata").await.unwrap_err();
+    for (property, value) in [("Password", "old"), ("key-file", "pem"), ("", "first"), ("password", "new")] {
+        create(&clients, "db", property, value).await.unwrap();
+    }
+    assert_eq!(api.server.mock().secrets[&1].values, ["first", "new", "pem"].map(str::as_bytes));
+    create(&clients, "db", "key-file", "").await.unwrap();
+    assert_eq!(api.server.mock().secrets[&1].values[2], b"");
+    create(&clients, "folderId:5/file", "key-file", "pem").await.unwrap();
+    assert_eq!(read(&clients, "/5/file", "key-file").await.unwrap(), "pem");
+    let writer = clients.writer.unwrap();
+    for exists in [true, false] {
+        assert_eq!(writer.exists(&remote).await, Ok(exists));
+        writer.delete(&remote).await.unwrap();
+    }
+    assert_eq!(api.server.unknown(), [""; 0]);
+}
+
+#[tokio::test]
+async fn ambiguous_names_and_unclear_responses_change_nothing() {
+    let api = api("");
+    for folder in [1, 2] {
+        api.server.mock().add(folder, "db", [b"kept", b"", b""]);
+    }
+    let (clients, remote) = (api.open().await, push_ref("db", ""));
+    push(&clients, &remote, b"new").await.unwrap_err();
+    clients.writer.as_ref().unwrap().delete(&remote).await.unwrap_err();
+    for (key, status, body) in [("/1/db", 404, "<html>"), ("/1/db", 404, "{}"), ("db", 200, "{}")] {
+        api.world.network.inject(0..1, Ok(Response::new(status, body)));
+        create(&clients, key, "", "new").await.unwrap_err();
+    }
+    assert!(api.server.mock().secrets.values().map(|secret| &secret.values[0]).eq([b"kept"; 2]));
+}

@@ -1,0 +1,48 @@
+//! senhasegura DevOps Secrets Management.
+
+mod client;
+mod spec;
+
+use async_trait::async_trait;
+pub use spec::Spec;
+
+use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+
+/// The `senhasegura` provider.
+pub struct Senhasegura;
+
+#[async_trait]
+impl StoreBackend for Senhasegura {
+    const KEY: &'static str = "senhasegura";
+    const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    type Spec = Spec;
+
+    fn validate(spec: &Spec, _: &Scope) -> Result<Vec<String>> {
+        origin(spec)?;
+        if spec.auth.client_id.is_empty() {
+            return Err(config("missing senhasegura authentication Client ID"));
+        }
+        let warning = "ignoreSslCertificate is ignored: certificates are always verified";
+        Ok(spec.ignore_ssl_certificate.then(|| warning.to_owned()).into_iter().collect())
+    }
+
+    fn endpoint(spec: &Spec) -> Option<String> {
+        Some(spec.url.clone())
+    }
+
+    async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
+        if spec.module != "DSM" {
+            return Err(config(format!("unknown senhasegura Provider Service: {}", spec.module)));
+        }
+        client::Client::new(origin(&spec)?, spec.auth, context).await.map(Clients::read_only)
+    }
+}
+
+/// The server's URL without its path, which upstream ignores.
+fn origin(spec: &Spec) -> Result<String> {
+    let url: http::Uri = spec.url.parse().map_err(|_| config("invalid senhasegura URL"))?;
+    match (url.scheme_str(), url.authority()) {
+        (Some("https"), Some(authority)) => Ok(format!("https://{authority}")),
+        _ => Err(config("invalid senhasegura URL, must be HTTPS for security reasons")),
+    }
+}

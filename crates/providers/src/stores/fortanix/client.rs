@@ -1,0 +1,66 @@
+//! Reading security objects.
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use coffer_types::SecretBytes;
+use serde_json::{Value as Json, json};
+
+use crate::client::{HttpClient, Request};
+use crate::contract::{
+    Document, Find, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+};
+use crate::stores::cloud::{binary, string};
+
+pub(super) struct Client {
+    pub(super) http: HttpClient,
+    pub(super) base: String,
+    pub(super) api_key: SecretBytes,
+}
+
+impl Client {
+    async fn call(&self, call: &'static str, path: &str, body: Json) -> Result<Json> {
+        let request = Request::post(format!("{}/crypto/v1/keys/{path}", self.base))
+            .secret_header("authorization", [b"Basic ", self.api_key.expose()].concat());
+        self.http.send(call, request.json(&body).idempotent(true)).await?.success()?.json()
+    }
+}
+
+#[async_trait]
+impl SecretsClient for Client {
+    async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
+        let mut object = self.call("GetSobject", "info", json!({"name": remote.key})).await?;
+        if string(&object, "obj_type")? == "SECRET" {
+            object = self.call("ExportSobject", "export", json!({"kid": string(&object, "kid")?})).await?;
+        } else if object["value"].is_null() {
+            return Err(config(format!("security object {:?} has no readable value", remote.key)));
+        }
+        binary(&object, "value").map(Document::new)
+    }
+
+    fn value(&self, document: &Document, RemoteRef { property, .. }: &RemoteRef) -> Result<SecretBytes> {
+        if property.is_empty() {
+            return Ok(SecretBytes::clone(&document.content));
+        }
+        let value = strings(&document.content)?.remove(property);
+        value.ok_or_else(|| config(format!("unable to get value for key {property}")))
+    }
+
+    fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
+        strings(&self.value(document, remote)?)
+    }
+
+    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
+        Err(config("getting all secrets is currently not supported"))
+    }
+
+    async fn validate(&self) -> Result<Validation> {
+        Ok(Validation::Ready)
+    }
+}
+
+fn strings(value: &SecretBytes) -> Result<SecretMap> {
+    let members: BTreeMap<String, Option<String>> = serde_json::from_slice(value.expose())
+        .map_err(|_| config("unable to unmarshal secret: it is not a JSON object of strings"))?;
+    Ok(members.into_iter().map(|(name, value)| (name, value.unwrap_or_default().into())).collect())
+}

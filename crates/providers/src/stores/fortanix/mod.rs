@@ -1,0 +1,47 @@
+//! Fortanix Data Security Manager.
+
+mod client;
+mod spec;
+
+use async_trait::async_trait;
+pub use spec::Spec;
+
+use super::cloud::or;
+use crate::client::Options;
+use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::references::SecretKeySelector;
+
+const API_URL: &str = "https://sdkms.fortanix.com";
+
+/// The `fortanix` provider.
+pub struct Fortanix;
+
+#[async_trait]
+impl StoreBackend for Fortanix {
+    const KEY: &'static str = "fortanix";
+    const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
+    type Spec = Spec;
+
+    fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
+        scope.check_namespace(api_key(spec)?.namespace.as_deref())?;
+        Ok(Vec::new())
+    }
+
+    fn endpoint(spec: &Spec) -> Option<String> {
+        Some(or(&spec.api_url, API_URL).to_owned())
+    }
+
+    async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
+        Ok(Clients::read_only(client::Client {
+            http: context.http("Fortanix", Options::default())?,
+            base: or(&spec.api_url, API_URL).trim_end_matches('/').to_owned(),
+            api_key: context.secret_text(api_key(&spec)?).await?,
+        }))
+    }
+}
+
+fn api_key(spec: &Spec) -> Result<&SecretKeySelector> {
+    let selector = spec.api_key.as_ref().and_then(|key| key.secret_ref.as_ref());
+    let selector = selector.filter(|selector| !selector.name.is_empty() && !selector.key.is_empty());
+    selector.ok_or_else(|| config("apiKey.secretRef is required, with a name and a key"))
+}

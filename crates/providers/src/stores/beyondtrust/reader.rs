@@ -1,0 +1,95 @@
+//! Reading Secrets Safe secrets and the passwords of managed accounts.
+
+use async_trait::async_trait;
+use coffer_types::SecretBytes;
+use serde_json::{Value as Json, json};
+
+use super::api::{Api, listed};
+use crate::client::Method;
+use crate::contract::{
+    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+};
+use crate::https::segment;
+use crate::stores::cloud::{malformed, or, string};
+
+#[async_trait]
+impl SecretsClient for Api {
+    async fn fetch(&self, RemoteKey { key, .. }: &RemoteKey) -> Result<Document> {
+        let separator = or(&self.server.separator, "/");
+        let is_secret = self.server.retrieval_type.eq_ignore_ascii_case("SECRET");
+        let (path, name) = key.rsplit_once(separator).unwrap_or((key, key));
+        let (path, name) = (path.trim(), name.trim());
+        if path.is_empty() || name.is_empty() || (!is_secret && path.contains(separator)) {
+            return Err(config("invalid retrieval path. Provide one path, separator and name"));
+        }
+        let value = if is_secret {
+            self.secret(path, name, separator).await
+        } else {
+            self.password(path, name).await
+        };
+        value.map(Document::new)
+    }
+
+    fn value(&self, document: &Document, _: &RemoteRef) -> Result<SecretBytes> {
+        Ok(SecretBytes::clone(&document.content))
+    }
+
+    fn map(&self, _: &Document, _: &RemoteRef) -> Result<SecretMap> {
+        Err(config("extract is not supported by BeyondTrust Password Safe"))
+    }
+
+    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
+        Err(config("find is not supported by BeyondTrust Password Safe"))
+    }
+
+    async fn validate(&self) -> Result<Validation> {
+        self.ensure_session().await.map(|()| Validation::Ready)
+    }
+
+    async fn close(&self) {
+        self.sign_out().await;
+    }
+}
+
+impl Api {
+    async fn secret(&self, path: &str, title: &str, separator: &str) -> Result<SecretBytes> {
+        let request = self
+            .versioned(Method::GET, "secrets-safe/secrets")
+            .query("path", path)
+            .query("title", title)
+            .query("separator", separator)
+            .query("decrypt", &self.server.decrypt.to_string());
+        let secrets = listed(&self.send("GetSecret", request).await?)?;
+        // Not `NotFound`: upstream applies no deletion policy to this provider.
+        let missing = || ProviderError::Retryable(format!("secret {title:?} was not found in {path:?}"));
+        let secret = secrets.first().ok_or_else(missing)?;
+        let id = segment(string(secret, "Id")?)?;
+        if !secret["SecretType"].as_str().is_some_and(|kind| kind.eq_ignore_ascii_case("FILE")) {
+            return Ok(secret["Password"].as_str().unwrap_or_default().to_owned().into());
+        }
+        let request = self.versioned(Method::GET, &format!("secrets-safe/secrets/{id}/file/download"));
+        let response = self.send("GetFile", request).await?;
+        let is_page = response.header("content-type").is_some_and(|kind| kind.starts_with("text/html"));
+        if is_page { Err(response.malformed()) } else { Ok(response.body) }
+    }
+
+    /// Checks a password out, reads it and checks it in again.
+    async fn password(&self, system: &str, account: &str) -> Result<SecretBytes> {
+        let request = self.request(Method::GET, "ManagedAccounts");
+        let request = request.query("systemName", system).query("accountName", account);
+        let account: Json = self.send("GetManagedAccount", request).await?.json()?;
+        let id = |field| account[field].as_u64().ok_or_else(|| malformed(field));
+        let body = json!({
+            "SystemID": id("SystemId")?, "AccountID": id("AccountId")?,
+            "DurationMinutes": 5, "Reason": "ExternalSecret", "ConflictOption": "reuse",
+        });
+        let _checkout = self.checkout.lock().await;
+        let request = self.request(Method::POST, "Requests").json(&body).idempotent(true);
+        let id: u64 = self.send("CreateRequest", request).await?.json()?;
+        let read = self.send("GetCredential", self.request(Method::GET, &format!("Credentials/{id}"))).await;
+        let request = self.request(Method::PUT, &format!("Requests/{id}/checkin")).json(&json!({}));
+        let returned = self.send("CheckIn", request).await;
+        let (password, returned): (String, _) = (read?.json()?, returned?);
+        if returned.body.is_empty() { Ok(password.into()) } else { Err(returned.malformed()) }
+    }
+}

@@ -1,0 +1,139 @@
+//! Creating Secrets Safe secrets.
+
+use async_trait::async_trait;
+use coffer_types::SecretBytes;
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+
+use super::api::{Api, listed};
+use crate::client::{Method, Request};
+use crate::contract::{ProviderError, Push, PushRef, Result, SecretWriter, config, parse};
+use crate::https::segment;
+use crate::stores::cloud::{or, string, utf8};
+
+const NIL_UUID: &str = "00000000-0000-0000-0000-000000000000";
+
+/// Unlike other providers' metadata, this has no PushSecretMetadata envelope.
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct Metadata {
+    secret_type: String,
+    title: String,
+    folder_name: String,
+    username: String,
+    file_name: String,
+    description: String,
+    notes: String,
+    owner_id: u64,
+    owner_type: String,
+    group_id: u64,
+    owners: Vec<Json>,
+    urls: Vec<Json>,
+}
+
+#[async_trait]
+impl SecretWriter for Api {
+    async fn push(&self, push: &Push<'_>) -> Result<()> {
+        let metadata = push.metadata.ok_or_else(|| config("a push requires metadata"))?;
+        let (metadata, value): (Metadata, _) = (parse(metadata, "invalid metadata")?, push.value()?);
+        let (kind, fields) = match or(&metadata.secret_type, "CREDENTIAL").to_uppercase().as_str() {
+            "CREDENTIAL" => ("", json!({"Username": metadata.username, "Password": utf8(&value)?})),
+            "TEXT" => ("/text", json!({"Text": utf8(&value)?, "FolderId": NIL_UUID})),
+            "FILE" => {
+                let content = String::from_utf8_lossy(value.expose());
+                ("/file", json!({"FileName": metadata.file_name, "FileContent": content}))
+            }
+            _ => return Err(config("secret_type must be CREDENTIAL, TEXT or FILE")),
+        };
+        if metadata.title.is_empty() || compact(fields.clone()) != fields {
+            return Err(config(
+                "a push requires a value, a title, and the username or file_name of its type",
+            ));
+        }
+        self.ensure_session().await?;
+        let body = self.details(&metadata, fields)?;
+        let folder = self.folder(metadata.folder_name.trim()).await?;
+        let request = self.versioned(Method::POST, &format!("secrets-safe/folders/{folder}/secrets{kind}"));
+        let request = match kind {
+            "/file" => self.with_file(request, &body, &metadata.file_name, &value)?,
+            _ => request.json(&body),
+        };
+        string(&self.send("CreateSecret", request).await?.json()?, "Id").map(drop)
+    }
+
+    async fn delete(&self, _: &PushRef) -> Result<()> {
+        Err(config("deleting secrets is not supported by BeyondTrust Password Safe"))
+    }
+
+    async fn exists(&self, remote: &PushRef) -> Result<bool> {
+        let request = self.request(Method::GET, "secrets-safe/secrets");
+        let request = request.query("title", &remote.key).query("decrypt", "false");
+        Ok(!listed(&self.send("SearchSecrets", request).await?)?.is_empty())
+    }
+}
+
+impl Api {
+    /// Adds what all types of secret have in common. The signed-in user is the first owner.
+    fn details(&self, metadata: &Metadata, mut body: Json) -> Result<Json> {
+        let user = self.user.lock().clone();
+        let own = json!({
+            "owner_id": user["UserId"], "owner": user["UserName"], "email": user["EmailAddress"],
+            "group_id": metadata.group_id, "user_id": user["UserId"], "name": user["Name"],
+        });
+        let describe: fn(&Json) -> Json = match self.server.api_version.as_str() {
+            "3.0" => {
+                body["OwnerId"] = metadata.owner_id.into();
+                body["OwnerType"] = metadata.owner_type.as_str().into();
+                |owner| json!({"OwnerId": owner["owner_id"], "Owner": owner["owner"], "Email": owner["email"]})
+            }
+            "3.1" | "3.2" => |owner| {
+                let (group, user) = (&owner["group_id"], &owner["user_id"]);
+                json!({"GroupId": group, "UserId": user, "Name": owner["name"], "Email": owner["email"]})
+            },
+            other => return Err(config(format!("unsupported API version: {other:?}"))),
+        };
+        let link = |url: &Json| {
+            let id = |field: &str| url[field].as_str().unwrap_or(NIL_UUID);
+            json!({"Id": id("id"), "CredentialId": id("credential_id"), "Url": url["url"]})
+        };
+        body["Owners"] = [&own].into_iter().chain(&metadata.owners).map(describe).map(compact).collect();
+        body["Urls"] = metadata.urls.iter().map(link).collect();
+        body["Title"] = metadata.title.as_str().into();
+        body["Description"] = metadata.description.as_str().into();
+        body["Notes"] = metadata.notes.as_str().into();
+        Ok(compact(body))
+    }
+
+    /// The escaped ID of the first folder with this name.
+    async fn folder(&self, name: &str) -> Result<String> {
+        let folders =
+            listed(&self.send("ListFolders", self.versioned(Method::GET, "secrets-safe/folders/")).await?)?;
+        let folder = folders.iter().find(|folder| folder["Name"] == name);
+        segment(string(folder.ok_or_else(|| config(format!("folder {name:?} was not found")))?, "Id")?)
+    }
+
+    fn with_file(&self, request: Request, details: &Json, name: &str, file: &SecretBytes) -> Result<Request> {
+        let mut random = [0; 16];
+        self.context
+            .random()
+            .fill(&mut random)
+            .map_err(|error| ProviderError::Retryable(error.to_string()))?;
+        let boundary = data_encoding::HEXLOWER.encode(&random);
+        let name = name.replace(['"', '\\', '\r', '\n'], "_");
+        let head = format!(
+            "--{boundary}\r\nContent-Disposition: form-data; name=\"secretmetadata\"\r\n\r\n{details}\r\n\
+             --{boundary}\r\nContent-Disposition: form-data; name=\"file\"; filename=\"{name}\"\r\n\
+             Content-Type: application/octet-stream\r\n\r\n"
+        );
+        let body = [head.as_bytes(), file.expose(), format!("\r\n--{boundary}--\r\n").as_bytes()].concat();
+        Ok(request.header("content-type", format!("multipart/form-data; boundary={boundary}")).body(body))
+    }
+}
+
+/// Drops the empty members of an object.
+fn compact(mut object: Json) -> Json {
+    if let Some(members) = object.as_object_mut() {
+        members.retain(|_, value| ![json!(null), json!(""), json!(0), json!([])].contains(value));
+    }
+    object
+}

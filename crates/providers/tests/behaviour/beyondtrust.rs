@@ -1,0 +1,134 @@
+//! The BeyondTrust Password Safe provider against a mock API.
+
+use std::sync::Arc;
+
+use coffer_providers::contract::{Clients, ProviderError, Push, RemoteRef, SecretMap, SourceSecret};
+use coffer_sim::mocks::beyondtrust::BeyondTrust;
+use coffer_sim::mocks::{MockServer, Response};
+use serde_json::{Value as Json, json};
+
+use crate::subject::{Feature, Subject};
+use crate::suite;
+use crate::world::{World, push_ref, read, remote_ref};
+
+struct Api {
+    world: World,
+    server: Arc<MockServer<BeyondTrust>>,
+    spec: Json,
+}
+
+fn api(retrieval: &str, version: &str) -> Api {
+    let (world, server) = (World::default(), Arc::new(MockServer::http(BeyondTrust::default())));
+    let routed = server.clone();
+    world.network.route("safe.test", move |request| routed.handle(request));
+    let url = format!("https://safe.test{}", BeyondTrust::PATH);
+    let spec = json!({
+        "auth": {"apiKey": {"secretRef": world.secret("safe", "key", BeyondTrust::api_key())}},
+        "server": {"apiUrl": url, "verifyCA": true, "retrievalType": retrieval, "apiVersion": version},
+    });
+    Api { world, server, spec }
+}
+
+impl Api {
+    async fn open(&self) -> Clients {
+        self.world.open("beyondtrust", &self.spec).await.unwrap()
+    }
+}
+
+impl Subject for Api {
+    fn key(&self) -> &'static str {
+        "beyondtrust"
+    }
+
+    fn features(&self) -> &'static [Feature] {
+        &[Feature::Read, Feature::Empty, Feature::Login]
+    }
+
+    fn spec(&self) -> Json {
+        self.spec.clone()
+    }
+
+    fn seed(&self, name: &str, value: &[u8]) {
+        let mut mock = self.server.mock();
+        mock.secrets.insert(format!("db/{name}"), ("Text", value.to_vec()));
+        mock.accounts.insert(name.to_owned(), String::from_utf8_lossy(value).into_owned());
+    }
+
+    fn reference(&self, name: &str) -> RemoteRef {
+        remote_ref(&format!("db/{name}"), "")
+    }
+
+    fn expire_tokens(&self) {
+        self.server.mock().epoch += 1;
+    }
+}
+
+async fn create(clients: &Clients, metadata: &Json) -> Result<(), ProviderError> {
+    let data = SecretMap::from([("value".to_owned(), b"pushed".to_vec().into())]);
+    let (secret, remote) = (SourceSecret { data, ..SourceSecret::default() }, push_ref("ignored", ""));
+    let push = Push { secret: &secret, secret_key: "value", remote: &remote, metadata: Some(metadata) };
+    clients.writer.as_ref().unwrap().push(&push).await
+}
+
+#[tokio::test]
+async fn passes_the_suite_for_secrets_with_an_api_key() {
+    let api = api("SECRET", "3.2");
+    suite::run(&api.world, &api).await;
+    assert_eq!(api.server.unknown(), [""; 0]);
+}
+
+#[tokio::test]
+async fn passes_the_suite_for_managed_accounts_with_oauth() {
+    let mut api = api("MANAGED_ACCOUNT", "");
+    let secret = api.world.secret("safe", "secret", BeyondTrust::SECRET);
+    api.spec["auth"] = json!({"clientId": {"value": BeyondTrust::ID}, "clientSecret": {"secretRef": secret}});
+    suite::run(&api.world, &api).await;
+    assert_eq!(api.server.unknown(), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_failed_read_checks_the_password_in_and_closing_signs_out() {
+    let api = api("", "");
+    api.seed("root", b"word");
+    let clients = api.open().await;
+    clients.reader.validate().await.unwrap();
+    api.world.network.inject(2..3, Ok(Response::new(403, "")));
+    assert!(read(&clients, "db/root", "").await.unwrap_err().to_string().contains("/Credentials/"));
+    assert!(api.server.mock().checkouts.is_empty());
+    clients.reader.close().await;
+    assert!(api.server.requests().last().unwrap().request.path.ends_with("/Signout"));
+}
+
+#[tokio::test]
+async fn pushes_create_each_type_of_secret_once() {
+    let api = api("SECRET", "3.1");
+    let clients = api.open().await;
+    let writer = clients.writer.as_ref().unwrap();
+    for kind in ["credential", "text", "file"] {
+        let metadata = json!({
+            "secret_type": kind, "title": kind, "folder_name": "apps", "username": "u", "file_name": "f", "group_id": 1,
+        });
+        for exists in [false, true] {
+            assert_eq!(writer.exists(&push_ref(kind, "")).await, Ok(exists));
+            assert_eq!(create(&clients, &metadata).await.is_err(), exists, "{kind}");
+        }
+        assert_eq!(read(&clients, &format!("apps/{kind}"), "").await.unwrap(), "pushed");
+    }
+    let owner = json!({"GroupId": 1, "UserId": 3, "Name": "Ada", "Email": "ada@example.com"});
+    let expected = json!({"Title": "credential", "Username": "u", "Password": "pushed", "Owners": [owner]});
+    assert_eq!(api.server.mock().created[0], expected);
+    api.world.network.inject(0..1, Ok(Response::new(403, "")));
+    writer.exists(&push_ref("text", "")).await.unwrap_err();
+    assert_eq!(api.server.unknown(), [""; 0]);
+}
+
+#[tokio::test]
+async fn version_3_0_names_owners_by_their_own_ids() {
+    let api = api("SECRET", "3.0");
+    let metadata = json!({
+        "title": "t", "folder_name": "apps", "username": "u", "owner_type": "User", "owners": [{"owner_id": 9}],
+    });
+    create(&api.open().await, &metadata).await.unwrap();
+    let owners = json!([{"OwnerId": 3, "Owner": "ada", "Email": "ada@example.com"}, {"OwnerId": 9}]);
+    assert_eq!(api.server.mock().created[0]["Owners"], owners);
+}

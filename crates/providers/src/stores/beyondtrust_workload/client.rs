@@ -1,0 +1,141 @@
+//! Requests to the API, and reading static secrets.
+
+use async_trait::async_trait;
+use coffer_types::SecretBytes;
+use serde_json::Value as Json;
+
+use super::{Spec, base_url};
+use crate::client::{HttpClient, Method, Request, Tls};
+use crate::contract::{
+    Document, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
+    Validation, config,
+};
+use crate::https::segment;
+use crate::json::{self, Numbers};
+use crate::stores::cloud::{list, malformed, name_pattern, or, string};
+
+const API_VERSION: &str = "2026-04-28";
+
+pub(crate) struct Client {
+    http: HttpClient,
+    base: String,
+    folder: String,
+    token: SecretBytes,
+}
+
+impl Client {
+    pub(crate) async fn new(spec: &Spec, context: &ProviderContext) -> Result<Self> {
+        let tls = Tls { authority: spec.trust.authority(context).await?, identity: None };
+        Ok(Self {
+            http: context.http("BeyondTrustWorkloadCredentials", tls.into())?,
+            base: base_url(spec)?,
+            folder: spec.folder_path.clone(),
+            token: context.secret_text(&spec.auth.apikey.token).await?,
+        })
+    }
+
+    /// Sends a request, omitting empty parameters. Only a GET can be `NotFound`.
+    pub(crate) async fn send(
+        &self,
+        call: &'static str,
+        method: Method,
+        path: &str,
+        parameters: &[(&str, &str)],
+    ) -> Result<Json> {
+        let is_read = method == Method::GET;
+        let mut request = Request::new(method, format!("{}/{path}", self.base))
+            .bearer(&self.token)
+            .header("bt-secrets-api-version", API_VERSION)
+            .header("content-type", "application/json")
+            .header("accept", "application/json");
+        for (name, value) in parameters.iter().filter(|(_, value)| !value.is_empty()) {
+            request = request.query(name, value);
+        }
+        let request = if is_read { request } else { request.header("content-length", "0") };
+        let response = self.http.send(call, request).await?;
+        if response.is_success() && response.body.is_empty() {
+            return Ok(Json::Null);
+        }
+        let body: Json =
+            if response.is_success() { response.json()? } else { response.json().unwrap_or_default() };
+        let [error, message] = ["error", "message"].map(|field| body[field].as_str().unwrap_or_default());
+        match response.status {
+            200..300 if error.is_empty() => Ok(body),
+            404 if is_read && !error.is_empty() => Err(ProviderError::NotFound),
+            _ => Err(response.error(or(message, error))),
+        }
+    }
+
+    async fn secret(&self, folder: &str, name: &str) -> Result<Json> {
+        self.send("GetSecret", Method::GET, &format!("static/{}", segment(name)?), &[("folder", folder)])
+            .await
+    }
+}
+
+#[async_trait]
+impl SecretsClient for Client {
+    async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
+        content(&self.secret(&self.folder, &remote.key).await?).map(Document::new)
+    }
+
+    fn value(&self, document: &Document, RemoteRef { property, .. }: &RemoteRef) -> Result<SecretBytes> {
+        if property.is_empty() {
+            return Ok(SecretBytes::clone(&document.content));
+        }
+        let value = values(&document.content)?.remove(property);
+        value.ok_or_else(|| config(format!("property {property} not found in secret")))
+    }
+
+    fn map(&self, document: &Document, _: &RemoteRef) -> Result<SecretMap> {
+        values(&document.content)
+    }
+
+    async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
+        let pattern = name_pattern(find)?;
+        let root = find.path.as_deref().map_or(self.folder.as_str(), |path| path.trim_end_matches('/'));
+        let listing =
+            self.send("ListSecrets", Method::GET, "static", &[("path", root), ("recursive", "true")]).await?;
+        let mut found = SecretMap::new();
+        for item in list(&listing, "data")? {
+            let path = string(item, "path")?;
+            let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
+            if !pattern.is_match(name) {
+                continue;
+            }
+            let secret = match self.secret(or(folder, root), name).await {
+                Err(ProviderError::NotFound) => continue,
+                result => result?,
+            };
+            let has_no_value = secret["secret"].is_null() && secret["path"].is_string();
+            if has_no_value || find.tags.iter().any(|(tag, value)| secret["metadata"]["tags"][tag] != *value)
+            {
+                continue;
+            }
+            found.extend(
+                values(&content(&secret)?)?.into_iter().map(|(key, value)| (format!("{path}/{key}"), value)),
+            );
+        }
+        if found.is_empty() { Err(ProviderError::NotFound) } else { Ok(found) }
+    }
+
+    async fn validate(&self) -> Result<Validation> {
+        match self.send("CheckSession", Method::GET, "session", &[]).await {
+            Err(ProviderError::NotFound) => Err(config("the site was not found")),
+            result => result.map(|_| Validation::Ready),
+        }
+    }
+}
+
+fn content(secret: &Json) -> Result<SecretBytes> {
+    let values = Some(&secret["secret"]).filter(|values| values.is_object());
+    let text = values.and_then(|values| json::canonical(&values.to_string(), Numbers::Float, true));
+    text.map(Into::into).ok_or_else(|| malformed("secret"))
+}
+
+/// Strings are unquoted. Every other value, including null, stays JSON.
+fn values(content: &SecretBytes) -> Result<SecretMap> {
+    let members = std::str::from_utf8(content.expose()).ok().and_then(json::members);
+    let members = members.ok_or_else(|| malformed("secret"))?.into_iter();
+    let text = |value: &str| json::string(value).unwrap_or_else(|| value.to_owned());
+    Ok(members.map(|(name, value)| (name, text(value.get()).into())).collect())
+}

@@ -1,0 +1,164 @@
+//! Reading, updating and deleting credential entries.
+
+use async_trait::async_trait;
+use coffer_types::SecretBytes;
+use serde_json::{Value as Json, json};
+
+use super::api::{Api, Location, uuid};
+use crate::client::Method;
+use crate::contract::{
+    Document, Find, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter,
+    SecretsClient, Validation, config,
+};
+use crate::https::segment;
+use crate::stores::cloud::{malformed, or, string, utf8};
+
+/// The properties of a credential entry, each with its member of `data`.
+fn properties(entry: &Json) -> Option<&'static [(&'static str, &'static str)]> {
+    Some(match entry["subType"].as_str().filter(|_| entry["type"] == "Credential")? {
+        "Default" => &[("username", "username"), ("password", "password"), ("domain", "domain")],
+        "AccessCode" => &[("password", "password")],
+        "ApiKey" => &[("api-id", "apiId"), ("api-key", "apiKey"), ("tenant-id", "tenantId")],
+        "AzureServicePrincipal" => {
+            &[("client-id", "clientId"), ("client-secret", "clientSecret"), ("tenant-id", "tenantId")]
+        }
+        "ConnectionString" => &[("connection-string", "connectionString")],
+        "PrivateKey" => &[
+            ("username", "privateKeyOverrideUsername"),
+            ("password", "privateKeyOverridePassword"),
+            ("private-key", "privateKeyData"),
+            ("public-key", "publicKeyData"),
+            ("passphrase", "privateKeyPassPhrase"),
+        ],
+        _ => return None,
+    })
+}
+
+impl Api {
+    async fn locate(&self, key: &str) -> Result<Location> {
+        let Some(vault) = self.vault.clone() else {
+            let ids = key.split_once('/').and_then(|(vault, entry)| uuid(vault).zip(uuid(entry)));
+            let invalid =
+                || config(format!("invalid key format: expected '<vault-id>/<entry-id>', got {key:?}"));
+            return ids.map(|(vault, entry)| Location { vault, entry }).ok_or_else(invalid);
+        };
+        if let Some(entry) = uuid(key) {
+            return Ok(Location { vault, entry });
+        }
+        let key = key.trim().replace('/', "\\");
+        let (path, name) = key.rsplit_once('\\').unwrap_or(("", &key));
+        if name.is_empty() {
+            return Err(config("entry name cannot be empty"));
+        }
+        let mut entries =
+            self.list("ListEntries", &format!("/{vault}/entry"), &[("name", name), ("path", path)]).await?;
+        entries.retain(|entry| {
+            let below = entry["path"].as_str().and_then(|folder| folder.strip_prefix(path));
+            let is_inside = below.is_some_and(|rest| rest.is_empty() || rest.starts_with('\\'));
+            properties(entry).is_some() && (path.is_empty() || is_inside)
+        });
+        if entries.is_empty() {
+            return Err(ProviderError::NotFound);
+        }
+        // An entry with a similar name must never be overwritten or deleted.
+        entries.retain(|entry| entry["name"].as_str().map(str::to_lowercase) == Some(name.to_lowercase()));
+        match &entries[..] {
+            [entry] => Ok(Location { vault, entry: segment(string(entry, "id")?)? }),
+            _ => Err(config(format!(
+                "found {} credential entries named {name:?}; use the entry UUID to select one",
+                entries.len()
+            ))),
+        }
+    }
+
+    async fn read(&self, key: &str) -> Result<(Location, Json)> {
+        let location = self.locate(key).await?;
+        let entry: Json = self.entry("GetEntry", Method::GET, &location, None).await?.json()?;
+        if string(&entry, "type").map(|_| properties(&entry))?.is_none() {
+            return Err(config(format!("entry {key:?} is not a supported type of credential")));
+        }
+        if entry["data"].is_object() { Ok((location, entry)) } else { Err(malformed("data")) }
+    }
+}
+
+#[async_trait]
+impl SecretsClient for Api {
+    async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
+        Ok(Document::new(self.read(&remote.key).await?.1.to_string().into()))
+    }
+
+    fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
+        let property = or(&remote.property, "password");
+        let value = self.map(document, remote)?.remove(property);
+        value.ok_or_else(|| config(format!("property {property:?} not found in entry")))
+    }
+
+    fn map(&self, document: &Document, _: &RemoteRef) -> Result<SecretMap> {
+        let entry: Json = serde_json::from_slice(document.content.expose()).map_err(|_| malformed("data"))?;
+        let data =
+            properties(&entry).into_iter().flatten().map(|(name, member)| (*name, &entry["data"][member]));
+        let values = data.chain([("entry-id", &entry["id"]), ("entry-name", &entry["name"])]);
+        let values =
+            values.filter_map(|(name, value)| Some((name, value.as_str().filter(|text| !text.is_empty())?)));
+        Ok(values.map(|(name, value)| (name.to_owned(), value.to_owned().into())).collect())
+    }
+
+    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
+        Err(config("find is not supported by Devolutions Server"))
+    }
+
+    async fn validate(&self) -> Result<Validation> {
+        Ok(Validation::Ready)
+    }
+}
+
+#[async_trait]
+impl SecretWriter for Api {
+    async fn push(&self, push: &Push<'_>) -> Result<()> {
+        let (key, value) = (&push.remote.key, push.value()?);
+        if push.secret_key.is_empty() || value.is_empty() {
+            return Err(config("a DVLS push requires a secretKey whose value is not empty"));
+        }
+        match self.set_password(key, utf8(&value)?).await {
+            Err(ProviderError::NotFound) => {
+                Err(config(format!("entry {key:?} not found: entry must exist before pushing secrets")))
+            }
+            result => result,
+        }
+    }
+
+    async fn delete(&self, remote: &PushRef) -> Result<()> {
+        // Reading first keeps a UUID from deleting a folder or another type of entry.
+        let delete =
+            async { self.entry("DeleteEntry", Method::DELETE, &self.read(&remote.key).await?.0, None).await };
+        is_present(delete.await).map(drop)
+    }
+
+    async fn exists(&self, remote: &PushRef) -> Result<bool> {
+        is_present(self.read(&remote.key).await)
+    }
+}
+
+impl Api {
+    async fn set_password(&self, key: &str, password: &str) -> Result<()> {
+        let (location, mut entry) = self.read(key).await?;
+        if !matches!(entry["subType"].as_str(), Some("Default" | "AccessCode")) {
+            return Err(config(format!("cannot set secret for credential subtype {}", entry["subType"])));
+        }
+        if entry["data"]["password"] == password {
+            return Ok(());
+        }
+        entry["data"]["password"] = password.into();
+        let [name, description, path] =
+            ["name", "description", "path"].map(|field| entry[field].as_str().unwrap_or_default());
+        let body = json!({"name": name, "description": description, "path": path, "tags": entry["tags"], "data": entry["data"]});
+        self.entry("UpdateEntry", Method::PUT, &location, Some(&body)).await.map(drop)
+    }
+}
+
+fn is_present<T>(result: Result<T>) -> Result<bool> {
+    match result {
+        Err(ProviderError::NotFound) => Ok(false),
+        result => result.map(|_| true),
+    }
+}

@@ -1,0 +1,95 @@
+//! The Devolutions Server provider against a mock API.
+
+use coffer_providers::contract::ProviderError;
+use coffer_sim::mocks::MockServer;
+use coffer_sim::mocks::dvls::Dvls;
+use serde_json::{Value as Json, json};
+
+use crate::subject::{Feature, Subject};
+use crate::suite;
+use crate::world::{World, push, push_ref, read, remote_ref, shown};
+
+struct Api(World, MockServer<Dvls>);
+
+fn api() -> Api {
+    Api(World::default(), MockServer::http(Dvls::default()))
+}
+
+impl Subject for Api {
+    fn key(&self) -> &'static str {
+        "dvls"
+    }
+
+    /// The suite's pushes create secrets, which this provider never does.
+    fn features(&self) -> &'static [Feature] {
+        &[Feature::Read, Feature::Absent, Feature::Login]
+    }
+
+    fn spec(&self) -> Json {
+        let [id, secret] = [("id", Dvls::KEY), ("secret", Dvls::SECRET)]
+            .map(|(key, value)| self.0.secret("app", key, value));
+        let auth = json!({"secretRef": {"appId": id, "appSecret": secret}});
+        json!({"serverUrl": self.1.url(), "insecure": true, "vault": "shop", "auth": auth})
+    }
+
+    fn seed(&self, name: &str, value: &[u8]) {
+        self.1.mock().add("", name, "Default", &json!({"password": String::from_utf8_lossy(value)}));
+    }
+
+    fn expire_tokens(&self) {
+        self.1.mock().epoch += 1;
+    }
+}
+
+#[tokio::test]
+async fn passes_the_suite() {
+    let api = api();
+    suite::run(&api.0, &api).await;
+    assert_eq!(api.1.unknown(), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_name_must_select_exactly_one_entry() {
+    let api = api();
+    for (path, name) in [("eu\\prod", "db"), ("europe", "db"), ("", "cache-old")] {
+        api.1.mock().add(path, name, "Default", &json!({"password": path}));
+    }
+    let clients = api.0.open("dvls", &api.spec()).await.unwrap();
+    for key in ["eu/prod/db", "eu/db"] {
+        assert_eq!(read(&clients, key, "").await.unwrap(), "eu\\prod");
+    }
+    for key in ["db", "cache"] {
+        assert!(matches!(read(&clients, key, "").await, Err(ProviderError::Config(_))), "{key}");
+    }
+}
+
+#[tokio::test]
+async fn an_entry_is_absent_only_from_a_vault_that_exists() {
+    let (api, other) = (api(), "99999999-9999-9999-9999-999999999999");
+    let id = api.1.mock().add("", "api", "ApiKey", &json!({"apiId": "", "apiKey": "k"}));
+    let mut spec = api.spec();
+    spec["vault"] = "".into();
+    let clients = api.0.open("dvls", &spec).await.unwrap();
+    let map = clients.reader.get_secret_map(&remote_ref(&format!("{}/{id}", Dvls::VAULT), "")).await.unwrap();
+    assert_eq!(shown(&map), json!({"api-key": "k", "entry-id": id, "entry-name": "api"}));
+    assert_eq!(read(&clients, &format!("{}/{other}", Dvls::VAULT), "").await, Err(ProviderError::NotFound));
+    assert!(matches!(read(&clients, &format!("{other}/{id}"), "").await, Err(ProviderError::Retryable(_))));
+}
+
+#[tokio::test]
+async fn pushes_change_only_the_password_of_an_existing_entry() {
+    let api = api();
+    let id = api.1.mock().add("", "db", "Default", &json!({"username": "ada", "password": "old"}));
+    let mut expected = api.1.mock().entries[&id].clone();
+    let (clients, remote) = (api.0.open("dvls", &api.spec()).await.unwrap(), push_ref("db", ""));
+    push(&clients, &remote, b"new").await.unwrap();
+    expected["data"]["password"] = "new".into();
+    assert_eq!(api.1.mock().entries[&id], expected);
+    let writer = clients.writer.as_ref().unwrap();
+    for exists in [true, false] {
+        assert_eq!(writer.exists(&remote).await, Ok(exists));
+        writer.delete(&remote).await.unwrap();
+    }
+    assert!(push(&clients, &remote, b"new").await.unwrap_err().to_string().contains("must exist"));
+    assert_eq!(api.1.unknown(), [""; 0]);
+}

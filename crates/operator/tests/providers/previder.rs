@@ -1,7 +1,25 @@
-//! PLACEHOLDER.
+//! Previder Vault.
+
+use coffer_sim::mocks::previder::Previder;
+use serde_json::json;
 
 use crate::harness::Scenario;
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
-    Vec::new()
+    let mut scenario = Scenario::new("previder", mock, |mock| mock.secrets.get_mut("db").unwrap().push('2'));
+    scenario.hosts = &["vault.previder.io"];
+    let token = scenario.credential("token", Previder::TOKEN);
+    scenario.store("previder", json!({"previder": {"auth": {"secretRef": {"accessToken": token}}}}));
+    scenario.get("one", json!({"key": "db", "property": "ignored"}));
+    scenario.extract("under-its-key", json!({"key": "db"}));
+    scenario.find("fails-find", json!({"name": {"regexp": ".*"}}));
+    scenario.differs(
+        r"^eso: request GET \S+/secret$|^coffer: request GET \S+/token/info$",
+        "2.9 validates a store through the token's information; 0.16.2 listed the secrets",
+    );
+    vec![scenario]
+}
+
+fn mock() -> Previder {
+    Previder { secrets: [("db".to_owned(), "<é>\n".to_owned())].into() }
 }

@@ -57,6 +57,12 @@ pub trait Environment: Send + Sync {
 
     /// The current content of a file.
     async fn read_file(&self, path: &str) -> io::Result<SecretBytes>;
+
+    /// The content of a file that may be larger than a credential, up to `limit` bytes.
+    async fn read_large_file(&self, path: &str, limit: u64) -> io::Result<SecretBytes> {
+        let content = self.read_file(path).await?;
+        if content.len() as u64 > limit { Err(io::ErrorKind::FileTooLarge.into()) } else { Ok(content) }
+    }
 }
 
 /// The given variables and the real file system.
@@ -72,8 +78,12 @@ impl Environment for ProcessEnvironment {
     }
 
     async fn read_file(&self, path: &str) -> io::Result<SecretBytes> {
+        self.read_large_file(path, FILE_LIMIT).await
+    }
+
+    async fn read_large_file(&self, path: &str, limit: u64) -> io::Result<SecretBytes> {
         let mut content = Vec::new();
-        let mut file = tokio::fs::File::open(path).await?.take(FILE_LIMIT + 1);
+        let mut file = tokio::fs::File::open(path).await?.take(limit.saturating_add(1));
         file.read_to_end(&mut content).await?;
         let content = SecretBytes::new(content);
         if file.limit() == 0 { Err(io::ErrorKind::FileTooLarge.into()) } else { Ok(content) }

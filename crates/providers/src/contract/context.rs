@@ -103,6 +103,12 @@ impl ProviderContext {
         content.map_err(|error| ProviderError::Auth(format!("cannot read {path}: {error}")))
     }
 
+    /// Reads a file of up to `limit` bytes that the operator's administrator named.
+    pub async fn read_large_file(&self, path: &str, limit: u64) -> Result<SecretBytes> {
+        let content = self.0.ambient.environment.read_large_file(path, limit).await;
+        content.map_err(|error| config(format!("cannot read {path}: {error}")))
+    }
+
     /// The namespace in which a reference resolves. `None` gives the caller's namespace.
     pub fn namespace<'a>(&'a self, reference: Option<&'a str>) -> Result<&'a str> {
         let scope = &self.0.scope;

@@ -1,0 +1,110 @@
+//! Writing fields of items.
+
+use async_trait::async_trait;
+use coffer_types::SecretBytes;
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+
+use super::client::{Client, Freshness, ambiguous};
+use super::item::{Field, Item};
+use crate::contract::{Push, PushRef, Result, SecretWriter, config};
+
+#[derive(Deserialize, Default)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+struct Metadata {
+    tags: Option<Vec<String>>,
+    field_type: String,
+}
+
+impl Client {
+    async fn target(&self, remote: &PushRef, operation: &str) -> Result<Option<Item>> {
+        if self.environment.is_some() {
+            return Err(config(format!("1Password Environment is read-only: {operation} is not supported")));
+        }
+        self.find_item(&remote.key, Freshness::Current).await
+    }
+
+    async fn write(&self, method: &str, parameters: Json) -> Result<()> {
+        let result = self.session.invoke(method, &parameters).await;
+        self.cache.clear();
+        result.map(drop).map_err(|error| error.context("failed to write item"))
+    }
+}
+
+#[async_trait]
+impl SecretWriter for Client {
+    async fn push(&self, push: &Push<'_>) -> Result<()> {
+        let Metadata { tags, field_type } = push.metadata_spec()?;
+        let field = |label: &str, value: &SecretBytes| match str::from_utf8(value.expose()) {
+            Ok(text) => Ok(Field::new(label, text, sdk_field_type(&field_type))),
+            Err(_) => Err(config(format!("the value for the field {label:?} is not valid UTF-8"))),
+        };
+        let fields: Vec<_> = match (push.secret_key, push.remote.property.as_str()) {
+            ("", _) => {
+                push.secret.data.iter().map(|(key, value)| field(key, value)).collect::<Result<_>>()?
+            }
+            (_, "") => vec![field("password", &push.value()?)?],
+            (_, label) => vec![field(label, &push.value()?)?],
+        };
+        let Some(before) = self.target(push.remote, "PushSecret").await? else {
+            let item = json!({
+                "category": "Server", "vaultId": self.vault_id, "title": push.remote.key,
+                "fields": fields, "tags": tags.unwrap_or_default(),
+            });
+            return self.write("ItemsCreate", json!({"params": item})).await;
+        };
+        let mut item = before.clone();
+        item.tags = tags.unwrap_or(item.tags);
+        if push.secret_key.is_empty() {
+            item.fields.retain(|field| push.secret.data.contains_key(&field.title));
+        }
+        for field in fields {
+            match position(&item, &field.title)? {
+                Some(index) => {
+                    item.fields[index].value = field.value;
+                    item.fields[index].field_type = field.field_type;
+                }
+                None => item.fields.push(field),
+            }
+        }
+        if item == before { Ok(()) } else { self.write("ItemsPut", json!({"item": item})).await }
+    }
+
+    async fn delete(&self, remote: &PushRef) -> Result<()> {
+        let Some(mut item) = self.target(remote, "DeleteSecret").await? else { return Ok(()) };
+        let Some(index) = position(&item, &remote.property)? else { return Ok(()) };
+        item.fields.remove(index);
+        if matches!(&item.sections[..], [section] if section["id"] == "" && section["title"] == "") {
+            item.sections.clear();
+        }
+        if item.is_empty() {
+            self.write("ItemsDelete", json!({"vault_id": self.vault_id, "item_id": item.id})).await
+        } else {
+            self.write("ItemsPut", json!({"item": item})).await
+        }
+    }
+
+    async fn exists(&self, remote: &PushRef) -> Result<bool> {
+        let Some(item) = self.target(remote, "SecretExists").await? else { return Ok(false) };
+        Ok(remote.property.is_empty() || item.fields.iter().any(|field| field.title == remote.property))
+    }
+}
+
+/// The index of the only field with this label.
+fn position(item: &Item, label: &str) -> Result<Option<usize>> {
+    let mut matches = (0..item.fields.len()).filter(|index| item.fields[*index].title == label);
+    let first = matches.next();
+    if matches.next().is_some() { Err(ambiguous(label)) } else { Ok(first) }
+}
+
+fn sdk_field_type(name: &str) -> &'static str {
+    match name.to_lowercase().as_str() {
+        "text" | "string" => "Text",
+        "email" => "Email",
+        "url" => "Url",
+        "phone" => "Phone",
+        "date" => "Date",
+        "monthyear" => "MonthYear",
+        _ => "Concealed",
+    }
+}

@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 /// Objects live in a namespace with the scenario's name. Each must become ready, unless its name starts
 /// with `fails`, `eso-fails` or `coffer-fails`. `${CA_BUNDLE}` stands for the mock's base64-encoded CA.
 pub(crate) struct Scenario {
-    pub(super) name: &'static str,
+    pub(crate) name: &'static str,
     /// Host names that lead to the mock, on ports 80 and 443.
     pub(crate) hosts: &'static [&'static str],
     /// Environment variables of both operators.

@@ -11,8 +11,12 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     });
     scenario.hosts = &["senhasegura.test"];
     for (store, secret) in [("fails-login", "wrong"), ("cluster", Senhasegura::SECRET)] {
-        let auth = json!({"clientId": Senhasegura::ID, "clientSecretSecretRef": scenario.credential(store, secret)});
-        scenario.store(store, json!({"senhasegura": {"url": "https://senhasegura.test", "module": "DSM", "auth": auth}}));
+        let auth =
+            json!({"clientId": Senhasegura::ID, "clientSecretSecretRef": scenario.credential(store, secret)});
+        scenario.store(
+            store,
+            json!({"senhasegura": {"url": "https://senhasegura.test", "module": "DSM", "auth": auth}}),
+        );
     }
     scenario.get("whole", json!({"key": "db"}));
     scenario.get("property", json!({"key": "db", "property": "host"}));
@@ -24,8 +28,5 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 
 fn mock() -> Senhasegura {
     let data = json!([{"user": "ada", "password": "<é>\n"}, {"host": "db"}]);
-    Senhasegura {
-        secrets: [("db".to_owned(), data)].into(),
-        epoch: 0,
-    }
+    Senhasegura { secrets: [("db".to_owned(), data)].into(), epoch: 0 }
 }

@@ -36,7 +36,7 @@ pub(crate) fn scenario() -> Scenario {
 
 /// Names and values for the cases whose results the behaviour tests assert.
 fn documents() -> impl Iterator<Item = (String, String)> {
-    let cases = include_str!("../../../providers/tests/behaviour/cases/bitwarden_extract.json");
+    let cases = include_str!("../../../../providers/tests/behaviour/cases/bitwarden_extract.json");
     let cases: Vec<(String, Json)> = serde_json::from_str(cases).unwrap();
     cases.into_iter().enumerate().map(|(index, (text, expected))| {
         (format!("{}-{index}", if expected.is_null() { "fails" } else { "document" }), text)

@@ -62,7 +62,7 @@ fn spec(rest: &str, json_path: &str) -> Json {
 
 /// The cases whose results the behaviour tests assert.
 fn paths() -> Json {
-    serde_json::from_str(include_str!("../../../providers/tests/behaviour/cases/jsonpath.json")).unwrap()
+    serde_json::from_str(include_str!("../../../../providers/tests/behaviour/cases/jsonpath.json")).unwrap()
 }
 
 fn mock() -> Webhook {

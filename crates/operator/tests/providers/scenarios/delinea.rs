@@ -11,14 +11,12 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     });
     scenario.hosts = &["acme.secretsvaultcloud.eu"];
     let secret = json!({"secretRef": scenario.credential("secret", Delinea::SECRET)});
-    let spec = json!({"tenant": "acme", "tld": "eu", "clientId": {"value": Delinea::ID}, "clientSecret": secret});
+    let spec =
+        json!({"tenant": "acme", "tld": "eu", "clientId": {"value": Delinea::ID}, "clientSecret": secret});
     scenario.store("cluster", json!({"delinea": spec}));
     scenario.get("whole", json!({"key": "/app/db"}));
     scenario.get("property", json!({"key": "app:db", "property": "tls.on"}));
-    scenario.get(
-        "absent-property",
-        json!({"key": "app/db", "property": "none"}),
-    );
+    scenario.get("absent-property", json!({"key": "app/db", "property": "none"}));
     scenario.get("fails-missing", json!({"key": "missing"}));
     scenario.get("fails-version", json!({"key": "app/db", "version": "1"}));
     scenario.extract("object", json!({"key": "app/db"}));
@@ -27,8 +25,5 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 
 fn mock() -> Delinea {
     let data = json!({"password": "<é>\n", "port": 5432, "ratio": 1.5, "tls": {"on": true}});
-    Delinea {
-        secrets: [("app/db".to_owned(), data)].into(),
-        epoch: 0,
-    }
+    Delinea { secrets: [("app/db".to_owned(), data)].into(), epoch: 0 }
 }

@@ -1,7 +1,0 @@
-//! PLACEHOLDER.
-
-use crate::harness::Scenario;
-
-pub(crate) fn scenarios() -> Vec<Scenario> {
-    Vec::new()
-}

@@ -83,6 +83,7 @@ mod pulumi;
 mod quay;
 #[cfg(feature = "scaleway")]
 mod scaleway;
+mod schemas;
 #[cfg(feature = "secretserver")]
 mod secret_server;
 #[cfg(feature = "senhasegura")]

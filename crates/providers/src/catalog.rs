@@ -24,40 +24,131 @@ const UPSTREAM_GENERATORS: &str = "
 type Row = (&'static str, &'static [Operation], Witness, &'static str);
 
 const ALL: &[Operation] = &[Operation::Read, Operation::Find, Operation::Push];
+const READ: &[Operation] = &[Operation::Read];
+const READ_FIND: &[Operation] = &[Operation::Read, Operation::Find];
+const READ_PUSH: &[Operation] = &[Operation::Read, Operation::Push];
 const GENERATE: &[Operation] = &[Operation::Generate];
 
 #[rustfmt::skip]
 const STORES: &[Row] = &[
+    ("akeyless", ALL, Witness::Mock,
+        "a mock, shared with ESO 0.16.2 except for AWS, Azure, Google Cloud and ServiceAccount logins and for \
+        paging."),
     ("aws", ALL, Witness::Emulator,
         "moto 5.2.5 with signature and policy checks, and compared with ESO 0.16.2 on moto; mocks for certificate \
         export and the operator's own credentials."),
     ("azurekv", ALL, Witness::Mock,
         "a mock that verifies credentials, and compared with ESO 0.16.2 on that mock (without managed identity and \
         `useAzureSDK`)."),
+    ("barbican", READ_FIND, Witness::RealServer,
+        "Barbican 23 with Keystone 30; region selection and token renewal only against a mock."),
+    ("beyondtrust", READ_PUSH, Witness::Mock,
+        "a mock; client certificates and the real service are untested."),
+    ("beyondtrustworkloadcredentials", READ_FIND, Witness::Mock,
+        "only a mock written from the source of External Secrets 2.9; no other client and not the real \
+        service."),
     ("bitwardensecretsmanager", ALL, Witness::Mock, "a mock of the SDK server, shared with ESO 0.16.2."),
+    ("chef", READ, Witness::Emulator,
+        "goiardi 0.11.10, and a mock shared with ESO 0.16.2; not Chef Infra Server."),
+    ("cloudrusm", READ_FIND, Witness::Mock,
+        "a mock, shared with ESO 0.16.2 except for `find.path`."),
+    ("conjur", READ_FIND, Witness::Mock,
+        "a mock, shared with ESO 0.16.2 except for certificate and ServiceAccount logins."),
+    ("crd", READ_FIND, Witness::RealServer,
+        "kube-apiserver 1.37.2 with a ServiceAccount token; the other credentials through the `kubernetes` \
+        provider, which shares their code."),
+    ("delinea", READ, Witness::Mock,
+        "a mock, shared with ESO 0.16.2."),
     ("doppler", ALL, Witness::Mock, "a mock, shared with ESO 0.16.2 except for OIDC and single-secret requests."),
+    ("dvls", READ_PUSH, Witness::Mock,
+        "a mock that receives the same requests from Devolutions' Go SDK 0.19.1."),
     ("fake", ALL, Witness::Local, "the behaviour suite; no server is involved."),
+    ("fortanix", READ, Witness::Mock,
+        "a mock, shared with ESO 0.16.2."),
     ("gcpsm", ALL, Witness::Emulator,
         "drongo 0.8.0 for reads and pushes; a mock for logins, filters, paging and regional secrets."),
     ("github", &[Operation::Push], Witness::Mock,
         "a mock that verifies signatures and decrypts values, shared with ESO 0.16.2."),
+    ("gitlab", READ_FIND, Witness::Mock,
+        "a mock, shared with ESO 0.16.2."),
+    ("ibm", READ, Witness::Mock,
+        "a mock, shared with ESO 0.16.2 except for `containerAuth` and custom credentials."),
+    ("infisical", ALL, Witness::Mock,
+        "a mock, shared with ESO 0.16.2 (reads, universal auth) and Infisical's Python SDK 1.0.18 (writes; \
+        universal, LDAP and AWS auth); the other logins only against the mock."),
+    ("keepersecurity", ALL, Witness::Mock,
+        "a mock with a test server key, checked with Keeper's Python SDK 17.3.0."),
     ("kubernetes", ALL, Witness::RealServer, "real kube-apiserver."),
+    ("nebiusmysterybox", READ, Witness::Mock,
+        "a mock, checked with Nebius's Python SDK 0.6.29 except for `tokenSecretRef`."),
+    ("ngrok", &[Operation::Push], Witness::Mock,
+        "a mock, shared with ngrok's Python SDK 0.19.0."),
+    ("onboardbase", READ_FIND, Witness::Mock,
+        "a mock, shared with ESO 0.16.2."),
     ("onepassword", ALL, Witness::Mock, "a mock of the Connect server, shared with ESO 0.16.2."),
-    ("openBao", &[Operation::Read, Operation::Find], Witness::RealServer, "real OpenBao."),
+    ("onepasswordSDK", ALL, Witness::Mock,
+        "a mock of the SDK's core, and the real core for failed logins (compared with the Go SDK 0.4.1) and \
+        the format of each call; a successful login, read or push with the real core was never run."),
+    ("openBao", READ_FIND, Witness::RealServer, "real OpenBao."),
+    ("oracle", ALL, Witness::Mock,
+        "a mock that verifies signatures, shared with ESO 0.16.2 for user and instance principals (workload \
+        identity had only the mock)."),
+    ("ovh", ALL, Witness::Mock,
+        "a mock, shared with okms-sdk-go 0.5.1 for token authentication (client certificates had only the \
+        mock and a local TLS server)."),
+    ("passbolt", READ_FIND, Witness::Mock,
+        "a mock whose keys and login challenge were made with GnuPG 2.2."),
+    ("passworddepot", READ, Witness::Mock,
+        "a mock, shared with ESO 0.16.2."),
+    ("previder", READ, Witness::Mock,
+        "a mock, shared with ESO 0.16.2 except for store validation."),
+    ("pulumi", READ_PUSH, Witness::Mock,
+        "a mock, shared with ESO 0.16.2 except for OIDC and the read of the definition before a push."),
+    ("scaleway", ALL, Witness::Mock,
+        "a mock, shared with ESO 0.16.2."),
+    ("secretserver", READ_PUSH, Witness::Mock,
+        "a mock."),
+    ("senhasegura", READ, Witness::Mock,
+        "a mock, shared with ESO 0.16.2."),
     ("vault", ALL, Witness::RealServer,
         "real OpenBao in CI, and real Vault with `cargo xtask conformance vault` (`ldap` with OpenLDAP, `iam` with \
         moto). The `gcp` login and Enterprise consistency headers have request checks only."),
-    ("webhook", &[Operation::Read, Operation::Push], Witness::Mock,
+    ("volcengine", READ, Witness::Mock,
+        "a mock that verifies signatures, shared with volcenginesdk-kms 5.0.54 for access keys and OIDC."),
+    ("webhook", READ_PUSH, Witness::Mock,
         "a mock that verifies NTLMv2 in place of a Windows server, shared with ESO 0.16.2."),
+    ("yandexcertificatemanager", READ, Witness::Mock,
+        "a mock, shared with ESO 0.16.2 except for `version`, `byName` and the instance's service account."),
+    ("yandexlockbox", READ, Witness::Mock,
+        "a mock, shared with ESO 0.16.2 except for `byName` and the instance's service account."),
 ];
 
 #[rustfmt::skip]
 const GENERATORS: &[Row] = &[
+    ("ACRAccessToken", GENERATE, Witness::Mock,
+        "a mock, shared with ESO 0.16.2 except for the instance metadata service and the operator's own \
+        workload identity."),
+    ("BeyondtrustWorkloadCredentialsDynamicSecret", GENERATE, Witness::Mock,
+        "only a mock written from the source of External Secrets 2.9; no other client and not the real \
+        service."),
+    ("CloudsmithAccessToken", GENERATE, Witness::Mock,
+        "a mock, to which cloudsmith-cli 1.30.0 sends the same request."),
     ("ECRAuthorizationToken", GENERATE, Witness::Emulator,
         "moto 5.2.5 with signature checks; a fixed response for ECR Public."),
     ("Fake", GENERATE, Witness::Local, "the operator's own tests."),
+    ("GCRAccessToken", GENERATE, Witness::Mock,
+        "a mock, shared with ESO 0.16.2 for keys and Workload Identity (federation and default credentials \
+        had only the mock)."),
+    ("GithubAccessToken", GENERATE, Witness::Mock,
+        "a mock, shared with ESO 0.16.2."),
+    ("GitlabDeployToken", GENERATE, Witness::Mock,
+        "a mock, to which python-gitlab 9.0.1 sends the same requests."),
+    ("Grafana", GENERATE, Witness::Mock,
+        "a mock, with ESO 0.16.2 as a second client (except for `secondsToLive`, paging and deletion)."),
     ("MFA", GENERATE, Witness::Local, "the vectors of RFC 6238 and of ESO."),
     ("Password", GENERATE, Witness::Local, "checks of composition, distribution and encoding; no external program."),
+    ("QuayAccessToken", GENERATE, Witness::Mock,
+        "a mock, with ESO 0.16.2 as a second client."),
     ("SSHKey", GENERATE, Witness::Local,
         "OpenSSH's `ssh-keygen`, which reads each key type, signs with it and verifies."),
     ("STSSessionToken", GENERATE, Witness::Emulator, "moto 5.2.5 with signature checks."),

@@ -109,10 +109,211 @@ spec:
                 minProperties: 1
                 properties:
                   akeyless:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Reads and writes Akeyless items.
+                    properties:
+                      akeylessGWApiURL:
+                        description: The URL of the API or of a gateway.
+                        type: string
+                      authSecretRef:
+                        description: Credentials of an auth method.
+                        properties:
+                          kubernetesAuth:
+                            description: A Kubernetes token. Takes precedence.
+                            properties:
+                              accessID:
+                                description: The access ID.
+                                type: string
+                              k8sConfName:
+                                description: The gateway's Kubernetes auth config.
+                                type: string
+                              secretRef:
+                                description: A stored token. `key` defaults to `token`.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              serviceAccountRef:
+                                description: The ServiceAccount whose token is sent.
+                                properties:
+                                  audiences:
+                                    description: Audiences of its token.
+                                    items:
+                                      type: string
+                                    type: array
+                                  name:
+                                    description: Name of the ServiceAccount.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                required:
+                                - name
+                                type: object
+                            required:
+                            - accessID
+                            - k8sConfName
+                            type: object
+                          secretRef:
+                            description: An API key or a cloud identity.
+                            properties:
+                              accessID:
+                                description: The access ID.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              accessType:
+                                description: '`api_key`, `aws_iam`, `azure_ad` or
+                                  `gcp`.'
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              accessTypeParam:
+                                description: The access key, Azure ID or GCP audience.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            type: object
+                          serviceAccountRef:
+                            description: The workload identity for `azure_ad`.
+                            properties:
+                              audiences:
+                                description: Audiences of its token.
+                                items:
+                                  type: string
+                                type: array
+                              name:
+                                description: Name of the ServiceAccount.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                        type: object
+                      caBundle:
+                        description: Base64-encoded PEM CA bundle that verifies the
+                          server. Defaults to the system's roots.
+                        format: byte
+                        type: string
+                      caProvider:
+                        description: A Secret or ConfigMap that holds the CA bundle.
+                        properties:
+                          key:
+                            description: The key that holds the bundle.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
+                            type: string
+                          name:
+                            description: Name of the object.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                            type: string
+                          namespace:
+                            description: Namespace of the object. Required in a ClusterSecretStore
+                              and ignored elsewhere.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                            type: string
+                          type:
+                            description: The kind of the object.
+                            enum:
+                            - Secret
+                            - ConfigMap
+                            type: string
+                        required:
+                        - name
+                        - type
+                        type: object
+                      ignoreCache:
+                        description: Bypasses the gateway's cache.
+                        type: boolean
+                    required:
+                    - akeylessGWApiURL
+                    - authSecretRef
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   aws:
                     description: AWS Secrets Manager, Parameter Store or Certificate
                       Manager.
@@ -145,9 +346,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -175,9 +374,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -199,9 +396,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -223,9 +418,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -335,9 +528,7 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
-                                description: Its namespace. Only a ClusterSecretStore
-                                  may set another one. Defaults to the namespace of
-                                  the object that uses the store.
+                                description: Its namespace, in a ClusterSecretStore.
                                 maxLength: 63
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -359,9 +550,7 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
-                                description: Its namespace. Only a ClusterSecretStore
-                                  may set another one. Defaults to the namespace of
-                                  the object that uses the store.
+                                description: Its namespace, in a ClusterSecretStore.
                                 maxLength: 63
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -383,9 +572,7 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
-                                description: Its namespace. Only a ClusterSecretStore
-                                  may set another one. Defaults to the namespace of
-                                  the object that uses the store.
+                                description: Its namespace, in a ClusterSecretStore.
                                 maxLength: 63
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -407,9 +594,7 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
-                                description: Its namespace. Only a ClusterSecretStore
-                                  may set another one. Defaults to the namespace of
-                                  the object that uses the store.
+                                description: Its namespace, in a ClusterSecretStore.
                                 maxLength: 63
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -474,9 +659,7 @@ spec:
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                           namespace:
-                            description: Its namespace. Only a ClusterSecretStore
-                              may set another one. Defaults to the namespace of the
-                              object that uses the store.
+                            description: Its namespace, in a ClusterSecretStore.
                             maxLength: 63
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -500,20 +683,368 @@ spec:
                     - vaultUrl
                     type: object
                   barbican:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Reads secrets from OpenStack Barbican.
+                    properties:
+                      auth:
+                        description: Credentials for Keystone.
+                        properties:
+                          password:
+                            description: The password.
+                            properties:
+                              secretRef:
+                                description: The password, stored in a Secret.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - secretRef
+                            type: object
+                          username:
+                            description: The user name. Set exactly one field.
+                            maxProperties: 1
+                            minProperties: 1
+                            properties:
+                              secretRef:
+                                description: The name, stored in a Secret.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              value:
+                                description: The name itself.
+                                type: string
+                            type: object
+                        required:
+                        - password
+                        - username
+                        type: object
+                      authURL:
+                        description: The URL of Keystone.
+                        type: string
+                      domainName:
+                        description: The domain of the user and the project.
+                        type: string
+                      region:
+                        description: The region. Defaults to the first.
+                        type: string
+                      tenantName:
+                        description: The project.
+                        type: string
+                    required:
+                    - auth
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   beyondtrust:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: BeyondTrust Password Safe.
+                    properties:
+                      auth:
+                        description: An API key or OAuth client credentials.
+                        properties:
+                          apiKey:
+                            description: The API key, followed by `;runas=USER;`.
+                            properties:
+                              secretRef:
+                                description: The value in a Secret.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              value:
+                                description: The value itself.
+                                type: string
+                            type: object
+                          certificate:
+                            description: A PEM client certificate.
+                            properties:
+                              secretRef:
+                                description: The value in a Secret.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              value:
+                                description: The value itself.
+                                type: string
+                            type: object
+                          certificateKey:
+                            description: Its PEM private key.
+                            properties:
+                              secretRef:
+                                description: The value in a Secret.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              value:
+                                description: The value itself.
+                                type: string
+                            type: object
+                          clientId:
+                            description: The OAuth client ID.
+                            properties:
+                              secretRef:
+                                description: The value in a Secret.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              value:
+                                description: The value itself.
+                                type: string
+                            type: object
+                          clientSecret:
+                            description: The OAuth client secret.
+                            properties:
+                              secretRef:
+                                description: The value in a Secret.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              value:
+                                description: The value itself.
+                                type: string
+                            type: object
+                        type: object
+                      server:
+                        description: The server and what to read from it.
+                        properties:
+                          apiUrl:
+                            description: Ends in `/BeyondTrust/api/public/v3`.
+                            type: string
+                          apiVersion:
+                            description: '`3.0`, `3.1` or `3.2`. Pushes require it.'
+                            type: string
+                          clientTimeOutSeconds:
+                            description: A request's time limit. Defaults to 45.
+                            type: integer
+                          decrypt:
+                            default: true
+                            description: Whether the server returns passwords.
+                            type: boolean
+                          retrievalType:
+                            description: '`SECRET`, or else managed accounts.'
+                            type: string
+                          separator:
+                            description: Separates a key's parts. Defaults to `/`.
+                            type: string
+                          verifyCA:
+                            description: 'Ignored: certificates are always verified.'
+                            type: boolean
+                        required:
+                        - apiUrl
+                        - verifyCA
+                        type: object
+                    required:
+                    - auth
+                    - server
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   beyondtrustworkloadcredentials:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: BeyondTrust Workload Credentials.
+                    properties:
+                      auth:
+                        description: Credentials for the API.
+                        properties:
+                          apikey:
+                            description: An API key.
+                            properties:
+                              token:
+                                description: The key in a Secret.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - token
+                            type: object
+                        required:
+                        - apikey
+                        type: object
+                      caBundle:
+                        description: Base64-encoded PEM CA bundle that verifies the
+                          server. Defaults to the system's roots.
+                        format: byte
+                        type: string
+                      caProvider:
+                        description: A Secret or ConfigMap that holds the CA bundle.
+                        properties:
+                          key:
+                            description: The key that holds the bundle.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
+                            type: string
+                          name:
+                            description: Name of the object.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                            type: string
+                          namespace:
+                            description: Namespace of the object. Required in a ClusterSecretStore
+                              and ignored elsewhere.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                            type: string
+                          type:
+                            description: The kind of the object.
+                            enum:
+                            - Secret
+                            - ConfigMap
+                            type: string
+                        required:
+                        - name
+                        - type
+                        type: object
+                      folderPath:
+                        description: The folder, or a dynamic secret's path.
+                        type: string
+                      server:
+                        description: The API and site.
+                        properties:
+                          apiUrl:
+                            description: The HTTPS address of the API.
+                            type: string
+                          siteId:
+                            description: The site's UUID.
+                            type: string
+                        required:
+                        - apiUrl
+                        - siteId
+                        type: object
+                    required:
+                    - auth
+                    - server
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   bitwardensecretsmanager:
                     description: Reads and writes Bitwarden Secrets Manager through
                       a bitwarden-sdk-server.
@@ -544,9 +1075,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -614,30 +1143,654 @@ spec:
                     - projectID
                     type: object
                   chef:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Reads data bags from a Chef server.
+                    properties:
+                      auth:
+                        description: The user's credentials.
+                        properties:
+                          secretRef:
+                            description: A key stored in a Secret.
+                            properties:
+                              privateKeySecretRef:
+                                description: The PEM RSA private key.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - privateKeySecretRef
+                            type: object
+                        required:
+                        - secretRef
+                        type: object
+                      serverUrl:
+                        description: The organization's URL, ending in a slash.
+                        type: string
+                      username:
+                        description: The user who signs requests.
+                        type: string
+                    required:
+                    - auth
+                    - serverUrl
+                    - username
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   cloudrusm:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Reads from Cloud.ru Secret Manager.
+                    properties:
+                      auth:
+                        description: Credentials for Cloud.ru.
+                        properties:
+                          secretRef:
+                            description: An access key. Required.
+                            properties:
+                              accessKeyIDSecretRef:
+                                description: The key's ID.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              accessKeySecretSecretRef:
+                                description: The key's secret.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - accessKeyIDSecretRef
+                            - accessKeySecretSecretRef
+                            type: object
+                        type: object
+                      projectID:
+                        description: The UUID of the project. Required.
+                        type: string
+                    required:
+                    - auth
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   conjur:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Reads variables from CyberArk Conjur.
+                    properties:
+                      auth:
+                        description: Credentials. Set exactly one method.
+                        maxProperties: 1
+                        minProperties: 1
+                        properties:
+                          apikey:
+                            description: Logs in with an API key.
+                            properties:
+                              account:
+                                description: The organization account.
+                                type: string
+                              apiKeyRef:
+                                description: The API key.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              userRef:
+                                description: The user, or `host/` and a host's ID.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - account
+                            - apiKeyRef
+                            - userRef
+                            type: object
+                          cert:
+                            description: Logs in with a client certificate.
+                            properties:
+                              account:
+                                description: The organization account.
+                                type: string
+                              clientCertRef:
+                                description: The certificate, as PEM.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              clientKeyRef:
+                                description: Its private key, as PEM.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              hostId:
+                                description: The host, unless the certificate names
+                                  it.
+                                type: string
+                              serviceID:
+                                description: ID of the certificate authenticator.
+                                type: string
+                            required:
+                            - account
+                            - clientCertRef
+                            - clientKeyRef
+                            - serviceID
+                            type: object
+                          jwt:
+                            description: Logs in with a JWT.
+                            properties:
+                              account:
+                                description: The organization account.
+                                type: string
+                              hostId:
+                                description: The identity, unless the token names
+                                  it.
+                                type: string
+                              secretRef:
+                                description: A stored JWT. `key` defaults to `token`.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              serviceAccountRef:
+                                description: Requests a token of this ServiceAccount.
+                                properties:
+                                  audiences:
+                                    description: Audiences of its token.
+                                    items:
+                                      type: string
+                                    type: array
+                                  name:
+                                    description: Name of the ServiceAccount.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                required:
+                                - name
+                                type: object
+                              serviceID:
+                                description: ID of the JWT authenticator.
+                                type: string
+                            required:
+                            - account
+                            - serviceID
+                            type: object
+                        type: object
+                      caBundle:
+                        description: A CA bundle, as PEM or base64 of PEM.
+                        type: string
+                      caProvider:
+                        description: A Secret or ConfigMap with the CA bundle.
+                        properties:
+                          key:
+                            description: The key that holds the bundle.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
+                            type: string
+                          name:
+                            description: Name of the object.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                            type: string
+                          namespace:
+                            description: Namespace of the object. Required in a ClusterSecretStore
+                              and ignored elsewhere.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                            type: string
+                          type:
+                            description: The kind of the object.
+                            enum:
+                            - Secret
+                            - ConfigMap
+                            type: string
+                        required:
+                        - name
+                        - type
+                        type: object
+                      url:
+                        description: The URL of Conjur.
+                        type: string
+                    required:
+                    - auth
+                    - url
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   crd:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Reads Kubernetes objects of one kind.
+                    properties:
+                      auth:
+                        description: How to authenticate. Set exactly one method.
+                        maxProperties: 1
+                        minProperties: 1
+                        properties:
+                          cert:
+                            description: A client certificate.
+                            properties:
+                              clientCert:
+                                description: The PEM certificate.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              clientKey:
+                                description: The PEM private key.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - clientCert
+                            - clientKey
+                            type: object
+                          serviceAccount:
+                            description: A ServiceAccount of the operator's cluster
+                              to request tokens for.
+                            properties:
+                              audiences:
+                                description: Audiences of its token.
+                                items:
+                                  type: string
+                                type: array
+                              name:
+                                description: Name of the ServiceAccount.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          token:
+                            description: A stored token.
+                            properties:
+                              bearerToken:
+                                description: The bearer token.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - bearerToken
+                            type: object
+                        type: object
+                      authRef:
+                        description: A kubeconfig, instead of `server` and `auth`.
+                        properties:
+                          key:
+                            description: The key in the Secret.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
+                            type: string
+                          name:
+                            description: Name of the Secret.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                            type: string
+                          namespace:
+                            description: Its namespace, in a ClusterSecretStore.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                            type: string
+                        type: object
+                      resource:
+                        description: The kind to read.
+                        properties:
+                          group:
+                            description: The API group; empty for the core group.
+                            type: string
+                          kind:
+                            description: The kind.
+                            minLength: 1
+                            type: string
+                          version:
+                            description: The API version.
+                            minLength: 1
+                            type: string
+                        required:
+                        - group
+                        - kind
+                        - version
+                        type: object
+                      server:
+                        description: The API server.
+                        properties:
+                          caBundle:
+                            description: Base64-encoded PEM CA bundle that verifies
+                              the server. Defaults to the system's roots.
+                            format: byte
+                            type: string
+                          caProvider:
+                            description: A Secret or ConfigMap that holds the CA bundle.
+                            properties:
+                              key:
+                                description: The key that holds the bundle.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the object.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Namespace of the object. Required in
+                                  a ClusterSecretStore and ignored elsewhere.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                              type:
+                                description: The kind of the object.
+                                enum:
+                                - Secret
+                                - ConfigMap
+                                type: string
+                            required:
+                            - name
+                            - type
+                            type: object
+                          url:
+                            default: kubernetes.default
+                            description: The API server's URL. The scheme defaults
+                              to `https`.
+                            type: string
+                        type: object
+                      whitelist:
+                        description: Limits what can be read.
+                        properties:
+                          rules:
+                            description: A read must match one rule, if there are
+                              any.
+                            items:
+                              properties:
+                                name:
+                                  description: A regular expression for the name.
+                                  type: string
+                                namespace:
+                                  description: A regular expression for the namespace.
+                                  type: string
+                                properties:
+                                  description: Regular expressions for the property.
+                                  items:
+                                    type: string
+                                  type: array
+                              type: object
+                            type: array
+                        type: object
+                    required:
+                    - resource
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
+                    x-kubernetes-validations:
+                    - message: one of auth or authRef is required
+                      rule: has(self.auth) || has(self.authRef)
+                    - message: at most one of the fields in [auth authRef] may be
+                        set
+                      rule: '[has(self.auth),has(self.authRef)].filter(x,x==true).size()
+                        <= 1'
                   delinea:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Delinea DevOps Secrets Vault.
+                    properties:
+                      clientId:
+                        description: The client ID.
+                        properties:
+                          secretRef:
+                            description: The value in a Secret.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                          value:
+                            description: The value itself.
+                            type: string
+                        type: object
+                      clientSecret:
+                        description: The client secret.
+                        properties:
+                          secretRef:
+                            description: The value in a Secret.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                          value:
+                            description: The value itself.
+                            type: string
+                        type: object
+                      tenant:
+                        description: The tenant's name.
+                        type: string
+                      tld:
+                        description: The top-level domain. Defaults to `com`.
+                        type: string
+                      urlTemplate:
+                        description: Overrides the format of the API's URLs.
+                        type: string
+                    required:
+                    - clientId
+                    - clientSecret
+                    - tenant
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   doppler:
                     description: Reads and writes the secrets of one Doppler config.
                     properties:
@@ -673,9 +1826,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -706,9 +1857,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -753,10 +1902,78 @@ spec:
                     - auth
                     type: object
                   dvls:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Devolutions Server.
+                    properties:
+                      auth:
+                        description: The application identity.
+                        properties:
+                          secretRef:
+                            description: Credentials in Secrets.
+                            properties:
+                              appId:
+                                description: The application key.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              appSecret:
+                                description: The application secret.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - appId
+                            - appSecret
+                            type: object
+                        required:
+                        - secretRef
+                        type: object
+                      insecure:
+                        description: Allows an HTTP address.
+                        type: boolean
+                      serverUrl:
+                        description: The server's address.
+                        type: string
+                      vault:
+                        description: The vault's name or UUID.
+                        type: string
+                    required:
+                    - auth
+                    - serverUrl
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   fake:
                     description: Serves fixed values, for tests and examples.
                     properties:
@@ -788,10 +2005,38 @@ spec:
                     - data
                     type: object
                   fortanix:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Fortanix Data Security Manager.
+                    properties:
+                      apiKey:
+                        description: The application's API key.
+                        properties:
+                          secretRef:
+                            description: The key in a Secret.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                        type: object
+                      apiUrl:
+                        description: Defaults to `https://sdkms.fortanix.com`.
+                        type: string
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   gcpsm:
                     description: Google Cloud Secret Manager.
                     properties:
@@ -819,9 +2064,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -860,9 +2103,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -965,9 +2206,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1018,9 +2257,7 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
-                                description: Its namespace. Only a ClusterSecretStore
-                                  may set another one. Defaults to the namespace of
-                                  the object that uses the store.
+                                description: Its namespace, in a ClusterSecretStore.
                                 maxLength: 63
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1066,25 +2303,847 @@ spec:
                     - organization
                     type: object
                   gitlab:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Reads GitLab CI/CD variables.
+                    properties:
+                      auth:
+                        description: Credentials for the API.
+                        properties:
+                          SecretRef:
+                            description: A token stored in a Secret.
+                            properties:
+                              accessToken:
+                                description: A personal, project or group access token.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            type: object
+                        required:
+                        - SecretRef
+                        type: object
+                      caBundle:
+                        description: Base64-encoded PEM CA bundle that verifies the
+                          server. Defaults to the system's roots.
+                        format: byte
+                        type: string
+                      caProvider:
+                        description: A Secret or ConfigMap that holds the CA bundle.
+                        properties:
+                          key:
+                            description: The key that holds the bundle.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
+                            type: string
+                          name:
+                            description: Name of the object.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                            type: string
+                          namespace:
+                            description: Namespace of the object. Required in a ClusterSecretStore
+                              and ignored elsewhere.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                            type: string
+                          type:
+                            description: The kind of the object.
+                            enum:
+                            - Secret
+                            - ConfigMap
+                            type: string
+                        required:
+                        - name
+                        - type
+                        type: object
+                      environment:
+                        description: The environment scope of the variables.
+                        type: string
+                      groupIDs:
+                        description: Groups to read, parents first.
+                        items:
+                          type: string
+                        type: array
+                      inheritFromGroups:
+                        description: Also reads the project's ancestor groups.
+                        type: boolean
+                      projectID:
+                        description: ID or path of the project.
+                        type: string
+                      url:
+                        description: GitLab's URL. Defaults to `https://gitlab.com`.
+                        type: string
+                    required:
+                    - auth
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   ibm:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: IBM Cloud Secrets Manager.
+                    properties:
+                      auth:
+                        description: The credentials. Set exactly one method.
+                        maxProperties: 1
+                        minProperties: 1
+                        properties:
+                          containerAuth:
+                            description: The operator's compute resource token.
+                            properties:
+                              iamEndpoint:
+                                description: The URL of the IAM service.
+                                type: string
+                              profile:
+                                description: Name of the trusted profile.
+                                type: string
+                              tokenLocation:
+                                description: A file in `/var/run/secrets/tokens`.
+                                type: string
+                            required:
+                            - profile
+                            type: object
+                          secretRef:
+                            description: An API key stored in a Secret.
+                            properties:
+                              iamEndpoint:
+                                description: The URL of the IAM service.
+                                type: string
+                              secretApiKeySecretRef:
+                                description: The API key.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            type: object
+                        type: object
+                      serviceUrl:
+                        description: The instance's endpoint. Must be set.
+                        type: string
+                    required:
+                    - auth
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   infisical:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Reads and writes Infisical secrets.
+                    properties:
+                      auth:
+                        description: Credentials of a machine identity.
+                        properties:
+                          awsAuthCredentials:
+                            description: The operator's AWS credentials.
+                            properties:
+                              identityId:
+                                description: ID of the machine identity.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - identityId
+                            type: object
+                          azureAuthCredentials:
+                            description: The operator's Azure managed identity.
+                            properties:
+                              identityId:
+                                description: ID of the machine identity.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              resource:
+                                description: The audience of the Azure token.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - identityId
+                            type: object
+                          gcpIamAuthCredentials:
+                            description: The operator's Google service account key.
+                            properties:
+                              identityId:
+                                description: ID of the machine identity.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              serviceAccountKeyFilePath:
+                                description: The path of the operator's key file.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - identityId
+                            - serviceAccountKeyFilePath
+                            type: object
+                          gcpIdTokenAuthCredentials:
+                            description: The operator's Google Cloud identity.
+                            properties:
+                              identityId:
+                                description: ID of the machine identity.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - identityId
+                            type: object
+                          jwtAuthCredentials:
+                            description: A stored JWT.
+                            properties:
+                              identityId:
+                                description: ID of the machine identity.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              jwt:
+                                description: The JWT.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - identityId
+                            - jwt
+                            type: object
+                          kubernetesAuthCredentials:
+                            description: The operator's ServiceAccount token.
+                            properties:
+                              identityId:
+                                description: ID of the machine identity.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              serviceAccountTokenPath:
+                                description: The path of the operator's token file.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - identityId
+                            type: object
+                          ldapAuthCredentials:
+                            description: An LDAP user.
+                            properties:
+                              identityId:
+                                description: ID of the machine identity.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              ldapPassword:
+                                description: The password.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              ldapUsername:
+                                description: The user name.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - identityId
+                            - ldapPassword
+                            - ldapUsername
+                            type: object
+                          ociAuthCredentials:
+                            description: An Oracle Cloud API key.
+                            properties:
+                              fingerprint:
+                                description: The key's fingerprint.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              identityId:
+                                description: ID of the machine identity.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              privateKey:
+                                description: The RSA private key, as PEM.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              privateKeyPassphrase:
+                                description: The passphrase of an encrypted key.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              region:
+                                description: The region.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              tenancyId:
+                                description: The tenancy's OCID.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              userId:
+                                description: The user's OCID.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - fingerprint
+                            - identityId
+                            - privateKey
+                            - region
+                            - tenancyId
+                            - userId
+                            type: object
+                          tokenAuthCredentials:
+                            description: A stored access token.
+                            properties:
+                              accessToken:
+                                description: The access token.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - accessToken
+                            type: object
+                          universalAuthCredentials:
+                            description: A client ID and secret.
+                            properties:
+                              clientId:
+                                description: The client ID.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              clientSecret:
+                                description: The client secret.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - clientId
+                            - clientSecret
+                            type: object
+                        type: object
+                      caBundle:
+                        description: Base64-encoded PEM CA bundle that verifies the
+                          server. Defaults to the system's roots.
+                        format: byte
+                        type: string
+                      caProvider:
+                        description: A Secret or ConfigMap that holds the CA bundle.
+                        properties:
+                          key:
+                            description: The key that holds the bundle.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
+                            type: string
+                          name:
+                            description: Name of the object.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                            type: string
+                          namespace:
+                            description: Namespace of the object. Required in a ClusterSecretStore
+                              and ignored elsewhere.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                            type: string
+                          type:
+                            description: The kind of the object.
+                            enum:
+                            - Secret
+                            - ConfigMap
+                            type: string
+                        required:
+                        - name
+                        - type
+                        type: object
+                      hostAPI:
+                        default: https://app.infisical.com/api
+                        description: The URL of Infisical.
+                        type: string
+                      secretsScope:
+                        description: The project, environment and folder.
+                        properties:
+                          environmentSlug:
+                            description: The environment.
+                            type: string
+                          expandSecretReferences:
+                            default: true
+                            description: Resolves references in values.
+                            type: boolean
+                          organizationSlug:
+                            description: The sub-organization to log in to.
+                            type: string
+                          projectSlug:
+                            description: The project.
+                            type: string
+                          recursive:
+                            default: false
+                            description: Makes `find` include subfolders.
+                            type: boolean
+                          secretsPath:
+                            default: /
+                            description: The folder of relative keys and of `find`.
+                            type: string
+                        required:
+                        - environmentSlug
+                        - projectSlug
+                        type: object
+                    required:
+                    - auth
+                    - secretsScope
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   keepersecurity:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Reads and writes Keeper records.
+                    properties:
+                      authRef:
+                        description: A device configuration, as JSON or base64.
+                        properties:
+                          key:
+                            description: The key in the Secret.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
+                            type: string
+                          name:
+                            description: Name of the Secret.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                            type: string
+                          namespace:
+                            description: Its namespace, in a ClusterSecretStore.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                            type: string
+                        type: object
+                      folderID:
+                        description: The shared folder for pushed records.
+                        type: string
+                      getByTitleFallback:
+                        description: Looks up a key by title if no UID matches.
+                        type: boolean
+                    required:
+                    - authRef
+                    - folderID
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   kubernetes:
                     description: Reads and writes Secrets in a namespace of this or
                       another cluster.
@@ -1113,9 +3172,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1137,9 +3194,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1165,9 +3220,7 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
-                                description: Its namespace. Only a ClusterSecretStore
-                                  may set another one. Defaults to the namespace of
-                                  the object that uses the store.
+                                description: Its namespace, in a ClusterSecretStore.
                                 maxLength: 63
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1194,9 +3247,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1223,9 +3274,7 @@ spec:
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                           namespace:
-                            description: Its namespace. Only a ClusterSecretStore
-                              may set another one. Defaults to the namespace of the
-                              object that uses the store.
+                            description: Its namespace, in a ClusterSecretStore.
                             maxLength: 63
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1286,20 +3335,217 @@ spec:
                         type: object
                     type: object
                   nebiusmysterybox:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Reads from Nebius MysteryBox.
+                    properties:
+                      apiDomain:
+                        description: For example, `api.nebius.cloud:443`.
+                        type: string
+                      auth:
+                        description: Credentials. Set exactly one method.
+                        properties:
+                          serviceAccountCredsSecretRef:
+                            description: A service account's credentials, as JSON.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                          tokenSecretRef:
+                            description: An IAM token.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                        type: object
+                        x-kubernetes-validations:
+                        - message: either serviceAccountCredsSecretRef or tokenSecretRef
+                            must be set
+                          rule: has(self.serviceAccountCredsSecretRef) || has(self.tokenSecretRef)
+                      caProvider:
+                        description: The CA that verifies the API.
+                        properties:
+                          certSecretRef:
+                            description: A PEM CA bundle.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                        type: object
+                    required:
+                    - apiDomain
+                    - auth
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   ngrok:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Writes secrets to an ngrok vault.
+                    properties:
+                      apiUrl:
+                        default: https://api.ngrok.com
+                        description: The API URL.
+                        type: string
+                      auth:
+                        description: Credentials for the API.
+                        maxProperties: 1
+                        minProperties: 1
+                        properties:
+                          apiKey:
+                            description: An API key.
+                            properties:
+                              secretRef:
+                                description: The key, stored in a Secret.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            type: object
+                        type: object
+                      vault:
+                        description: The vault, which must exist.
+                        properties:
+                          name:
+                            description: The name of the vault.
+                            type: string
+                        required:
+                        - name
+                        type: object
+                    required:
+                    - auth
+                    - vault
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   onboardbase:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Reads one Onboardbase environment.
+                    properties:
+                      apiHost:
+                        default: https://public.onboardbase.com/api/v1/
+                        description: 'Ignored: the public API is always used.'
+                        type: string
+                      auth:
+                        description: Credentials for the API.
+                        properties:
+                          apiKeyRef:
+                            description: The API key.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                          passcodeRef:
+                            description: The passcode that decrypts secrets.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                        required:
+                        - apiKeyRef
+                        - passcodeRef
+                        type: object
+                      environment:
+                        default: development
+                        description: The environment.
+                        type: string
+                      project:
+                        default: development
+                        description: The project.
+                        type: string
+                    required:
+                    - apiHost
+                    - auth
+                    - environment
+                    - project
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   onepassword:
                     description: Reads and writes 1Password items through a Connect
                       server.
@@ -1326,9 +3572,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1355,10 +3599,75 @@ spec:
                     - vaults
                     type: object
                   onepasswordSDK:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Uses 1Password through a service account.
+                    properties:
+                      auth:
+                        description: The credentials.
+                        properties:
+                          serviceAccountSecretRef:
+                            description: The service account's token.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                        required:
+                        - serviceAccountSecretRef
+                        type: object
+                      cache:
+                        description: Caches reads. Off unless set.
+                        properties:
+                          maxSize:
+                            default: 100
+                            description: The most responses to keep.
+                            minimum: 1
+                            type: integer
+                          ttl:
+                            default: 5m
+                            description: How long a response is reused.
+                            type: string
+                        type: object
+                      environment:
+                        description: ID of an Environment, instead of a vault.
+                        type: string
+                      integrationInfo:
+                        description: How the client identifies itself.
+                        properties:
+                          name:
+                            default: 1Password SDK
+                            description: The integration's name.
+                            type: string
+                          version:
+                            default: v1.0.0
+                            description: The integration's version.
+                            type: string
+                        type: object
+                      vault:
+                        description: Name or ID of the vault.
+                        type: string
+                    required:
+                    - auth
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
+                    x-kubernetes-validations:
+                    - message: at most one of the fields in [vault environment] may
+                        be set
+                      rule: '[has(self.vault),has(self.environment)].filter(x,x==true).size()
+                        <= 1'
                   openBao:
                     description: Reads secrets from a KV engine of OpenBao.
                     properties:
@@ -1394,9 +3703,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1418,9 +3725,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1455,9 +3760,7 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
-                                description: Its namespace. Only a ClusterSecretStore
-                                  may set another one. Defaults to the namespace of
-                                  the object that uses the store.
+                                description: Its namespace, in a ClusterSecretStore.
                                 maxLength: 63
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1486,9 +3789,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1570,50 +3871,851 @@ spec:
                       rule: '[has(self.caBundle),has(self.caProvider)].filter(x,x==true).size()
                         <= 1'
                   oracle:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Oracle Cloud Infrastructure Vault.
+                    properties:
+                      auth:
+                        description: A user's key. Defaults to the instance.
+                        properties:
+                          secretRef:
+                            description: The API signing key.
+                            properties:
+                              fingerprint:
+                                description: The key's fingerprint.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              privatekey:
+                                description: The RSA private key, in PEM.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - fingerprint
+                            - privatekey
+                            type: object
+                          tenancy:
+                            description: The tenancy's OCID.
+                            type: string
+                          user:
+                            description: The user's OCID.
+                            type: string
+                        required:
+                        - secretRef
+                        - tenancy
+                        - user
+                        type: object
+                      compartment:
+                        description: The compartment's OCID, for find and push.
+                        type: string
+                      encryptionKey:
+                        description: OCID of the key that encrypts pushes.
+                        type: string
+                      principalType:
+                        description: The authentication method.
+                        enum:
+                        - ""
+                        - UserPrincipal
+                        - InstancePrincipal
+                        - Workload
+                        type: string
+                      region:
+                        description: The vault's region.
+                        type: string
+                      serviceAccountRef:
+                        description: The ServiceAccount for `Workload`.
+                        properties:
+                          audiences:
+                            description: Audiences of its token.
+                            items:
+                              type: string
+                            type: array
+                          name:
+                            description: Name of the ServiceAccount.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                            type: string
+                          namespace:
+                            description: Its namespace, in a ClusterSecretStore.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      vault:
+                        description: The vault's OCID.
+                        type: string
+                    required:
+                    - region
+                    - vault
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   ovh:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: OVHcloud Secret Manager.
+                    properties:
+                      auth:
+                        description: The credentials. Set exactly one method.
+                        properties:
+                          mtls:
+                            description: A client certificate.
+                            properties:
+                              caBundle:
+                                description: Base64-encoded PEM CA bundle that verifies
+                                  the server. Defaults to the system's roots.
+                                format: byte
+                                type: string
+                              caProvider:
+                                description: A Secret or ConfigMap that holds the
+                                  CA bundle.
+                                properties:
+                                  key:
+                                    description: The key that holds the bundle.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the object.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Namespace of the object. Required
+                                      in a ClusterSecretStore and ignored elsewhere.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                  type:
+                                    description: The kind of the object.
+                                    enum:
+                                    - Secret
+                                    - ConfigMap
+                                    type: string
+                                required:
+                                - name
+                                - type
+                                type: object
+                              certSecretRef:
+                                description: The certificate, in PEM.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              keySecretRef:
+                                description: Its private key, in PEM.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - certSecretRef
+                            - keySecretRef
+                            type: object
+                          token:
+                            description: A bearer token.
+                            properties:
+                              tokenSecretRef:
+                                description: The token.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - tokenSecretRef
+                            type: object
+                        type: object
+                      casRequired:
+                        description: Updates with check-and-set.
+                        type: boolean
+                      okmsTimeout:
+                        default: 30
+                        description: The time limit of a request, in seconds.
+                        format: int32
+                        minimum: 1
+                        type: integer
+                      okmsid:
+                        description: The UUID of the OKMS domain.
+                        type: string
+                      server:
+                        description: The URL of the OKMS endpoint.
+                        type: string
+                    required:
+                    - auth
+                    - okmsid
+                    - server
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   passbolt:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Reads Passbolt resources.
+                    properties:
+                      auth:
+                        description: The user's OpenPGP key.
+                        properties:
+                          passwordSecretRef:
+                            description: The passphrase of the key.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                          privateKeySecretRef:
+                            description: The armored private key.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                        required:
+                        - passwordSecretRef
+                        - privateKeySecretRef
+                        type: object
+                      caBundle:
+                        description: Base64-encoded PEM CA bundle that verifies the
+                          server. Defaults to the system's roots.
+                        format: byte
+                        type: string
+                      caProvider:
+                        description: A Secret or ConfigMap that holds the CA bundle.
+                        properties:
+                          key:
+                            description: The key that holds the bundle.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
+                            type: string
+                          name:
+                            description: Name of the object.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                            type: string
+                          namespace:
+                            description: Namespace of the object. Required in a ClusterSecretStore
+                              and ignored elsewhere.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                            type: string
+                          type:
+                            description: The kind of the object.
+                            enum:
+                            - Secret
+                            - ConfigMap
+                            type: string
+                        required:
+                        - name
+                        - type
+                        type: object
+                      host:
+                        description: The HTTPS URL of the server.
+                        type: string
+                    required:
+                    - auth
+                    - host
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   passworddepot:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Reads entries of a Password Depot database.
+                    properties:
+                      auth:
+                        description: Credentials for the server.
+                        properties:
+                          secretRef:
+                            description: Credentials stored in a Secret.
+                            properties:
+                              credentials:
+                                description: A Secret with `username` and `password`.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            type: object
+                        required:
+                        - secretRef
+                        type: object
+                      database:
+                        description: The name of the database.
+                        type: string
+                      host:
+                        description: The server's host name, without a port.
+                        type: string
+                    required:
+                    - auth
+                    - database
+                    - host
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   previder:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Reads secrets from Previder Vault.
+                    properties:
+                      auth:
+                        description: Credentials for the API.
+                        properties:
+                          secretRef:
+                            description: A token stored in a Secret.
+                            properties:
+                              accessToken:
+                                description: The access token.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - accessToken
+                            type: object
+                        type: object
+                      baseUri:
+                        description: The API URL. Defaults to Previder's.
+                        type: string
+                    required:
+                    - auth
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   pulumi:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Reads and writes a Pulumi ESC environment.
+                    properties:
+                      accessToken:
+                        description: 'Deprecated: use `auth.accessToken`.'
+                        properties:
+                          secretRef:
+                            description: The Secret that holds the token.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                        type: object
+                      apiUrl:
+                        default: https://api.pulumi.com/api/esc
+                        description: The URL of the ESC API.
+                        type: string
+                      auth:
+                        description: Credentials. Set exactly one method.
+                        properties:
+                          accessToken:
+                            description: A stored access token.
+                            properties:
+                              secretRef:
+                                description: The Secret that holds the token.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            type: object
+                          oidcConfig:
+                            description: Exchanges a ServiceAccount token.
+                            properties:
+                              expirationSeconds:
+                                default: 600
+                                description: Lifetime of both tokens.
+                                format: int64
+                                minimum: 600
+                                type: integer
+                              organization:
+                                description: The organization that trusts the cluster.
+                                type: string
+                              serviceAccountRef:
+                                description: The ServiceAccount whose token is sent.
+                                properties:
+                                  audiences:
+                                    description: Audiences of its token.
+                                    items:
+                                      type: string
+                                    type: array
+                                  name:
+                                    description: Name of the ServiceAccount.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                required:
+                                - name
+                                type: object
+                            required:
+                            - organization
+                            - serviceAccountRef
+                            type: object
+                        type: object
+                        x-kubernetes-validations:
+                        - message: Exactly one of 'accessToken' or 'oidcConfig' must
+                            be specified
+                          rule: has(self.accessToken) != has(self.oidcConfig)
+                      environment:
+                        description: The environment.
+                        type: string
+                      organization:
+                        description: The organization.
+                        type: string
+                      project:
+                        description: The project.
+                        type: string
+                    required:
+                    - environment
+                    - organization
+                    - project
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
+                    x-kubernetes-validations:
+                    - message: Exactly one of 'auth' or deprecated 'accessToken' must
+                        be specified
+                      rule: has(self.auth) != has(self.accessToken)
                   scaleway:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Scaleway Secret Manager.
+                    properties:
+                      accessKey:
+                        description: The public part of the API key.
+                        properties:
+                          secretRef:
+                            description: The value in a Secret.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                          value:
+                            description: The value itself.
+                            type: string
+                        type: object
+                      apiUrl:
+                        description: Defaults to `https://api.scaleway.com`.
+                        type: string
+                      projectId:
+                        description: The project's UUID.
+                        type: string
+                      region:
+                        description: The region, such as `fr-par`.
+                        type: string
+                      secretKey:
+                        description: The secret part of the API key.
+                        properties:
+                          secretRef:
+                            description: The value in a Secret.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                          value:
+                            description: The value itself.
+                            type: string
+                        type: object
+                    required:
+                    - accessKey
+                    - projectId
+                    - region
+                    - secretKey
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   secretserver:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Delinea Secret Server or Platform.
+                    properties:
+                      caBundle:
+                        description: Base64-encoded PEM CA bundle that verifies the
+                          server. Defaults to the system's roots.
+                        format: byte
+                        type: string
+                      caProvider:
+                        description: A Secret or ConfigMap that holds the CA bundle.
+                        properties:
+                          key:
+                            description: The key that holds the bundle.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[-._a-zA-Z0-9]+$
+                            type: string
+                          name:
+                            description: Name of the object.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                            type: string
+                          namespace:
+                            description: Namespace of the object. Required in a ClusterSecretStore
+                              and ignored elsewhere.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                            type: string
+                          type:
+                            description: The kind of the object.
+                            enum:
+                            - Secret
+                            - ConfigMap
+                            type: string
+                        required:
+                        - name
+                        - type
+                        type: object
+                      domain:
+                        description: The user's domain.
+                        type: string
+                      password:
+                        description: The password or client secret.
+                        properties:
+                          secretRef:
+                            description: The value in a Secret.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                          value:
+                            description: The value itself.
+                            minLength: 1
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - message: exactly one of value or secretRef must be set
+                          rule: has(self.value) != has(self.secretRef)
+                      serverURL:
+                        description: The address of the server or platform.
+                        type: string
+                      token:
+                        description: An access token, used instead of a login.
+                        properties:
+                          secretRef:
+                            description: The value in a Secret.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                          value:
+                            description: The value itself.
+                            minLength: 1
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - message: exactly one of value or secretRef must be set
+                          rule: has(self.value) != has(self.secretRef)
+                      username:
+                        description: The user, or a platform client ID.
+                        properties:
+                          secretRef:
+                            description: The value in a Secret.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                          value:
+                            description: The value itself.
+                            minLength: 1
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - message: exactly one of value or secretRef must be set
+                          rule: has(self.value) != has(self.secretRef)
+                    required:
+                    - serverURL
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
+                    x-kubernetes-validations:
+                    - message: either token, or both username and password, must be
+                        set
+                      rule: has(self.token) || (has(self.username) && has(self.password))
                   senhasegura:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: senhasegura DevOps Secrets Management.
+                    properties:
+                      auth:
+                        description: The application's credentials.
+                        properties:
+                          clientId:
+                            description: The client ID.
+                            type: string
+                          clientSecretSecretRef:
+                            description: The client secret.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                        required:
+                        - clientId
+                        - clientSecretSecretRef
+                        type: object
+                      ignoreSslCertificate:
+                        default: false
+                        description: 'Ignored: certificates are always verified.'
+                        type: boolean
+                      module:
+                        description: Must be `DSM`.
+                        type: string
+                      url:
+                        description: The server's HTTPS address.
+                        type: string
+                    required:
+                    - auth
+                    - module
+                    - url
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   vault:
                     description: Reads and writes secrets in a KV engine of HashiCorp
                       Vault or OpenBao.
@@ -1649,9 +4751,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1673,9 +4773,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1704,9 +4802,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1732,9 +4828,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1782,9 +4876,7 @@ spec:
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
-                                        description: Its namespace. Only a ClusterSecretStore
-                                          may set another one. Defaults to the namespace
-                                          of the object that uses the store.
+                                        description: Its namespace, in a ClusterSecretStore.
                                         maxLength: 63
                                         minLength: 1
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1807,9 +4899,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1850,9 +4940,7 @@ spec:
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
-                                        description: Its namespace. Only a ClusterSecretStore
-                                          may set another one. Defaults to the namespace
-                                          of the object that uses the store.
+                                        description: Its namespace, in a ClusterSecretStore.
                                         maxLength: 63
                                         minLength: 1
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1893,9 +4981,7 @@ spec:
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
-                                        description: Its namespace. Only a ClusterSecretStore
-                                          may set another one. Defaults to the namespace
-                                          of the object that uses the store.
+                                        description: Its namespace, in a ClusterSecretStore.
                                         maxLength: 63
                                         minLength: 1
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1934,9 +5020,7 @@ spec:
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
-                                        description: Its namespace. Only a ClusterSecretStore
-                                          may set another one. Defaults to the namespace
-                                          of the object that uses the store.
+                                        description: Its namespace, in a ClusterSecretStore.
                                         maxLength: 63
                                         minLength: 1
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1958,9 +5042,7 @@ spec:
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
-                                        description: Its namespace. Only a ClusterSecretStore
-                                          may set another one. Defaults to the namespace
-                                          of the object that uses the store.
+                                        description: Its namespace, in a ClusterSecretStore.
                                         maxLength: 63
                                         minLength: 1
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1982,9 +5064,7 @@ spec:
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
-                                        description: Its namespace. Only a ClusterSecretStore
-                                          may set another one. Defaults to the namespace
-                                          of the object that uses the store.
+                                        description: Its namespace, in a ClusterSecretStore.
                                         maxLength: 63
                                         minLength: 1
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -2034,9 +5114,7 @@ spec:
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
-                                        description: Its namespace. Only a ClusterSecretStore
-                                          may set another one. Defaults to the namespace
-                                          of the object that uses the store.
+                                        description: Its namespace, in a ClusterSecretStore.
                                         maxLength: 63
                                         minLength: 1
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -2071,9 +5149,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -2110,9 +5186,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -2134,9 +5208,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -2171,9 +5243,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -2206,9 +5276,7 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
-                                description: Its namespace. Only a ClusterSecretStore
-                                  may set another one. Defaults to the namespace of
-                                  the object that uses the store.
+                                description: Its namespace, in a ClusterSecretStore.
                                 maxLength: 63
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -2237,9 +5305,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -2342,9 +5408,7 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
-                                description: Its namespace. Only a ClusterSecretStore
-                                  may set another one. Defaults to the namespace of
-                                  the object that uses the store.
+                                description: Its namespace, in a ClusterSecretStore.
                                 maxLength: 63
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -2367,9 +5431,7 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
-                                description: Its namespace. Only a ClusterSecretStore
-                                  may set another one. Defaults to the namespace of
-                                  the object that uses the store.
+                                description: Its namespace, in a ClusterSecretStore.
                                 maxLength: 63
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -2387,10 +5449,91 @@ spec:
                     - server
                     type: object
                   volcengine:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Secrets in Volcengine KMS.
+                    properties:
+                      auth:
+                        description: Defaults to the operator's OIDC role.
+                        properties:
+                          secretRef:
+                            description: An access key stored in Secrets.
+                            properties:
+                              accessKeyID:
+                                description: The access key ID.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              secretAccessKey:
+                                description: The secret access key.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                              token:
+                                description: The session token of a temporary key.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - accessKeyID
+                            - secretAccessKey
+                            type: object
+                        type: object
+                      region:
+                        description: The region, such as `cn-beijing`.
+                        type: string
+                    required:
+                    - region
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   webhook:
                     description: Reads and writes secrets through templated HTTP requests.
                     properties:
@@ -2420,9 +5563,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -2445,9 +5586,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -2540,9 +5679,7 @@ spec:
                                   pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                   type: string
                                 namespace:
-                                  description: Its namespace. Only a ClusterSecretStore
-                                    may set another one. Defaults to the namespace
-                                    of the object that uses the store.
+                                  description: Its namespace, in a ClusterSecretStore.
                                   maxLength: 63
                                   minLength: 1
                                   pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -2564,15 +5701,163 @@ spec:
                     - url
                     type: object
                   yandexcertificatemanager:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Reads from one Yandex Cloud service.
+                    properties:
+                      apiEndpoint:
+                        description: Defaults to `api.cloud.yandex.net:443`.
+                        type: string
+                      auth:
+                        description: If empty, the instance's account is used.
+                        properties:
+                          authorizedKeySecretRef:
+                            description: A service account's authorized key, as JSON.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                        type: object
+                      caProvider:
+                        description: The CA that verifies the API.
+                        properties:
+                          certSecretRef:
+                            description: A PEM CA bundle.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                        type: object
+                      fetching:
+                        description: What keys mean. Defaults to `byID`.
+                        maxProperties: 1
+                        minProperties: 1
+                        properties:
+                          byID:
+                            description: Keys are IDs.
+                            type: object
+                          byName:
+                            description: Keys are names in a folder.
+                            properties:
+                              folderID:
+                                description: The ID of the folder.
+                                type: string
+                            required:
+                            - folderID
+                            type: object
+                        type: object
+                    required:
+                    - auth
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   yandexlockbox:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Reads from one Yandex Cloud service.
+                    properties:
+                      apiEndpoint:
+                        description: Defaults to `api.cloud.yandex.net:443`.
+                        type: string
+                      auth:
+                        description: If empty, the instance's account is used.
+                        properties:
+                          authorizedKeySecretRef:
+                            description: A service account's authorized key, as JSON.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                        type: object
+                      caProvider:
+                        description: The CA that verifies the API.
+                        properties:
+                          certSecretRef:
+                            description: A PEM CA bundle.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Its namespace, in a ClusterSecretStore.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            type: object
+                        type: object
+                      fetching:
+                        description: What keys mean. Defaults to `byID`.
+                        maxProperties: 1
+                        minProperties: 1
+                        properties:
+                          byID:
+                            description: Keys are IDs.
+                            type: object
+                          byName:
+                            description: Keys are names in a folder.
+                            properties:
+                              folderID:
+                                description: The ID of the folder.
+                                type: string
+                            required:
+                            - folderID
+                            type: object
+                        type: object
+                    required:
+                    - auth
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                 type: object
               refreshInterval:
                 anyOf:

@@ -39,20 +39,278 @@ spec:
                 minProperties: 1
                 properties:
                   acrAccessTokenSpec:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Requests a login for Azure Container Registry.
+                    properties:
+                      auth:
+                        description: The credentials. Set one method.
+                        properties:
+                          managedIdentity:
+                            description: The managed identity of the host.
+                            properties:
+                              identityId:
+                                description: The identity's client ID or resource
+                                  ID.
+                                type: string
+                            type: object
+                          servicePrincipal:
+                            description: An application with a client secret.
+                            properties:
+                              secretRef:
+                                description: The application's credentials.
+                                properties:
+                                  clientId:
+                                    description: The client ID.
+                                    properties:
+                                      key:
+                                        description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
+                                        type: string
+                                      name:
+                                        description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      namespace:
+                                        description: Its namespace, in a ClusterSecretStore.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                        type: string
+                                    type: object
+                                  clientSecret:
+                                    description: The client secret.
+                                    properties:
+                                      key:
+                                        description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
+                                        type: string
+                                      name:
+                                        description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      namespace:
+                                        description: Its namespace, in a ClusterSecretStore.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                        type: string
+                                    type: object
+                                type: object
+                            required:
+                            - secretRef
+                            type: object
+                          workloadIdentity:
+                            description: Exchanges a ServiceAccount token.
+                            properties:
+                              serviceAccountRef:
+                                description: Defaults to the operator's own.
+                                properties:
+                                  audiences:
+                                    description: Audiences of its token.
+                                    items:
+                                      type: string
+                                    type: array
+                                  name:
+                                    description: Name of the ServiceAccount.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                required:
+                                - name
+                                type: object
+                            type: object
+                        type: object
+                      environmentType:
+                        default: PublicCloud
+                        description: The Azure cloud.
+                        enum:
+                        - PublicCloud
+                        - USGovernmentCloud
+                        - ChinaCloud
+                        - GermanCloud
+                        - AzureStackCloud
+                        type: string
+                      registry:
+                        description: The registry's host name.
+                        type: string
+                      scope:
+                        description: 'Limits the token: `repository:NAME:pull`.'
+                        type: string
+                      tenantId:
+                        description: The Microsoft Entra tenant.
+                        type: string
+                    required:
+                    - auth
+                    - registry
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   beyondtrustWorkloadCredentialsDynamicSecretSpec:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Generates temporary AWS credentials.
+                    properties:
+                      controller:
+                        description: The operator's controller class.
+                        type: string
+                      provider:
+                        description: The site, API key and dynamic secret.
+                        properties:
+                          auth:
+                            description: Credentials for the API.
+                            properties:
+                              apikey:
+                                description: An API key.
+                                properties:
+                                  token:
+                                    description: The key in a Secret.
+                                    properties:
+                                      key:
+                                        description: The key in the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
+                                        type: string
+                                      name:
+                                        description: Name of the Secret.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      namespace:
+                                        description: Its namespace, in a ClusterSecretStore.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                        type: string
+                                    type: object
+                                required:
+                                - token
+                                type: object
+                            required:
+                            - apikey
+                            type: object
+                          caBundle:
+                            description: Base64-encoded PEM CA bundle that verifies
+                              the server. Defaults to the system's roots.
+                            format: byte
+                            type: string
+                          caProvider:
+                            description: A Secret or ConfigMap that holds the CA bundle.
+                            properties:
+                              key:
+                                description: The key that holds the bundle.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the object.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                              namespace:
+                                description: Namespace of the object. Required in
+                                  a ClusterSecretStore and ignored elsewhere.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                              type:
+                                description: The kind of the object.
+                                enum:
+                                - Secret
+                                - ConfigMap
+                                type: string
+                            required:
+                            - name
+                            - type
+                            type: object
+                          folderPath:
+                            description: The folder, or a dynamic secret's path.
+                            type: string
+                          server:
+                            description: The API and site.
+                            properties:
+                              apiUrl:
+                                description: The HTTPS address of the API.
+                                type: string
+                              siteId:
+                                description: The site's UUID.
+                                type: string
+                            required:
+                            - apiUrl
+                            - siteId
+                            type: object
+                        required:
+                        - auth
+                        - server
+                        type: object
+                      retrySettings:
+                        description: 'Ignored: each attempt may create a lease.'
+                        properties:
+                          maxRetries:
+                            description: The number of retries.
+                            format: int32
+                            type: integer
+                          retryInterval:
+                            description: The delay between attempts.
+                            type: string
+                        type: object
+                    required:
+                    - provider
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   cloudsmithAccessTokenSpec:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Requests a Cloudsmith token through OIDC.
+                    properties:
+                      apiUrl:
+                        description: Defaults to `https://api.cloudsmith.io`.
+                        type: string
+                      orgSlug:
+                        description: Slug of the organization.
+                        type: string
+                      serviceAccountRef:
+                        description: The ServiceAccount that the service trusts.
+                        properties:
+                          audiences:
+                            description: Audiences of its token.
+                            items:
+                              type: string
+                            type: array
+                          name:
+                            description: Name of the ServiceAccount.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                            type: string
+                          namespace:
+                            description: Its namespace, in a ClusterSecretStore.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      serviceSlug:
+                        description: Slug of the Cloudsmith service.
+                        type: string
+                    required:
+                    - orgSlug
+                    - serviceAccountRef
+                    - serviceSlug
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   ecrAuthorizationTokenSpec:
                     description: Requests a login for Amazon Elastic Container Registry.
                     properties:
@@ -79,9 +337,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -109,9 +365,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -133,9 +387,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -157,9 +409,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -194,25 +444,403 @@ spec:
                         type: object
                     type: object
                   gcrAccessTokenSpec:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Requests a login for Google's container registries.
+                    properties:
+                      auth:
+                        description: The credentials. Empty uses the operator's.
+                        properties:
+                          secretRef:
+                            description: A service account key in a Secret.
+                            properties:
+                              secretAccessKeySecretRef:
+                                description: The key file, in JSON.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            type: object
+                          workloadIdentity:
+                            description: Workload Identity on GKE.
+                            properties:
+                              clusterLocation:
+                                description: The cluster's region or zone.
+                                type: string
+                              clusterName:
+                                description: The cluster's name.
+                                type: string
+                              clusterProjectID:
+                                description: The cluster's project.
+                                type: string
+                              serviceAccountRef:
+                                description: The ServiceAccount to act as.
+                                properties:
+                                  audiences:
+                                    description: Audiences of its token.
+                                    items:
+                                      type: string
+                                    type: array
+                                  name:
+                                    description: Name of the ServiceAccount.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                required:
+                                - name
+                                type: object
+                            required:
+                            - clusterLocation
+                            - clusterName
+                            - serviceAccountRef
+                            type: object
+                          workloadIdentityFederation:
+                            description: Workload Identity Federation.
+                            properties:
+                              audience:
+                                description: The full resource name of the identity
+                                  pool's provider. Overrides the one in `credConfig`.
+                                type: string
+                              awsSecurityCredentials:
+                                description: An AWS access key whose identity is exchanged.
+                                properties:
+                                  awsCredentialsSecretRef:
+                                    description: A Secret with `aws_access_key_id`,
+                                      `aws_secret_access_key` and, optionally, `aws_session_token`.
+                                    properties:
+                                      name:
+                                        description: The object's name.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      namespace:
+                                        description: The object's namespace. Only
+                                          a ClusterSecretStore can choose it.
+                                        maxLength: 63
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                        type: string
+                                    required:
+                                    - name
+                                    type: object
+                                  region:
+                                    description: The AWS region.
+                                    maxLength: 50
+                                    minLength: 1
+                                    pattern: ^[a-z0-9-]+$
+                                    type: string
+                                required:
+                                - awsCredentialsSecretRef
+                                - region
+                                type: object
+                              credConfig:
+                                description: A credential configuration of type `external_account`
+                                  in a ConfigMap.
+                                properties:
+                                  key:
+                                    description: The key in the ConfigMap.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: The object's name.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: The object's namespace. Only a ClusterSecretStore
+                                      can choose it.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                required:
+                                - key
+                                - name
+                                type: object
+                              externalTokenEndpoint:
+                                description: The URL that `credential_source.url`
+                                  in `credConfig` must equal.
+                                type: string
+                              gcpServiceAccountEmail:
+                                description: A Google service account to impersonate.
+                                minLength: 1
+                                pattern: ^.*@.*\.iam\.gserviceaccount\.com$
+                                type: string
+                              serviceAccountRef:
+                                description: A ServiceAccount whose token is exchanged.
+                                properties:
+                                  audiences:
+                                    description: Audiences of its token.
+                                    items:
+                                      type: string
+                                    type: array
+                                  name:
+                                    description: Name of the ServiceAccount.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                required:
+                                - name
+                                type: object
+                            type: object
+                        type: object
+                      projectID:
+                        description: 'Has no effect: a token has no project.'
+                        type: string
+                    required:
+                    - auth
+                    - projectID
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   githubAccessTokenSpec:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Requests an installation token of a GitHub App.
+                    properties:
+                      appID:
+                        description: ID of the app.
+                        type: string
+                      auth:
+                        description: Credentials of the app.
+                        properties:
+                          privateKey:
+                            description: The app's RSA private key, as PEM.
+                            properties:
+                              secretRef:
+                                description: The Secret that holds the key.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - secretRef
+                            type: object
+                        required:
+                        - privateKey
+                        type: object
+                      installID:
+                        description: ID of the app's installation.
+                        type: string
+                      permissions:
+                        additionalProperties:
+                          type: string
+                        description: Limits the token to these permissions.
+                        type: object
+                      repositories:
+                        description: Limits the token to these repositories.
+                        items:
+                          type: string
+                        type: array
+                      url:
+                        description: The API's URL. Defaults to `https://api.github.com`.
+                        type: string
+                    required:
+                    - appID
+                    - auth
+                    - installID
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   gitlabDeployTokenSpec:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Creates a GitLab deploy token and revokes it after
+                      use.
+                    properties:
+                      auth:
+                        description: Credentials for the API.
+                        properties:
+                          token:
+                            description: An access token with the `api` scope.
+                            properties:
+                              secretRef:
+                                description: The Secret that holds the token.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  namespace:
+                                    description: Its namespace, in a ClusterSecretStore.
+                                    maxLength: 63
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                    type: string
+                                type: object
+                            required:
+                            - secretRef
+                            type: object
+                        required:
+                        - token
+                        type: object
+                      expiresAt:
+                        description: When the token expires. Defaults to never.
+                        format: date-time
+                        type: string
+                      groupID:
+                        description: ID or path of the group.
+                        minLength: 1
+                        type: string
+                      name:
+                        description: The token's name.
+                        minLength: 1
+                        type: string
+                      projectID:
+                        description: ID or path of the project.
+                        minLength: 1
+                        type: string
+                      scopes:
+                        description: The token's permissions.
+                        items:
+                          enum:
+                          - read_repository
+                          - read_registry
+                          - write_registry
+                          - read_package_registry
+                          - write_package_registry
+                          - read_virtual_registry
+                          - write_virtual_registry
+                          type: string
+                        minItems: 1
+                        type: array
+                      url:
+                        description: GitLab's URL. Defaults to `https://gitlab.com`.
+                        type: string
+                      username:
+                        description: The user name. Defaults to GitLab's choice.
+                        type: string
+                    required:
+                    - auth
+                    - name
+                    - scopes
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
+                    x-kubernetes-validations:
+                    - message: exactly one of projectID or groupID must be set
+                      rule: has(self.projectID) != has(self.groupID)
                   grafanaSpec:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Creates a Grafana token and deletes it after use.
+                    properties:
+                      auth:
+                        description: Credentials that can manage service accounts.
+                        properties:
+                          basic:
+                            description: A user name and password.
+                            properties:
+                              password:
+                                description: The password.
+                                properties:
+                                  key:
+                                    description: The key in the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[-._a-zA-Z0-9]+$
+                                    type: string
+                                  name:
+                                    description: Name of the Secret.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                type: object
+                              username:
+                                description: The user name.
+                                type: string
+                            required:
+                            - password
+                            - username
+                            type: object
+                          token:
+                            description: A service account token. Overrides `basic`.
+                            properties:
+                              key:
+                                description: The key in the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of the Secret.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                            type: object
+                        type: object
+                      serviceAccount:
+                        description: The token's account; created if missing.
+                        properties:
+                          name:
+                            description: Name of the service account.
+                            type: string
+                          role:
+                            description: Role of a new account, such as `Viewer`.
+                            type: string
+                          secondsToLive:
+                            description: The token's lifetime. Defaults to unlimited.
+                            format: int64
+                            minimum: 1
+                            type: integer
+                        required:
+                        - name
+                        - role
+                        type: object
+                      url:
+                        description: Grafana's URL.
+                        type: string
+                    required:
+                    - auth
+                    - serviceAccount
+                    - url
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   mfaSpec:
                     description: Computes a one-time password under `token`, and the
                       seconds for which it stays valid under `timeLeft`.
@@ -241,9 +869,7 @@ spec:
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                           namespace:
-                            description: Its namespace. Only a ClusterSecretStore
-                              may set another one. Defaults to the namespace of the
-                              object that uses the store.
+                            description: Its namespace, in a ClusterSecretStore.
                             maxLength: 63
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -315,10 +941,41 @@ spec:
                     - noUpper
                     type: object
                   quayAccessTokenSpec:
-                    description: Not implemented by Coffer. The fields are stored
-                      unchanged.
+                    description: Requests a token of a Quay robot account.
+                    properties:
+                      robotAccount:
+                        description: Name of the robot account.
+                        type: string
+                      serviceAccountRef:
+                        description: The ServiceAccount that the robot trusts.
+                        properties:
+                          audiences:
+                            description: Audiences of its token.
+                            items:
+                              type: string
+                            type: array
+                          name:
+                            description: Name of the ServiceAccount.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                            type: string
+                          namespace:
+                            description: Its namespace, in a ClusterSecretStore.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      url:
+                        description: Quay's address. Defaults to `quay.io`.
+                        type: string
+                    required:
+                    - robotAccount
+                    - serviceAccountRef
                     type: object
-                    x-kubernetes-preserve-unknown-fields: true
                   sshKeySpec:
                     description: Generates an unencrypted OpenSSH key under `privateKey`,
                       and its `authorized_keys` line under `publicKey`.
@@ -369,9 +1026,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -399,9 +1054,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -423,9 +1076,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -447,9 +1098,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -550,9 +1199,7 @@ spec:
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
-                                        description: Its namespace. Only a ClusterSecretStore
-                                          may set another one. Defaults to the namespace
-                                          of the object that uses the store.
+                                        description: Its namespace, in a ClusterSecretStore.
                                         maxLength: 63
                                         minLength: 1
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -574,9 +1221,7 @@ spec:
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
-                                        description: Its namespace. Only a ClusterSecretStore
-                                          may set another one. Defaults to the namespace
-                                          of the object that uses the store.
+                                        description: Its namespace, in a ClusterSecretStore.
                                         maxLength: 63
                                         minLength: 1
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -605,9 +1250,7 @@ spec:
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
-                                        description: Its namespace. Only a ClusterSecretStore
-                                          may set another one. Defaults to the namespace
-                                          of the object that uses the store.
+                                        description: Its namespace, in a ClusterSecretStore.
                                         maxLength: 63
                                         minLength: 1
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -633,9 +1276,7 @@ spec:
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
-                                        description: Its namespace. Only a ClusterSecretStore
-                                          may set another one. Defaults to the namespace
-                                          of the object that uses the store.
+                                        description: Its namespace, in a ClusterSecretStore.
                                         maxLength: 63
                                         minLength: 1
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -683,10 +1324,7 @@ spec:
                                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                             type: string
                                           namespace:
-                                            description: Its namespace. Only a ClusterSecretStore
-                                              may set another one. Defaults to the
-                                              namespace of the object that uses the
-                                              store.
+                                            description: Its namespace, in a ClusterSecretStore.
                                             maxLength: 63
                                             minLength: 1
                                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -709,9 +1347,7 @@ spec:
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
-                                        description: Its namespace. Only a ClusterSecretStore
-                                          may set another one. Defaults to the namespace
-                                          of the object that uses the store.
+                                        description: Its namespace, in a ClusterSecretStore.
                                         maxLength: 63
                                         minLength: 1
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -752,10 +1388,7 @@ spec:
                                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                             type: string
                                           namespace:
-                                            description: Its namespace. Only a ClusterSecretStore
-                                              may set another one. Defaults to the
-                                              namespace of the object that uses the
-                                              store.
+                                            description: Its namespace, in a ClusterSecretStore.
                                             maxLength: 63
                                             minLength: 1
                                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -796,10 +1429,7 @@ spec:
                                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                             type: string
                                           namespace:
-                                            description: Its namespace. Only a ClusterSecretStore
-                                              may set another one. Defaults to the
-                                              namespace of the object that uses the
-                                              store.
+                                            description: Its namespace, in a ClusterSecretStore.
                                             maxLength: 63
                                             minLength: 1
                                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -838,10 +1468,7 @@ spec:
                                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                             type: string
                                           namespace:
-                                            description: Its namespace. Only a ClusterSecretStore
-                                              may set another one. Defaults to the
-                                              namespace of the object that uses the
-                                              store.
+                                            description: Its namespace, in a ClusterSecretStore.
                                             maxLength: 63
                                             minLength: 1
                                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -863,10 +1490,7 @@ spec:
                                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                             type: string
                                           namespace:
-                                            description: Its namespace. Only a ClusterSecretStore
-                                              may set another one. Defaults to the
-                                              namespace of the object that uses the
-                                              store.
+                                            description: Its namespace, in a ClusterSecretStore.
                                             maxLength: 63
                                             minLength: 1
                                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -889,10 +1513,7 @@ spec:
                                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                             type: string
                                           namespace:
-                                            description: Its namespace. Only a ClusterSecretStore
-                                              may set another one. Defaults to the
-                                              namespace of the object that uses the
-                                              store.
+                                            description: Its namespace, in a ClusterSecretStore.
                                             maxLength: 63
                                             minLength: 1
                                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -942,10 +1563,7 @@ spec:
                                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                             type: string
                                           namespace:
-                                            description: Its namespace. Only a ClusterSecretStore
-                                              may set another one. Defaults to the
-                                              namespace of the object that uses the
-                                              store.
+                                            description: Its namespace, in a ClusterSecretStore.
                                             maxLength: 63
                                             minLength: 1
                                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -980,9 +1598,7 @@ spec:
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
-                                        description: Its namespace. Only a ClusterSecretStore
-                                          may set another one. Defaults to the namespace
-                                          of the object that uses the store.
+                                        description: Its namespace, in a ClusterSecretStore.
                                         maxLength: 63
                                         minLength: 1
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1019,9 +1635,7 @@ spec:
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
-                                        description: Its namespace. Only a ClusterSecretStore
-                                          may set another one. Defaults to the namespace
-                                          of the object that uses the store.
+                                        description: Its namespace, in a ClusterSecretStore.
                                         maxLength: 63
                                         minLength: 1
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1043,9 +1657,7 @@ spec:
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
-                                        description: Its namespace. Only a ClusterSecretStore
-                                          may set another one. Defaults to the namespace
-                                          of the object that uses the store.
+                                        description: Its namespace, in a ClusterSecretStore.
                                         maxLength: 63
                                         minLength: 1
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1080,9 +1692,7 @@ spec:
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
-                                        description: Its namespace. Only a ClusterSecretStore
-                                          may set another one. Defaults to the namespace
-                                          of the object that uses the store.
+                                        description: Its namespace, in a ClusterSecretStore.
                                         maxLength: 63
                                         minLength: 1
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1115,9 +1725,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1146,9 +1754,7 @@ spec:
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                         type: string
                                       namespace:
-                                        description: Its namespace. Only a ClusterSecretStore
-                                          may set another one. Defaults to the namespace
-                                          of the object that uses the store.
+                                        description: Its namespace, in a ClusterSecretStore.
                                         maxLength: 63
                                         minLength: 1
                                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1251,9 +1857,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1276,9 +1880,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1350,9 +1952,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1375,9 +1975,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$

@@ -54,9 +54,7 @@ spec:
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                           namespace:
-                            description: Its namespace. Only a ClusterSecretStore
-                              may set another one. Defaults to the namespace of the
-                              object that uses the store.
+                            description: Its namespace, in a ClusterSecretStore.
                             maxLength: 63
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -84,9 +82,7 @@ spec:
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                           namespace:
-                            description: Its namespace. Only a ClusterSecretStore
-                              may set another one. Defaults to the namespace of the
-                              object that uses the store.
+                            description: Its namespace, in a ClusterSecretStore.
                             maxLength: 63
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -108,9 +104,7 @@ spec:
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                           namespace:
-                            description: Its namespace. Only a ClusterSecretStore
-                              may set another one. Defaults to the namespace of the
-                              object that uses the store.
+                            description: Its namespace, in a ClusterSecretStore.
                             maxLength: 63
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -132,9 +126,7 @@ spec:
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                           namespace:
-                            description: Its namespace. Only a ClusterSecretStore
-                              may set another one. Defaults to the namespace of the
-                              object that uses the store.
+                            description: Its namespace, in a ClusterSecretStore.
                             maxLength: 63
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$

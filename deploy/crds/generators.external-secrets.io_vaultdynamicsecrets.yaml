@@ -91,9 +91,7 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
-                                description: Its namespace. Only a ClusterSecretStore
-                                  may set another one. Defaults to the namespace of
-                                  the object that uses the store.
+                                description: Its namespace, in a ClusterSecretStore.
                                 maxLength: 63
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -115,9 +113,7 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
-                                description: Its namespace. Only a ClusterSecretStore
-                                  may set another one. Defaults to the namespace of
-                                  the object that uses the store.
+                                description: Its namespace, in a ClusterSecretStore.
                                 maxLength: 63
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -146,9 +142,7 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
-                                description: Its namespace. Only a ClusterSecretStore
-                                  may set another one. Defaults to the namespace of
-                                  the object that uses the store.
+                                description: Its namespace, in a ClusterSecretStore.
                                 maxLength: 63
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -174,9 +168,7 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
-                                description: Its namespace. Only a ClusterSecretStore
-                                  may set another one. Defaults to the namespace of
-                                  the object that uses the store.
+                                description: Its namespace, in a ClusterSecretStore.
                                 maxLength: 63
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -224,9 +216,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -248,9 +238,7 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
-                                description: Its namespace. Only a ClusterSecretStore
-                                  may set another one. Defaults to the namespace of
-                                  the object that uses the store.
+                                description: Its namespace, in a ClusterSecretStore.
                                 maxLength: 63
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -291,9 +279,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -334,9 +320,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -375,9 +359,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -399,9 +381,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -423,9 +403,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -474,9 +452,7 @@ spec:
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
                                   namespace:
-                                    description: Its namespace. Only a ClusterSecretStore
-                                      may set another one. Defaults to the namespace
-                                      of the object that uses the store.
+                                    description: Its namespace, in a ClusterSecretStore.
                                     maxLength: 63
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -511,9 +487,7 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
-                                description: Its namespace. Only a ClusterSecretStore
-                                  may set another one. Defaults to the namespace of
-                                  the object that uses the store.
+                                description: Its namespace, in a ClusterSecretStore.
                                 maxLength: 63
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -550,9 +524,7 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
-                                description: Its namespace. Only a ClusterSecretStore
-                                  may set another one. Defaults to the namespace of
-                                  the object that uses the store.
+                                description: Its namespace, in a ClusterSecretStore.
                                 maxLength: 63
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -573,9 +545,7 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
-                                description: Its namespace. Only a ClusterSecretStore
-                                  may set another one. Defaults to the namespace of
-                                  the object that uses the store.
+                                description: Its namespace, in a ClusterSecretStore.
                                 maxLength: 63
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -610,9 +580,7 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
-                                description: Its namespace. Only a ClusterSecretStore
-                                  may set another one. Defaults to the namespace of
-                                  the object that uses the store.
+                                description: Its namespace, in a ClusterSecretStore.
                                 maxLength: 63
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -645,9 +613,7 @@ spec:
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                           namespace:
-                            description: Its namespace. Only a ClusterSecretStore
-                              may set another one. Defaults to the namespace of the
-                              object that uses the store.
+                            description: Its namespace, in a ClusterSecretStore.
                             maxLength: 63
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -676,9 +642,7 @@ spec:
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
                               namespace:
-                                description: Its namespace. Only a ClusterSecretStore
-                                  may set another one. Defaults to the namespace of
-                                  the object that uses the store.
+                                description: Its namespace, in a ClusterSecretStore.
                                 maxLength: 63
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -780,9 +744,7 @@ spec:
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                           namespace:
-                            description: Its namespace. Only a ClusterSecretStore
-                              may set another one. Defaults to the namespace of the
-                              object that uses the store.
+                            description: Its namespace, in a ClusterSecretStore.
                             maxLength: 63
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -804,9 +766,7 @@ spec:
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                           namespace:
-                            description: Its namespace. Only a ClusterSecretStore
-                              may set another one. Defaults to the namespace of the
-                              object that uses the store.
+                            description: Its namespace, in a ClusterSecretStore.
                             maxLength: 63
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$

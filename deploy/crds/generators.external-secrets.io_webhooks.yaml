@@ -58,9 +58,7 @@ spec:
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                           namespace:
-                            description: Its namespace. Only a ClusterSecretStore
-                              may set another one. Defaults to the namespace of the
-                              object that uses the store.
+                            description: Its namespace, in a ClusterSecretStore.
                             maxLength: 63
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -82,9 +80,7 @@ spec:
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
                           namespace:
-                            description: Its namespace. Only a ClusterSecretStore
-                              may set another one. Defaults to the namespace of the
-                              object that uses the store.
+                            description: Its namespace, in a ClusterSecretStore.
                             maxLength: 63
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$

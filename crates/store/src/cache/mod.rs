@@ -270,8 +270,9 @@ impl Cache {
 
     fn unready(&self, why: String) {
         let mut watchers = self.watchers.lock();
-        watchers.end_all();
+        // Locked first, so that a client whose watch has ended never finds the old content ready.
         let mut state = self.state.write();
+        watchers.end_all();
         if state.ready {
             state.ready = false;
             state.unready_since = self.clock().monotonic();

@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot continue fails at that line")]
 #![expect(clippy::print_stderr, reason = "the comparison is the output")]
 
+#[expect(dead_code, reason = "the replay uses the rest")]
 mod harness;
 mod scenarios;
 

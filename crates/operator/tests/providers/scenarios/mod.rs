@@ -4,6 +4,7 @@ mod acr;
 mod akeyless;
 mod aws;
 mod azure;
+mod beyondtrust;
 mod bitwarden;
 mod chef;
 mod cloudru;
@@ -28,6 +29,7 @@ mod previder;
 mod pulumi;
 mod quay;
 mod scaleway;
+mod secret_server;
 mod senhasegura;
 mod webhook;
 mod yandex;
@@ -49,6 +51,7 @@ pub(crate) fn all() -> Vec<Scenario> {
     let several = [
         acr::scenarios(),
         akeyless::scenarios(),
+        beyondtrust::scenarios(),
         chef::scenarios(),
         cloudru::scenarios(),
         conjur::scenarios(),
@@ -68,6 +71,7 @@ pub(crate) fn all() -> Vec<Scenario> {
         pulumi::scenarios(),
         quay::scenarios(),
         scaleway::scenarios(),
+        secret_server::scenarios(),
         senhasegura::scenarios(),
         yandex::scenarios(),
     ];

@@ -114,48 +114,91 @@ fn references(schema: &Json) -> Vec<Vec<&str>> {
     fields.map(|(name, field)| (name.as_str(), field)).flat_map(below).collect()
 }
 
-/// A value with the required fields, and with every reference in `namespace`. Objects on `path` have all fields
-/// of the last one on it, so that its auth method is complete.
-fn sample(name: &str, schema: &Json, path: Option<&[&str]>, namespace: &str) -> Json {
-    let schema = without_null(schema);
-    if let Some(item) = schema.get("items") {
-        return json!([sample(name, item, path, namespace)]);
-    }
-    let Some(fields) = schema["properties"].as_object() else { return scalar(name, schema) };
-    let is_required =
-        |name: &str| schema["required"].as_array().is_some_and(|all| all.contains(&json!(name)));
-    let is_method = path.is_some_and(|path| path.len() == 1);
-    let members = fields.iter().filter_map(|(name, field)| {
-        let rest = path.and_then(|path| path.strip_prefix(&[name.as_str()]));
-        let is_sibling = is_method && is_reference(without_null(field)) && !name.starts_with("caProvider");
-        let value = match name.as_str() {
-            "namespace" if is_reference(schema) => json!(namespace),
-            _ if rest.is_some() || is_sibling || is_required(name) || is_reference(schema) => {
-                sample(name, field, rest, namespace)
-            }
-            _ => return None,
-        };
-        Some((name.clone(), value))
-    });
-    members.collect()
+/// One way to fill in a schema. Most specs that it gives are invalid, so the checks try several.
+#[derive(Clone, Copy)]
+struct Style {
+    /// The namespace of every reference.
+    namespace: &'static str,
+    /// Whether optional strings are set.
+    optional: bool,
+    /// Which value of each enum is taken.
+    choice: usize,
 }
 
-fn scalar(name: &str, schema: &Json) -> Json {
-    let choices = [&schema["enum"][0], &schema["oneOf"][0]["const"], &schema["oneOf"][0]["enum"][0]];
-    if let Some(choice) = choices.into_iter().find(|choice| !choice.is_null()) {
-        return choice.clone();
+impl Style {
+    fn all() -> impl Iterator<Item = Self> {
+        let with = |namespace, optional| (0..3).map(move |choice| Self { namespace, optional, choice });
+        [NAMESPACE, FOREIGN]
+            .into_iter()
+            .flat_map(move |namespace| with(namespace, false).chain(with(namespace, true)))
     }
-    let lower = name.to_lowercase();
-    match schema["type"].as_str().or(schema["type"][0].as_str()) {
-        Some("boolean") => json!(false),
-        Some("integer" | "number") => json!(1),
-        Some("object") => json!({}),
-        _ if name == "key" => json!("key"),
-        _ if ["url", "server", "host", "uri"].iter().any(|part| lower.contains(part)) => {
-            json!("https://store.test/")
+
+    /// A value with the required fields and the reference at `path`. It also has the other references of the same
+    /// auth method.
+    fn sample(self, name: &str, schema: &Json, path: Option<&[&str]>) -> Json {
+        let schema = without_null(schema);
+        if let Some(item) = schema.get("items") {
+            return json!([self.sample(name, item, path)]);
         }
-        _ => json!("text"),
+        let Some(fields) = schema["properties"].as_object() else { return self.scalar(name, schema) };
+        let is_required =
+            |name: &str| schema["required"].as_array().is_some_and(|all| all.contains(&json!(name)));
+        let members = fields.iter().filter_map(|(name, field)| {
+            let (rest, inner) =
+                (path.and_then(|path| path.strip_prefix(&[name.as_str()])), without_null(field));
+            // A required value-or-reference object needs its reference.
+            let is_method = path.is_none_or(|path| path.len() == 1);
+            let is_sibling = is_method && is_reference(inner) && name != "caProvider" && self.choice != 2;
+            let is_text = inner["properties"].is_null() && type_of(inner).is_none_or(|kind| kind == "string");
+            let is_filled = (self.optional || name == "projectID")
+                && is_text
+                && !matches!(name.as_str(), "caBundle" | "value");
+            let value = match name.as_str() {
+                "namespace" if is_reference(schema) => json!(self.namespace),
+                _ if rest.is_some()
+                    || is_sibling
+                    || is_filled
+                    || is_required(name)
+                    || is_reference(schema) =>
+                {
+                    self.sample(name, field, rest)
+                }
+                _ => return None,
+            };
+            Some((name.clone(), value))
+        });
+        members.collect()
     }
+
+    fn scalar(self, name: &str, schema: &Json) -> Json {
+        let variants = schema["oneOf"].as_array().into_iter().flatten().chain([schema]);
+        let values = variants
+            .flat_map(|variant| variant["enum"].as_array().into_iter().flatten().chain([&variant["const"]]));
+        let values: Vec<_> = values.filter(|value| value.is_string()).collect();
+        if !values.is_empty() {
+            return values[self.choice % values.len()].clone();
+        }
+        let has = |parts: &[&str]| parts.iter().any(|part| name.to_lowercase().contains(part));
+        match type_of(schema) {
+            Some("boolean") => json!(false),
+            Some("integer" | "number") => json!(1),
+            Some("object") => json!({}),
+            _ if name == "key" => json!("key"),
+            _ if name == "module" => json!("DSM"),
+            _ if !schema["default"].as_str().unwrap_or_default().is_empty() => schema["default"].clone(),
+            _ if has(&["url", "server", "host", "uri", "domain", "endpoint", "registry"]) => {
+                json!(if self.choice == 1 { "store.test" } else { "https://store.test/" })
+            }
+            _ if has(&["region"]) => json!("eu-west-1"),
+            _ if has(&["id"]) && self.choice != 1 => json!("00000000-0000-4000-8000-000000000000"),
+            _ if has(&["id"]) => json!("1"),
+            _ => json!("text"),
+        }
+    }
+}
+
+fn type_of(schema: &Json) -> Option<&str> {
+    schema["type"].as_str().or(schema["type"][0].as_str())
 }
 
 /// Uses a store in every way, even if its spec is invalid, and returns the errors.
@@ -177,17 +220,16 @@ async fn use_store(key: &str, spec: &Json, context: &ProviderContext) -> Vec<Pro
     errors
 }
 
-/// Runs `operation` on one spec per reference and namespace.
+/// Runs `operation` on specs with each reference. Returns false if none of them got as far as reading one.
 async fn check(
     name: &str,
     schema: &Json,
     operation: impl AsyncFn(&Json, &ProviderContext) -> Vec<ProviderError>,
-) {
+) -> bool {
     let (paths, cluster) = (references(schema), Arc::<Everything>::default());
     for path in &paths {
-        for namespace in [NAMESPACE, FOREIGN] {
-            let spec = sample("", schema, Some(path), namespace);
-            for error in operation(&spec, &context(&cluster)).await {
+        for style in Style::all() {
+            for error in operation(&style.sample("", schema, Some(path)), &context(&cluster)).await {
                 assert!(!error.to_string().contains(CREDENTIAL), "{name} {path:?}: {error}");
             }
             assert!(
@@ -196,24 +238,35 @@ async fn check(
             );
         }
     }
-    assert!(paths.is_empty() || !cluster.0.lock().is_empty(), "{name}: no generated spec read a credential");
+    paths.is_empty() || !cluster.0.lock().is_empty()
 }
 
 #[tokio::test]
 async fn no_reference_of_a_store_leaves_its_namespace_or_reaches_an_error() {
+    let mut unreached = Vec::new();
     for entry in registry::stores() {
         let key = entry.provider.key();
-        check(key, (entry.schema)().as_value(), async |spec, context| use_store(key, spec, context).await)
-            .await;
+        let operation = async |spec: &Json, context: &ProviderContext| use_store(key, spec, context).await;
+        if !check(key, (entry.schema)().as_value(), operation).await {
+            unreached.push(key);
+        }
     }
+    // It loads its WebAssembly core first. Its own tests cover its one reference.
+    unreached.retain(|key| *key != "onepasswordSDK");
+    assert_eq!(unreached, [""; 0], "no generated spec read a credential");
 }
 
 #[tokio::test]
 async fn no_reference_of_a_generator_leaves_its_namespace_or_reaches_an_error() {
+    let mut unreached = Vec::new();
     for entry in registry::generators() {
-        let generate = async |spec: &Json, context: &ProviderContext| {
+        let kind = entry.generator.kind();
+        let operation = async |spec: &Json, context: &ProviderContext| {
             Vec::from_iter(entry.generator.generate(spec, context).await.err())
         };
-        check(entry.generator.kind(), (entry.schema)().as_value(), generate).await;
+        if !check(kind, (entry.schema)().as_value(), operation).await {
+            unreached.push(kind);
+        }
     }
+    assert_eq!(unreached, [""; 0], "no generated spec read a credential");
 }

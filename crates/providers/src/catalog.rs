@@ -43,10 +43,10 @@ const STORES: &[Row] = &[
     ("barbican", READ_FIND, Witness::RealServer,
         "Barbican 23 with Keystone 30; region selection and token renewal only against a mock."),
     ("beyondtrust", READ_PUSH, Witness::Mock,
-        "a mock; client certificates and the real service are untested."),
+        "a mock, shared with ESO 0.16.2 for both logins and managed accounts; Secrets Safe reads and pushes \
+        had only the mock; client certificates and the real service are untested."),
     ("beyondtrustworkloadcredentials", READ_FIND, Witness::Mock,
-        "only a mock written from the source of External Secrets 2.9; no other client and not the real \
-        service."),
+        "only a mock written from the source of ESO 2.9; no other client has used it."),
     ("bitwardensecretsmanager", ALL, Witness::Mock, "a mock of the SDK server, shared with ESO 0.16.2."),
     ("chef", READ, Witness::Emulator,
         "goiardi 0.11.10, and a mock shared with ESO 0.16.2; not Chef Infra Server."),
@@ -97,7 +97,8 @@ const STORES: &[Row] = &[
         "a mock, shared with okms-sdk-go 0.5.1 for token authentication (client certificates had only the \
         mock and a local TLS server)."),
     ("passbolt", READ_FIND, Witness::Mock,
-        "a mock whose keys and login challenge were made with GnuPG 2.2."),
+        "a mock whose keys and login challenge were made with GnuPG 2.2, shared with ESO 0.16.2 except for v5 \
+        metadata."),
     ("passworddepot", READ, Witness::Mock,
         "a mock, shared with ESO 0.16.2."),
     ("previder", READ, Witness::Mock,
@@ -107,7 +108,8 @@ const STORES: &[Row] = &[
     ("scaleway", ALL, Witness::Mock,
         "a mock, shared with ESO 0.16.2."),
     ("secretserver", READ_PUSH, Witness::Mock,
-        "a mock."),
+        "a mock, shared with ESO 0.16.2 for password and platform logins and reads by ID or name; tokens, \
+        paths, folders and pushes had only the mock."),
     ("senhasegura", READ, Witness::Mock,
         "a mock, shared with ESO 0.16.2."),
     ("vault", ALL, Witness::RealServer,
@@ -129,8 +131,7 @@ const GENERATORS: &[Row] = &[
         "a mock, shared with ESO 0.16.2 except for the instance metadata service and the operator's own \
         workload identity."),
     ("BeyondtrustWorkloadCredentialsDynamicSecret", GENERATE, Witness::Mock,
-        "only a mock written from the source of External Secrets 2.9; no other client and not the real \
-        service."),
+        "only a mock written from the source of ESO 2.9; no other client has used it."),
     ("CloudsmithAccessToken", GENERATE, Witness::Mock,
         "a mock, to which cloudsmith-cli 1.30.0 sends the same request."),
     ("ECRAuthorizationToken", GENERATE, Witness::Emulator,

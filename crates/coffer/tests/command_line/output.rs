@@ -115,17 +115,16 @@ fn providers_are_listed_without_a_cluster() {
     for row in [
         "github available push a mock; never run against the real service",
         "openBao available read, find the real server",
-        "akeyless not implemented",
-        "Grafana not implemented",
+        "Grafana available generate a mock; never run against the real service",
     ] {
         assert!(rows.iter().any(|found| found == row), "{row}: {rows:#?}");
     }
     let json: serde_json::Value = serde_json::from_str(&list("json")).expect("JSON");
-    let (akeyless, aws) = (&json["providers"][0], &json["providers"][1]);
     assert_eq!(
-        *akeyless,
-        serde_json::json!({"name": "akeyless", "status": "notImplemented", "operations": []})
+        ["providers", "generators"].map(|list| json[list].as_array().map(Vec::len)),
+        [Some(43), Some(17)]
     );
+    let aws = &json["providers"][1];
     assert_eq!(
         [&aws["status"], &aws["capabilities"], &aws["witness"]],
         ["available", "ReadWrite", "emulator"]
@@ -135,5 +134,5 @@ fn providers_are_listed_without_a_cluster() {
             .as_str()
             .is_some_and(|text| text.ends_with("Never run against the real service."))
     );
-    assert!(list("name").starts_with("provider/aws\n"));
+    assert!(list("name").starts_with("provider/akeyless\nprovider/aws\n"));
 }

@@ -28,7 +28,6 @@ fn pages_match_the_specs() {
         page(&file, &format!("spec.provider.{key}"), (entry.schema)().as_value(), witness, &mut problems);
         index += &format!("| [`{key}`]({file}) | {} | {capabilities} | {witness} |\n", operations.join(", "));
     }
-    index += &missing(&stores);
     index += "\n## Generators\n\n| Kind | Tested against |\n|---|---|\n";
     for entry in registry::generators() {
         let kind = entry.generator.kind();
@@ -38,15 +37,8 @@ fn pages_match_the_specs() {
         page(&file, "spec", (entry.schema)().as_value(), witness, &mut problems);
         index += &format!("| [`{kind}`]({file}) | {witness} |\n");
     }
-    index += &missing(&generators);
     update("README.md", &index, None, &mut problems);
     assert!(problems.is_empty(), "{problems:#?}");
-}
-
-fn missing(entries: &[catalog::Entry]) -> String {
-    let missing = entries.iter().filter(|entry| entry.status == catalog::Status::NotImplemented);
-    let names: Vec<_> = missing.map(|entry| format!("`{}`", entry.name)).collect();
-    format!("\nNot implemented: {}.\n", names.join(", "))
 }
 
 /// Checks one page.

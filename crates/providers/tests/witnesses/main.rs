@@ -1,7 +1,6 @@
 //! `cargo xtask conformance witnesses`: providers against third-party servers, and vendors' SDKs against the mocks.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot continue fails at that line")]
-#![expect(dead_code, reason = "the shared modules serve more tests than these")]
 
 #[path = "../behaviour/network.rs"]
 mod network;

@@ -9,8 +9,7 @@ use coffer_providers::{catalog, registry};
 use coffer_sim::golden;
 use serde_json::Value as Json;
 
-const MARKER: &str =
-    "<!-- Generated below. Update: COFFER_UPDATE=1 cargo test -p coffer-providers --test behaviour docs -->";
+const MARKER: &str = "<!-- Generated below. Update: COFFER_UPDATE=1 cargo xtask test --only pages_match -->";
 const WITNESS: &str = "Tested against:";
 
 #[test]

@@ -30,6 +30,8 @@ mod contract;
 mod crd;
 #[cfg(feature = "delinea")]
 mod delinea;
+// The index lists all providers.
+#[cfg(all(feature = "passbolt", feature = "onepasswordsdk"))]
 mod docs;
 mod doppler;
 #[cfg(feature = "dvls")]

@@ -28,7 +28,14 @@ impl Kubectl {
     /// # Panics
     /// When it is not installed.
     pub fn run(&self, arguments: &[&str]) -> Output {
-        self.run_with_input(arguments, "")
+        // `kubectl wait` fails instead of waiting while the conditions of a new CRD are null.
+        let is_early = |output: &Output| output.stderr.contains(".status.conditions accessor error: <nil>");
+        match self.run_with_input(arguments, "") {
+            output if is_early(&output) => super::until("a CRD's conditions", || {
+                Some(self.run_with_input(arguments, "")).filter(|output| !is_early(output))
+            }),
+            output => output,
+        }
     }
 
     /// Runs it with `input` on standard input.

@@ -1,4 +1,4 @@
-//! `cargo xtask lint`: ruff and mypy for Python, gofmt and go vet for Go.
+//! `cargo xtask lint`: ruff and mypy for Python, gofmt and go vet for Go, and Deno for JavaScript.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -12,6 +12,7 @@ const EXEMPT: &str = include_str!("../lint-exempt.txt");
 /// Lints every file that is not exempt.
 pub(crate) fn check() -> anyhow::Result<()> {
     python(&checked("py")?)?;
+    javascript(&checked("js")?)?;
     go(&checked("go")?)
 }
 
@@ -32,6 +33,21 @@ fn python(files: &[PathBuf]) -> anyhow::Result<()> {
                 .args(["--strict", "--ignore-missing-imports", "--follow-imports=silent", "--cache-dir"])
                 .args([&cache.join("mypy"), file]))?;
         }
+    }
+    Ok(())
+}
+
+fn javascript(files: &[PathBuf]) -> anyhow::Result<()> {
+    install(&["deno"])?;
+    let cache = cache()?;
+    for verb in [&["fmt", "--check"][..], &["lint"], &["check"]] {
+        run(Command::new(cache.join("bin/deno"))
+            .args(verb)
+            .arg("--config")
+            .arg(root().join("deno.json"))
+            .args(files)
+            .env("DENO_DIR", cache.join("deno"))
+            .env("DENO_NO_UPDATE_CHECK", "1"))?;
     }
     Ok(())
 }

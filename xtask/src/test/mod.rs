@@ -25,7 +25,7 @@ pub(crate) fn all() -> anyhow::Result<()> {
     source_checks(&stages)?;
     stages.run("peers", || install(&[]))?;
     stages.run("dependencies", deny::check)?;
-    stages.run("Python and Go", lint::check)?;
+    stages.run("Python, Go, JavaScript", lint::check)?;
     stages.run("generated files", generate::check)?;
     let jobs = stages.run("compile tests", || plan::jobs(Tier::Gate, &[]))?;
     std::thread::scope(|scope| {

@@ -30,6 +30,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("providers", &["types", "lang", "template", "http"]),
     ("operator", &["types", "lang", "template", "http", "runtime", "providers"]),
     ("trace", &["types", "http", "runtime", "node", "keys", "providers", "operator"]),
+    ("ui", &["types", "http", "runtime", "keys", "trace"]),
     ("coffer", LIBRARIES),
     ("sim", LIBRARIES),
 ];
@@ -53,6 +54,7 @@ const LIBRARIES: &[&str] = &[
     "providers",
     "operator",
     "trace",
+    "ui",
 ];
 
 /// Crates without an async runtime, files, clock, network or logging.

@@ -3,12 +3,14 @@
 mod arrows;
 mod bench;
 mod binaries;
+mod chart;
 mod citations;
 mod cluster;
 mod conformance;
 mod control_plane;
 mod crds;
 mod deny;
+mod dist;
 mod files;
 mod fuzz;
 mod generate;
@@ -39,7 +41,7 @@ Checks:
   check-arrows           Check crate dependencies and direct I/O against ARCHITECTURE.md
   check-docs             Check that the tests cited in Markdown pages exist
   deny                   Check the licences, versions and sources of dependencies against deny.toml
-  lint                   Run ruff, mypy, gofmt and go vet
+  lint                   Lint and type-check Python, Go and JavaScript
   generate [--check]     Regenerate the generated files, or fail if one is stale
   peers [NAME ...]       Install peers (default: those that the tests need)
   cluster [--coffer-server] [--coffer-node] [--node-config LINES] -- COMMAND
@@ -49,7 +51,14 @@ Checks:
   fuzz TARGET --input FILE
                          Replay one input
 
+Packages:
+  dist [--binary PATH]   Build the archive and the container image
+  chart                  Render the Helm chart's plain manifests
+
 Long suites:
+  conformance packages [archive | install | crates ...]
+                         Run the demo from the archive and from cargo install, and verify the crates
+  conformance install    Install, upgrade and uninstall the chart on the upstream kubelet (needs root)
   conformance differential [FILTER ...]
                          Run the peer tests and their long variants against a live kube-apiserver
   conformance linearizability [--minutes N]
@@ -146,6 +155,10 @@ fn main() -> ExitCode {
             number(seconds).and_then(|seconds| fuzz::run(names, seconds))
         }
         ["fuzz", names @ ..] => fuzz::run(names, fuzz::SECONDS),
+        ["dist", arguments @ ..] => dist::task(arguments),
+        ["chart"] => chart::render(),
+        ["conformance", "packages", parts @ ..] => dist::conformance(parts),
+        ["conformance", "install"] => chart::conformance(),
         ["conformance", "linearizability"] => conformance::linearizability(5),
         ["conformance", "linearizability", "--minutes", minutes] => {
             number(minutes).and_then(conformance::linearizability)

@@ -10,6 +10,7 @@ mod audit;
 mod audit_log;
 mod bootstrap;
 mod canary;
+mod chart;
 mod client_certificates;
 mod clients;
 mod config_errors;

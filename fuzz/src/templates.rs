@@ -1,6 +1,6 @@
 //! Templates and property paths.
 
-#[path = "../../crates/template/tests/it/support.rs"]
+// This file and its data are links to the template crate's tests. `cargo package` copies what they point to.
 mod support;
 
 use coffer_providers::property;

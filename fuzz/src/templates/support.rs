@@ -1,0 +1,1 @@
+../../../crates/template/tests/it/support.rs

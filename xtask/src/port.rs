@@ -1,0 +1,1 @@
+../../crates/sim/src/peers/port.rs

@@ -19,8 +19,7 @@ mod lint;
 mod node;
 mod peers;
 mod pki;
-// Included by path: a dependency on that crate would build the store before any task could start.
-#[path = "../../crates/sim/src/peers/port.rs"]
+// A link to the file in coffer-sim: a dependency on that crate would build the store before any task could start.
 mod port;
 mod templates;
 mod test;
@@ -52,12 +51,13 @@ Checks:
                          Replay one input
 
 Packages:
-  dist [--binary PATH]   Build the archive and the container image
+  dist [--binary FILE] [--out DIRECTORY | --image-root DIRECTORY]
+                         Build the archive and the container image, or only the image's files
   chart                  Render the Helm chart's plain manifests
 
 Long suites:
-  conformance packages [archive | install | crates ...]
-                         Run the demo from the archive and from cargo install, and verify the crates
+  conformance packages [archive | image | install | crates ...]
+                         Run the demo from the archive, the image (needs root) and cargo install; verify the crates
   conformance install    Install, upgrade and uninstall the chart on the upstream kubelet (needs root)
   conformance differential [FILTER ...]
                          Run the peer tests and their long variants against a live kube-apiserver

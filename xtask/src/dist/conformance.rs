@@ -1,0 +1,151 @@
+//! `cargo xtask conformance packages`: installs Coffer in each documented way and runs it outside the checkout.
+
+use std::ffi::OsStr;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use anyhow::Context as _;
+
+use super::{Release, VERSION, archive, stem};
+use crate::cluster::{Cluster, Maker, Setup};
+use crate::control_plane::{BINARY, target_directory};
+use crate::peers::{cache, cargo, install, root, run, stdout};
+
+/// A check, which gets an empty directory outside the checkout.
+type Part = fn(&Path) -> anyhow::Result<()>;
+
+const PARTS: [(&str, Part); 4] =
+    [("archive", unpacked_archive), ("image", container), ("install", git_install), ("crates", crates)];
+
+/// Runs the named parts, or all.
+pub(crate) fn conformance(parts: &[&str]) -> anyhow::Result<()> {
+    let names = PARTS.map(|(name, _)| name);
+    if let Some(unknown) = parts.iter().find(|part| !names.contains(part)) {
+        anyhow::bail!("there is no part {unknown}; there are: {}", names.join(", "));
+    }
+    for (name, part) in PARTS.iter().filter(|(name, _)| parts.is_empty() || parts.contains(name)) {
+        let directory = tempfile::tempdir()?;
+        anyhow::ensure!(!directory.path().starts_with(root()), "TMPDIR must be outside the checkout");
+        let started = std::time::Instant::now();
+        part(directory.path()).with_context(|| format!("packages: {name}"))?;
+        println!("packages: {name} passed in {} s", started.elapsed().as_secs());
+    }
+    Ok(())
+}
+
+/// Writes the packages of the binary in [`BINARY`], or of a new build.
+fn packages(directory: &Path) -> anyhow::Result<()> {
+    Release::new(std::env::var_os(BINARY).map(std::path::absolute).transpose()?)?.write(directory)
+}
+
+fn unpacked_archive(directory: &Path) -> anyhow::Result<()> {
+    install(&["kubectl"])?;
+    let (out, prefix) = (directory.join("packages"), directory.join("prefix"));
+    packages(&out)?;
+    let verify = |directory: &Path, list: &str| {
+        run(Command::new("sha256sum").args(["--check", "--strict", "--quiet", list]).current_dir(directory))
+    };
+    verify(&out, "SHA256SUMS")?;
+    std::fs::create_dir(&prefix)?;
+    run(Command::new("tar")
+        .arg("-xzf")
+        .arg(out.join(format!("{}.tar.gz", stem())))
+        .args(["--strip-components=1", "--no-overwrite-dir"])
+        .current_dir(&prefix))?;
+    verify(&prefix, archive::CHECKSUMS)?;
+
+    let kubectl = cache()?.join("bin/kubectl");
+    expect(user(&prefix, kubectl).args(["coffer", "--version"]), &format!("coffer {VERSION}"))?;
+    let completion = "source share/bash-completion/completions/coffer && complete -p coffer";
+    expect(Command::new("bash").args(["-c", completion]).current_dir(&prefix), "-F _coffer")?;
+    let page = "share/man/man1/coffer-keys-root-check.1";
+    expect(Command::new("cat").arg(prefix.join(page)), ".TH coffer-keys-root-check 1")?;
+    demo(&mut user(&prefix, prefix.join("bin/coffer")))?;
+
+    let again = directory.join("again");
+    packages(&again)?;
+    verify(&again, "../packages/SHA256SUMS").context("the packages are not reproducible")
+}
+
+/// The kubelet finds the image by its short name, and runs it under the `restricted` Pod Security Standard.
+fn container(directory: &Path) -> anyhow::Result<()> {
+    packages(directory)?;
+    let setup = Setup { server: Maker::Upstream, node: Maker::Upstream, node_config: "" };
+    // Nothing in this cluster runs Coffer from the machine.
+    let cluster = Cluster::start_with(setup, "coffer".into())?;
+    cluster.import(&directory.join(format!("{}.oci.tar", stem())))?;
+    let pod = serde_json::json!({
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {"name": "demo"},
+        "spec": {
+            "restartPolicy": "Never",
+            "securityContext": {"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}},
+            "containers": [{
+                "name": "demo",
+                "image": format!("coffer:{VERSION}"),
+                "imagePullPolicy": "Never",
+                "args": ["demo", "--once"],
+                "securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}},
+            }],
+        },
+    });
+    let manifest = directory.join("pod.json");
+    std::fs::write(&manifest, pod.to_string())?;
+    let kubectl = |arguments: &[&str]| run(cluster.command("kubectl").args(arguments));
+    kubectl(&["label", "namespace", "default", "pod-security.kubernetes.io/enforce=restricted"])?;
+    kubectl(&["create", "--filename", &manifest.to_string_lossy()])?;
+    let ended = kubectl(&["wait", "pod/demo", "--for=jsonpath={.status.phase}=Succeeded", "--timeout=3m"]);
+    if ended.is_err() {
+        kubectl(&["describe", "pod/demo"])?;
+    }
+    expect(cluster.command("kubectl").args(["logs", "demo"]), HELD).and(ended)
+}
+
+/// Installs the last commit. The dependencies are shared with `cargo build --release`.
+fn git_install(prefix: &Path) -> anyhow::Result<()> {
+    let commit = stdout(Command::new("git").args(["rev-parse", "HEAD"]))?;
+    run(cargo()
+        .args(["install", "--locked", "--git", &format!("file://{}", root().display()), "coffer"])
+        .env("CARGO_INSTALL_ROOT", prefix)
+        .env("CARGO_TARGET_DIR", target_directory()?)
+        .current_dir(prefix))?;
+    expect(Command::new("cat").arg(prefix.join(".crates.toml")), commit.trim())?;
+    demo(&mut user(prefix, prefix.join("bin/coffer")))
+}
+
+/// Cargo compiles each crate from its package. Packages have no profiles, so debug information is turned off here.
+fn crates(_: &Path) -> anyhow::Result<()> {
+    run(cargo()
+        .args(["package", "--workspace"])
+        .env("CARGO_PROFILE_DEV_DEBUG", "false")
+        .env("CARGO_INCREMENTAL", "0"))
+}
+
+/// A command of a user who has nothing but what is installed below `prefix`.
+fn user(prefix: &Path, program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    command.env_clear().env("HOME", prefix).env("TMPDIR", prefix).env("PATH", prefix.join("bin"));
+    command.current_dir(prefix);
+    command
+}
+
+/// What the demo prints last.
+const HELD: &str = "Every step held.";
+
+fn demo(coffer: &mut Command) -> anyhow::Result<()> {
+    expect(coffer.args(["demo", "--once"]), HELD)
+}
+
+/// Runs a command that must succeed and print a text.
+fn expect(command: &mut Command, text: &str) -> anyhow::Result<()> {
+    let output =
+        command.stderr(Stdio::inherit()).output().with_context(|| format!("cannot start {command:?}"))?;
+    let printed = String::from_utf8_lossy(&output.stdout);
+    anyhow::ensure!(
+        output.status.success() && printed.contains(text),
+        "{command:?} should print {text:?}, but ended with {} after:\n{printed}",
+        output.status
+    );
+    Ok(())
+}

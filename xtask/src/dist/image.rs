@@ -1,0 +1,178 @@
+//! The container image: one layer with the binary and what it needs at run time, and no shell.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Context as _;
+use serde_json::{Value, json};
+
+use super::tree::{Tree, gzip, read, sha256};
+use super::{VERSION, architecture};
+
+const ENTRYPOINT: &str = "/usr/local/bin/coffer";
+const HOME: &str = "/home/nonroot";
+/// The user and the group. Kubernetes can check `runAsNonRoot` only against a number.
+const USER: u64 = 65532;
+/// glibc before 2.34 loads these to resolve names, so ldd does not list them.
+const RESOLVERS: [&str; 3] = ["libnss_files.so.2", "libnss_dns.so.2", "libresolv.so.2"];
+/// The texts that the copyright files of glibc and libgcc refer to.
+const COMMON_LICENSES: [&str; 3] = ["GPL-2", "GPL-3", "LGPL-2.1"];
+
+/// The image's name as container runtimes store `coffer:VERSION`. containerd imports a name unchanged, and
+/// the kubelet finds only this form.
+fn stored_name() -> String {
+    format!("docker.io/library/coffer:{VERSION}")
+}
+
+/// The image's file system.
+pub(super) fn files(binary: &Path) -> anyhow::Result<Tree> {
+    let mut files = Tree::default();
+    let program = read(binary)?;
+    anyhow::ensure!(is_native(&program), "{} is not a Linux executable for this processor", binary.display());
+    files.program(&ENTRYPOINT[1..], program);
+
+    let libraries = libraries(binary)?;
+    for library in &libraries {
+        files.program(&library.strip_prefix("/")?.to_string_lossy(), read(library)?);
+    }
+    describe_libraries(&mut files, &libraries)?;
+
+    files.directory("tmp", 0o1777, 0);
+    files.directory(&HOME[1..], 0o755, USER);
+    let users = format!("root:x:0:0::/:/sbin/nologin\nnonroot:x:{USER}:{USER}::{HOME}:/sbin/nologin\n");
+    files.file("etc/passwd", users);
+    files.file("etc/group", format!("root:x:0:\nnonroot:x:{USER}:\n"));
+    files.file("etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: files dns\n");
+
+    let roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
+    let roots: Vec<_> = roots.map(|root| pem::Pem::new("CERTIFICATE", root.to_vec())).collect();
+    let unix = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
+    files.file("etc/ssl/certs/ca-certificates.crt", pem::encode_many_config(&roots, unix));
+    files.file("usr/share/doc/ca-certificates/copyright", include_str!("roots-license.txt"));
+    files.file("usr/share/doc/coffer/LICENSE", read(crate::peers::root().join("LICENSE"))?);
+    Ok(files)
+}
+
+/// Whether this is an ELF file for the processor whose libraries the image gets.
+fn is_native(program: &[u8]) -> bool {
+    let machine = match std::env::consts::ARCH {
+        "x86_64" => 62u16,
+        "aarch64" => 183,
+        _ => return false,
+    };
+    program.starts_with(b"\x7fELF") && program.get(18..20) == Some(&machine.to_le_bytes())
+}
+
+/// The loader and the shared libraries, by the paths at which the loader looks for them.
+fn libraries(binary: &Path) -> anyhow::Result<BTreeSet<PathBuf>> {
+    let mut ldd = Command::new("ldd");
+    ldd.arg(binary).env("LC_ALL", "C").env_remove("LD_LIBRARY_PATH").env_remove("LD_PRELOAD");
+    let output = ldd.output().context("cannot start ldd")?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    anyhow::ensure!(
+        errors.contains("not a dynamic executable") || (output.status.success() && errors.is_empty()),
+        "ldd cannot list the libraries of {}: {errors}",
+        binary.display()
+    );
+    let mut libraries = listed(str::from_utf8(&output.stdout)?)?;
+    if let Some(libc) = libraries.iter().find(|library| library.ends_with("libc.so.6")).cloned() {
+        libraries.extend(RESOLVERS.iter().map(|name| libc.with_file_name(name)).filter(|path| path.exists()));
+    }
+    Ok(libraries)
+}
+
+/// The paths in the output of ldd.
+pub(super) fn listed(ldd: &str) -> anyhow::Result<BTreeSet<PathBuf>> {
+    if let Some(missing) = ldd.lines().find(|line| line.contains("not found")) {
+        anyhow::bail!("the binary needs a library that is not installed: {}", missing.trim());
+    }
+    Ok(ldd.split_whitespace().filter(|word| word.starts_with('/')).map(PathBuf::from).collect())
+}
+
+/// Adds the libraries' licences, and the package records from which vulnerability scanners learn their versions.
+fn describe_libraries(files: &mut Tree, libraries: &BTreeSet<PathBuf>) -> anyhow::Result<()> {
+    let query = |option: &str, subject: &str| {
+        let output = Command::new("dpkg-query").args([option, subject]).output().ok()?;
+        String::from_utf8(output.stdout).ok().filter(|_| output.status.success())
+    };
+    let mut packages = BTreeSet::new();
+    let real: Result<BTreeSet<_>, _> = libraries.iter().map(std::fs::canonicalize).collect();
+    for library in real? {
+        // Depending on the release, dpkg knows the file below /lib or /usr/lib.
+        let path = library.to_string_lossy();
+        let found = query("--search", &format!("*{}", path.strip_prefix("/usr").unwrap_or(&path)));
+        match found.as_deref().and_then(|found| found.lines().last()?.split_once(": ")) {
+            Some((package, _)) => packages.insert(package.to_owned()),
+            None => {
+                eprintln!("xtask: warning: dpkg does not know {path}, so the image lacks its licence");
+                continue;
+            }
+        };
+    }
+    let mut copied = Vec::new();
+    for package in &packages {
+        let name = package.split(':').next().unwrap_or(package);
+        let status =
+            query("--status", package).with_context(|| format!("dpkg has no record of {package}"))?;
+        files.file(&format!("var/lib/dpkg/status.d/{name}"), status);
+        copied.push(format!("usr/share/doc/{name}/copyright"));
+    }
+    if !packages.is_empty() {
+        copied.push("etc/os-release".to_owned());
+        copied.extend(COMMON_LICENSES.map(|name| format!("usr/share/common-licenses/{name}")));
+    }
+    for path in copied {
+        files.file(&path, read(format!("/{path}"))?);
+    }
+    Ok(())
+}
+
+/// An OCI image layout as a tar archive. It also has the `manifest.json` that Docker before 25 requires.
+pub(super) fn archive(files: &Tree, time: jiff::Timestamp) -> anyhow::Result<Vec<u8>> {
+    const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+    let mut layout = Tree::default();
+    let mut blob = |media_type: &str, content: Vec<u8>| -> (String, Value) {
+        let hash = sha256(&content);
+        let path = format!("blobs/sha256/{hash}");
+        let descriptor =
+            json!({"mediaType": media_type, "digest": format!("sha256:{hash}"), "size": content.len()});
+        layout.file(&path, content);
+        (path, descriptor)
+    };
+
+    let tar = files.tar(time)?;
+    let (layer_path, layer) = blob("application/vnd.oci.image.layer.v1.tar+gzip", gzip(&tar)?);
+    let config = json!({
+        "created": time.to_string(),
+        "architecture": architecture(),
+        "os": "linux",
+        "config": {
+            "Entrypoint": [ENTRYPOINT],
+            "User": format!("{USER}:{USER}"),
+            "WorkingDir": HOME,
+            "Env": ["PATH=/usr/local/bin"],
+            "Labels": {
+                "org.opencontainers.image.title": "coffer",
+                "org.opencontainers.image.version": VERSION,
+            },
+        },
+        "rootfs": {"type": "layers", "diff_ids": [format!("sha256:{}", sha256(&tar))]},
+        "history": [{"created": time.to_string(), "created_by": "cargo xtask dist"}],
+    });
+    let (config_path, config) = blob("application/vnd.oci.image.config.v1+json", config.to_string().into());
+    let manifest = json!({"schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [layer]});
+    let (_, mut manifest) = blob(MANIFEST, manifest.to_string().into());
+    manifest["platform"] = json!({"architecture": architecture(), "os": "linux"});
+    manifest["annotations"] =
+        json!({"io.containerd.image.name": stored_name(), "org.opencontainers.image.ref.name": VERSION});
+
+    let index = "application/vnd.oci.image.index.v1+json";
+    let index = json!({"schemaVersion": 2, "mediaType": index, "manifests": [manifest]});
+    let docker =
+        json!([{"Config": config_path, "RepoTags": [format!("coffer:{VERSION}")], "Layers": [layer_path]}]);
+    layout.file("oci-layout", json!({"imageLayoutVersion": "1.0.0"}).to_string());
+    layout.file("index.json", index.to_string());
+    layout.file("manifest.json", docker.to_string());
+    layout.tar(time)
+}

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
-use crate::peers::{cache, cargo, install, root, run};
+use crate::dist;
+use crate::peers::{cache, cargo, install, run};
 
 /// How long the demo may take until its first file.
 const FIRST_FILE: Duration = Duration::from_secs(5);
@@ -101,7 +102,7 @@ fn measure_with(name: &str, arguments: &[&str]) -> anyhow::Result<()> {
             "--package",
             "coffer",
             "--features",
-            "peers",
+            &format!("{},peers", dist::FEATURES),
             "--bench",
             name,
             "--",
@@ -113,11 +114,10 @@ fn measure_with(name: &str, arguments: &[&str]) -> anyhow::Result<()> {
 
 /// A `dist` build of `coffer demo --once`: its first file, and its memory at its highest.
 pub(crate) fn demo() -> anyhow::Result<()> {
-    run(cargo().args(["build", "--profile=dist", "--package", "coffer"]))?;
-    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from);
+    let coffer = dist::build()?;
     let directory = Scratch::make("demo")?;
     let started = Instant::now();
-    let mut child = Command::new(target.join("dist/coffer"))
+    let mut child = Command::new(coffer)
         .args(["demo", "--once", "--data-dir"])
         .arg(directory.0.join("data"))
         .env("TMPDIR", &directory.0)

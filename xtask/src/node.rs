@@ -3,9 +3,9 @@
 use anyhow::Context;
 
 use crate::cluster::{Cluster, Maker, Setup};
-use crate::control_plane::{BINARY, coffer, target_directory};
+use crate::control_plane::{BINARY, coffer};
 use crate::kubernetes::{PROTOBUF, expressions, judge, not_yet, specs_of};
-use crate::peers::{cargo, install, run, stdout};
+use crate::peers::{install, stdout};
 
 /// Runs the specs, or those in `focus`, with the kubelet on Coffer's API server.
 pub(crate) fn conformance(focus: Option<&str>) -> anyhow::Result<()> {
@@ -36,12 +36,7 @@ pub(crate) fn delivery(cases: &[&str]) -> anyhow::Result<()> {
 
 /// Compares Coffer's node with the kubelet. Each has its own kube-apiserver, and both are measured at once.
 pub(crate) fn bench(pods: u32) -> anyhow::Result<()> {
-    let binary = if std::env::var_os(BINARY).is_some() {
-        coffer()?
-    } else {
-        run(cargo().args(["build", "--profile=dist", "--package", "coffer"]))?;
-        target_directory()?.join("dist/coffer")
-    };
+    let binary = if std::env::var_os(BINARY).is_some() { coffer()? } else { crate::dist::build()? };
     let phase = |cluster: &Cluster, phase| {
         stdout(cluster.command("python3").args(["peers/node/bench.py", phase, &pods.to_string()]))
     };

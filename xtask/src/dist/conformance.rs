@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::Context as _;
 
-use super::{Release, VERSION, archive, stem};
+use super::{Release, VERSION, archive, stem, time};
 use crate::cluster::{Cluster, Maker, Setup};
 use crate::control_plane::{BINARY, target_directory};
 use crate::peers::{cache, cargo, install, root, run, stdout};
@@ -34,14 +34,15 @@ pub(crate) fn conformance(parts: &[&str]) -> anyhow::Result<()> {
 }
 
 /// Writes the packages of the binary in [`BINARY`], or of a new build.
-fn packages(directory: &Path) -> anyhow::Result<()> {
-    Release::new(std::env::var_os(BINARY).map(std::path::absolute).transpose()?)?.write(directory)
+fn packages(directory: &Path, time: jiff::Timestamp) -> anyhow::Result<()> {
+    Release::new(std::env::var_os(BINARY).map(std::path::absolute).transpose()?, time)?.write(directory)
 }
 
 fn unpacked_archive(directory: &Path) -> anyhow::Result<()> {
     install(&["kubectl"])?;
     let (out, prefix) = (directory.join("packages"), directory.join("prefix"));
-    packages(&out)?;
+    let time = time()?;
+    packages(&out, time)?;
     let verify = |directory: &Path, list: &str| {
         run(Command::new("sha256sum").args(["--check", "--strict", "--quiet", list]).current_dir(directory))
     };
@@ -50,7 +51,7 @@ fn unpacked_archive(directory: &Path) -> anyhow::Result<()> {
     run(Command::new("tar")
         .arg("-xzf")
         .arg(out.join(format!("{}.tar.gz", stem())))
-        .args(["--strip-components=1", "--no-overwrite-dir"])
+        .arg("--strip-components=1")
         .current_dir(&prefix))?;
     verify(&prefix, archive::CHECKSUMS)?;
 
@@ -63,13 +64,13 @@ fn unpacked_archive(directory: &Path) -> anyhow::Result<()> {
     demo(&mut user(&prefix, prefix.join("bin/coffer")))?;
 
     let again = directory.join("again");
-    packages(&again)?;
+    packages(&again, time)?;
     verify(&again, "../packages/SHA256SUMS").context("the packages are not reproducible")
 }
 
 /// The kubelet finds the image by its short name, and runs it under the `restricted` Pod Security Standard.
 fn container(directory: &Path) -> anyhow::Result<()> {
-    packages(directory)?;
+    packages(directory, time()?)?;
     let setup = Setup { server: Maker::Upstream, node: Maker::Upstream, node_config: "" };
     // Nothing in this cluster runs Coffer from the machine.
     let cluster = Cluster::start_with(setup, "coffer".into())?;
@@ -115,9 +116,15 @@ fn git_install(prefix: &Path) -> anyhow::Result<()> {
 }
 
 /// Cargo compiles each crate from its package. Packages have no profiles, so debug information is turned off here.
-fn crates(_: &Path) -> anyhow::Result<()> {
+fn crates(directory: &Path) -> anyhow::Result<()> {
+    // Cargo unpacks a member's package once per path of the target directory, and would verify the others against
+    // that old copy. A new link to the same directory avoids this and keeps the compiled dependencies.
+    let (target, link) = (target_directory()?.join("verify"), directory.join("target"));
+    std::fs::create_dir_all(&target)?;
+    std::os::unix::fs::symlink(&target, &link)?;
     run(cargo()
         .args(["package", "--workspace"])
+        .env("CARGO_TARGET_DIR", link)
         .env("CARGO_PROFILE_DEV_DEBUG", "false")
         .env("CARGO_INCREMENTAL", "0"))
 }

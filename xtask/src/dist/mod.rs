@@ -40,11 +40,11 @@ pub(crate) fn task(mut arguments: &[&str]) -> anyhow::Result<()> {
         (Some(_), Some(_)) => anyhow::bail!("--out and --image-root exclude each other"),
         (None, Some(directory)) => {
             anyhow::ensure!(!directory.exists(), "{} exists; name a new directory", directory.display());
-            let release = Release::new(binary)?;
+            let release = Release::new(binary, time()?)?;
             release.image_files()?.unpack(&directory, release.time)
         }
-        (Some(out), None) => Release::new(binary)?.write(&out),
-        (None, None) => Release::new(binary)?.write(&target_directory()?.join("packages")),
+        (Some(out), None) => Release::new(binary, time()?)?.write(&out),
+        (None, None) => Release::new(binary, time()?)?.write(&target_directory()?.join("packages")),
     }
 }
 
@@ -133,8 +133,7 @@ struct Release {
 
 impl Release {
     /// Builds the binary unless one is supplied.
-    fn new(supplied: Option<PathBuf>) -> anyhow::Result<Self> {
-        let time = time()?;
+    fn new(supplied: Option<PathBuf>, time: jiff::Timestamp) -> anyhow::Result<Self> {
         let is_supplied = supplied.is_some();
         let binary = supplied.map_or_else(build, Ok)?;
         check_complete(&binary)?;

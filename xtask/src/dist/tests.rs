@@ -72,8 +72,15 @@ fn the_archive_has_the_plugin_a_page_for_each_command_and_checksums() {
     ];
     let binary = stand_in(directory.path(), &answers);
     let files = archive::files(&binary, &[("LICENSE", b"terms".to_vec())]).unwrap();
-    files.below("top").unpack(directory.path(), TIME).unwrap();
-    let prefix = directory.path().join("top");
+    let tar = directory.path().join("archive.tar");
+    std::fs::write(&tar, files.below("top").tar(TIME).unwrap()).unwrap();
+    let prefix = directory.path().join("prefix");
+    std::fs::create_dir_all(prefix.join("elsewhere")).unwrap();
+    std::os::unix::fs::symlink("elsewhere", prefix.join("bin")).unwrap();
+    let unpacked =
+        Command::new("tar").arg("-xf").arg(tar).arg("--strip-components=1").current_dir(&prefix).status();
+    assert!(unpacked.unwrap().success());
+    assert!(prefix.join("bin").is_symlink(), "an existing link to a directory is kept");
 
     let text = |path: &str| std::fs::read_to_string(prefix.join(path)).unwrap();
     assert_eq!(text("share/man/man1/coffer-kms-plugin-check.1"), "leaf");

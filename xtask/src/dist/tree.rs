@@ -47,13 +47,11 @@ impl Tree {
         self.0.insert(path.to_owned(), entry);
     }
 
-    /// Moves everything into a directory.
+    /// Moves the files and links into a directory. Directories lose their entries, with which tar would change
+    /// the owners and modes of existing ones, and replace links to them.
     pub(super) fn below(self, directory: &str) -> Self {
-        let mut moved = Self::default();
-        for (path, entry) in self.0 {
-            moved.add(&format!("{directory}/{path}"), entry);
-        }
-        moved
+        let files = self.0.into_iter().filter(|(_, entry)| !entry.kind.is_dir());
+        Self(files.map(|(path, entry)| (format!("{directory}/{path}"), entry)).collect())
     }
 
     /// The regular files' checksums, as `sha256sum --check` reads them.

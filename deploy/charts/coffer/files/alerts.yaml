@@ -1,0 +1,110 @@
+# Prometheus rules, one group for each component. The jobs are those of a release named coffer.
+# Unless honorLabels is set, Prometheus moves an object's namespace to exported_namespace; label_replace moves it back.
+groups:
+  - name: coffer
+    rules:
+      - alert: CofferOperatorDown
+        expr: absent(up{job="coffer-metrics"} == 1)
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: No operator is running, so no Secret is refreshed.
+      - alert: CofferExternalSecretNotReady
+        expr: >-
+          max by (namespace, name) (label_replace(
+          externalsecret_status_condition{job="coffer-metrics", condition="Ready", status="False"},
+          "namespace", "$1", "exported_namespace", "(.+)")) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: ExternalSecret {{ $labels.namespace }}/{{ $labels.name }} does not sync. Its events name the cause.
+      - alert: CofferPushSecretNotReady
+        expr: >-
+          max by (namespace, name) (label_replace(
+          pushsecret_status_condition{job="coffer-metrics", condition="Ready", status="False"},
+          "namespace", "$1", "exported_namespace", "(.+)")) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: PushSecret {{ $labels.namespace }}/{{ $labels.name }} does not sync. Its events name the cause.
+      - alert: CofferSecretStoreNotReady
+        expr: >-
+          max by (namespace, name) (label_replace(
+          secretstore_status_condition{job="coffer-metrics", condition="Ready", status="False"},
+          "namespace", "$1", "exported_namespace", "(.+)")) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: SecretStore {{ $labels.namespace }}/{{ $labels.name }} is not ready. Run coffer store check.
+      - alert: CofferClusterSecretStoreNotReady
+        expr: max by (name) (clustersecretstore_status_condition{job="coffer-metrics", condition="Ready", status="False"}) == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: ClusterSecretStore {{ $labels.name }} is not ready. Run coffer store check.
+
+  - name: coffer-webhook
+    rules:
+      - alert: CofferWebhookDown
+        expr: absent(up{job="coffer-webhook-metrics"} == 1)
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: No webhook is running. With failurePolicy Fail, no ExternalSecret or store can be changed.
+
+  - name: coffer-key-manager
+    rules:
+      - alert: CofferKeyManagerDown
+        expr: absent(coffer_keys_revision{job="coffer-key-manager-metrics"})
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: No key manager leads, so no key is rotated.
+      - alert: CofferKeyRotationProblem
+        expr: min by (type, reason) (coffer_keys_condition{job="coffer-key-manager-metrics"}) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Key rotation reports {{ $labels.reason }}. Run coffer keys status.
+
+  - name: coffer-key-agent
+    rules:
+      - alert: CofferKeysNotLoaded
+        expr: min by (pod) (coffer_keys_agent_loaded{job="coffer-key-agent-metrics"}) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The API server of agent {{ $labels.pod }} has not loaded the current keys. Run coffer keys status.
+
+  - name: coffer-sync
+    rules:
+      - alert: CofferReplicatorDown
+        expr: absent(coffer_sync_leader{job="coffer-sync-metrics"} == 1)
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: No replicator leads, so the Standby falls behind.
+      - alert: CofferReplicationLag
+        expr: max(coffer_sync_lag_seconds{job="coffer-sync-metrics"}) > 300
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: The Standby is more than five minutes behind. Run coffer sync check.
+      - alert: CofferStandbyLacksKey
+        expr: max by (reason) (coffer_sync_key_problem{job="coffer-sync-metrics"}) == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: The Standby lacks a key of the Active ({{ $labels.reason }}). Run coffer keys status there.
+      - alert: CofferReplicationRulesInvalid
+        expr: max(coffer_sync_rules_invalid{job="coffer-sync-metrics"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The rule ConfigMaps are rejected, and the previous rules still apply. Run coffer sync explain.
+      - alert: CofferSitesDiffer
+        expr: max by (kind) (coffer_sync_differences{job="coffer-sync-metrics"}) > 0
+        for: 2h
+        labels: {severity: warning}
+        annotations:
+          summary: The sites have had {{ $labels.kind }} keys for two hours. Run coffer sync check.

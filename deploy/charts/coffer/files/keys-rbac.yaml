@@ -1,0 +1,1 @@
+../../../keys/rbac.yaml

@@ -1,0 +1,128 @@
+{{/*
+Takes (list COMPONENT OPTIONS): a role with `rules`, bound to the component's account unless `unbound` is set.
+The other options are those of coffer.metadata.
+*/}}
+{{- define "coffer.role" -}}
+{{- $options := last . -}}
+{{- $kind := $options.cluster | default false | ternary "ClusterRole" "Role" }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: {{ $kind }}
+{{ include "coffer.metadata" . }}
+rules: {{- toYaml $options.rules | nindent 2 }}
+{{- if not $options.unbound }}
+{{- include "coffer.binding" (list (first .) $options $kind (include "coffer.name" (list (first .) ($options.ending | default "")))) }}
+{{- end }}
+{{- end -}}
+
+{{/* Takes (list COMPONENT OPTIONS KIND ROLE). */}}
+{{- define "coffer.binding" -}}
+{{- $c := first . }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: {{ index . 2 }}Binding
+{{ include "coffer.metadata" (slice . 0 2) }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: {{ index . 2 }}
+  name: {{ last . | quote }}
+subjects:
+  - kind: ServiceAccount
+    name: {{ include "coffer.account" $c | quote }}
+    namespace: {{ include "coffer.namespace" $c | quote }}
+{{- end -}}
+
+{{/* Lets a component review tokens and permissions. */}}
+{{- define "coffer.authDelegator" -}}
+{{- include "coffer.binding" (list . (dict "ending" "-auth-delegator" "cluster" true) "ClusterRole" "system:auth-delegator") }}
+{{- end -}}
+
+{{/* Takes (list COMPONENT LEASE). RBAC cannot limit `create` to a name. */}}
+{{- define "coffer.leaseRole" -}}
+{{- $leases := dict "apiGroups" (list "coordination.k8s.io") "resources" (list "leases") -}}
+{{- $rules := list (merge (dict "verbs" (list "create")) $leases) (merge (dict "verbs" (list "get" "update" "patch") "resourceNames" (rest .)) $leases) -}}
+{{- include "coffer.role" (list (first .) (dict "ending" "-leaderelection" "rules" $rules)) }}
+{{- end -}}
+
+{{/* Takes (list COMPONENT FILE NAME): the roles of that name in a plain manifest, under the release's names. */}}
+{{- define "coffer.rolesFromFile" -}}
+{{- $c := first . -}}
+{{- $name := last . -}}
+{{- if and $c.root.Values.rbac.create $c.values.rbac.create -}}
+{{- range $c.root.Files.Get (index . 1) | required (print (index . 1) " is missing") | splitList "\n---\n" -}}
+{{- $role := fromYaml . -}}
+{{- if and $role.rules (eq $role.metadata.name $name) -}}
+{{- $cluster := eq $role.kind "ClusterRole" -}}
+{{- $rules := concat $role.rules (and $cluster $c.values.rbac.extraRules | default list) -}}
+{{- include "coffer.role" (list $c (dict "cluster" $cluster "namespace" $role.metadata.namespace "rules" $rules)) }}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The resources of the generators, as a JSON list. */}}
+{{- define "coffer.generators" -}}
+{{- $names := list -}}
+{{- range $path, $_ := .Files.Glob "files/crds/generators.*" -}}
+{{- $names = append $names (splitList "_" $path | last | trimSuffix ".yaml") -}}
+{{- end -}}
+{{- without $names "generatorstates" (.Values.processClusterGenerator | ternary "" "clustergenerators") | toJson -}}
+{{- end -}}
+
+{{/* The requests that the operator makes. */}}
+{{- define "coffer.operatorRules" -}}
+{{- $v := .Values -}}
+{{- $wide := not $v.scopedRBAC -}}
+{{- $kinds := dict "externalsecrets" true "secretstores" true "pushsecrets" $v.processPushSecret
+  "clustersecretstores" (and $wide $v.processClusterStore)
+  "clusterexternalsecrets" (and $wide $v.processClusterExternalSecret)
+  "clusterpushsecrets" (and $wide $v.processClusterPushSecret) -}}
+{{- $served := list -}}{{- $statuses := list -}}{{- $owners := list -}}
+{{- range $kind, $on := $kinds -}}
+{{- if $on -}}
+{{- $served = append $served $kind -}}
+{{- $statuses = append $statuses (print $kind "/status") -}}
+{{- if not (hasSuffix "stores" $kind) }}{{ $owners = append $owners (print $kind "/finalizers") }}{{ end -}}
+{{- end -}}
+{{- end -}}
+- {apiGroups: [external-secrets.io], resources: {{ toJson $served }}, verbs: [list, watch, patch]}
+- {apiGroups: [external-secrets.io], resources: {{ toJson $statuses }}, verbs: [patch]}
+{{- if $v.openshiftFinalizers }}
+- {apiGroups: [external-secrets.io], resources: {{ toJson $owners }}, verbs: [update]}
+{{- end }}
+{{- if $kinds.clusterexternalsecrets }}
+- {apiGroups: [external-secrets.io], resources: [externalsecrets], verbs: [create, delete]}
+- {apiGroups: [""], resources: [namespaces], verbs: [patch]}
+{{- end }}
+{{- if $kinds.clusterpushsecrets }}
+- {apiGroups: [external-secrets.io], resources: [pushsecrets], verbs: [create, delete]}
+{{- end }}
+- apiGroups: [generators.external-secrets.io]
+  resources: {{ without (include "coffer.generators" . | fromJsonArray) ($wide | ternary "" "clustergenerators") | toJson }}
+  verbs: [get]
+- {apiGroups: [generators.external-secrets.io], resources: [generatorstates], verbs: [get, list, watch, create, patch, delete]}
+- {apiGroups: [""], resources: [secrets], verbs: [get, list, watch, create, update, delete]}
+- {apiGroups: [""], resources: [configmaps], verbs: [get, list, watch]}
+- {apiGroups: [""], resources: [serviceaccounts], verbs: [get]}
+- {apiGroups: [""], resources: [events], verbs: [create, patch]}
+{{- if $wide }}
+- {apiGroups: [""], resources: [namespaces], verbs: [list, watch]}
+{{- end }}
+{{- if $v.rbac.serviceAccountTokenCreate }}
+- {apiGroups: [""], resources: [serviceaccounts/token], verbs: [create]}
+{{- end }}
+{{- if $v.genericTargets.enabled }}
+- {apiGroups: [""], resources: [configmaps], verbs: [create, update, delete]}
+{{- range $v.genericTargets.resources }}
+- {apiGroups: [{{ toJson .apiGroup }}], resources: {{ toJson .resources }}, verbs: {{ toJson .verbs }}}
+{{- end }}
+{{- end }}
+{{- if $v.restarts.enabled }}
+- {apiGroups: [""], resources: [pods], verbs: [list]}
+- {apiGroups: [apps], resources: [replicasets], verbs: [list]}
+- {apiGroups: [apps], resources: [deployments, statefulsets, daemonsets], verbs: [list, patch]}
+{{- end }}
+{{- range $v.rbac.extraRules }}
+- {{ toJson . }}
+{{- end }}
+{{- end -}}

@@ -1,0 +1,46 @@
+{{- /*
+Deleting a CRD deletes its objects, and with them the Secrets that they own. So the CRDs are templates, which Helm
+upgrades, with a policy that makes it keep them.
+*/ -}}
+{{- $v := .Values.crds -}}
+{{- $keep := "helm.sh/resource-policy" -}}
+{{- $argo := "argocd.argoproj.io/sync-options" -}}
+{{- $given := $v.annotations | default dict -}}
+{{- $annotations := merge (dict $keep "keep" $argo (list (get $given $argo) "Prune=false" | compact | join ",")) $given -}}
+{{- $wanted := dict "clusterexternalsecrets" $v.createClusterExternalSecret "clustergenerators" $v.createClusterGenerator
+  "clusterpushsecrets" $v.createClusterPushSecret "clustersecretstores" $v.createClusterSecretStore
+  "pushsecrets" $v.createPushSecret "secretstores" $v.createSecretStore -}}
+{{- $files := .Files.Glob "files/crds/*.yaml" -}}
+{{- if not $files -}}
+{{- fail "files/crds is empty: it is a symbolic link to deploy/crds, so copy the chart with `helm package`" -}}
+{{- end -}}
+{{- if and .Values.installCRDs $v.conversion.enabled -}}
+{{- fail "the chart's CRDs need no conversion webhook: set crds.conversion.enabled=false" -}}
+{{- end -}}
+
+{{- range $path, $_ := $files -}}
+{{- $groupAndPlural := base $path | trimSuffix ".yaml" | splitList "_" -}}
+{{- if and $.Values.installCRDs (dig (last $groupAndPlural) true $wanted) -}}
+{{- $crd := $.Files.Get $path | fromYaml -}}
+{{- $_ := set $crd.metadata "annotations" $annotations -}}
+{{- $versions := $crd.spec.versions -}}
+{{- if and $v.unsafeServeV1Beta1 (eq (last $versions).name "v1beta1") -}}
+{{- $schema := toJson (first $versions).schema -}}
+{{- range $field, $default := dict "conversionStrategy" "Default" "decodingStrategy" "None" "metadataPolicy" "None" -}}
+{{- $schema = replace (printf `%q:{` $field) (printf `%q:{"default":%q,` $field $default) $schema -}}
+{{- end -}}
+{{- $_ := set (last $versions) "schema" (fromJson $schema) -}}
+{{- $_ := set (last $versions) "additionalPrinterColumns" (first $versions).additionalPrinterColumns -}}
+{{- $_ := set (last $versions) "served" true -}}
+{{- end }}
+---
+{{ toYaml $crd }}
+{{- else if and $.Release.IsUpgrade $v.checkOnUpgrade -}}
+{{- $name := reverse $groupAndPlural | join "." -}}
+{{- $live := lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" $name | dig "metadata" "annotations" dict -}}
+{{- $ours := and (eq (get $live "meta.helm.sh/release-name") $.Release.Name) (eq (get $live "meta.helm.sh/release-namespace") $.Release.Namespace) -}}
+{{- if and $ours (ne (get $live $keep) "keep") -}}
+{{- fail (printf "this upgrade would delete the CRD %s and the Secrets of its objects: upgrade once with installCRDs and all crds.create* values on" $name) -}}
+{{- end -}}
+{{- end -}}
+{{- end }}

@@ -1,0 +1,15 @@
+{{- with .Values.grafanaDashboard -}}
+{{- if .enabled -}}
+{{- $labels := merge (dict .sidecarLabel .sidecarLabelValue) (.extraLabels | default dict) }}
+---
+apiVersion: v1
+kind: ConfigMap
+{{ include "coffer.metadata" (list (dict "root" $ "values" dict "suffix" "") (dict "ending" "-dashboard" "labels" $labels "annotations" .annotations)) }}
+data:
+  coffer.json: | {{- $.Files.Get "files/dashboard.json" | trim | nindent 4 }}
+{{- end -}}
+{{- end -}}
+{{- range .Values.extraObjects }}
+---
+{{ tpl (kindIs "string" . | ternary . (toYaml .)) $ }}
+{{- end }}

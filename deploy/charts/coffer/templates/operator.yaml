@@ -1,0 +1,76 @@
+{{- $v := .Values -}}
+{{- $c := dict "root" . "values" (omit $v) "suffix" "" "command" (list "operator") -}}
+{{- $scope := $v.scopedNamespace | default ($v.scopedRBAC | ternary .Release.Namespace "") -}}
+{{- $lease := $v.leaderElectionID | default (include "coffer.name" (list $c "-controller")) -}}
+
+{{- if $v.createOperator -}}
+{{- if and $scope (not $v.scopedRBAC) (or $v.processClusterStore $v.processClusterExternalSecret $v.processClusterPushSecret) -}}
+{{- fail "an operator with a scopedNamespace uses no cluster-scoped store: set scopedRBAC=true, or turn off processClusterStore, processClusterExternalSecret and processClusterPushSecret" -}}
+{{- end -}}
+{{- if and $v.processClusterPushSecret (not $v.processPushSecret) (not $scope) -}}
+{{- fail "processClusterPushSecret needs processPushSecret" -}}
+{{- end -}}
+{{- if not (or $v.crds.createSecretStore $v.processSecretStore) -}}
+{{- fail "the operator needs the SecretStore CRD even with processSecretStore=false: set crds.createSecretStore=true" -}}
+{{- end -}}
+{{- if and (lt 1 (int $v.replicaCount)) (not $v.leaderElect) -}}
+{{- fail "a replicaCount above 1 needs leaderElect, or the replicas would overwrite each other's Secrets" -}}
+{{- end -}}
+
+{{- $live := $v.livenessProbe.spec -}}
+{{- $port := kindIs "string" ($live.httpGet).port | ternary $live.port (($live.httpGet).port | default $live.port) | int -}}
+{{- $_ := set $c "ports" (dict "live" $port) -}}
+{{- $_ := set $c "probes" dict -}}
+{{- if $v.livenessProbe.enabled }}{{ $_ := set $c.probes "livenessProbe" (omit $live "address" "port") }}{{ end -}}
+{{- if $v.readinessProbe.enabled }}{{ $_ := set $c.probes "readinessProbe" $v.readinessProbe.spec }}{{ end -}}
+
+{{- $flags := merge (include "coffer.processFlags" $v | fromYaml) (dict
+  "live-addr" (print ($live.address | default "") ":" $port)
+  "namespace" $scope
+  "controller-class" $v.controllerClass
+  "concurrent" $v.concurrent
+  "store-requeue-interval" $v.storeRequeueInterval) -}}
+{{- $_ := set $c "flags" $flags -}}
+{{- range $flag, $on := dict
+  "enable-cluster-store-reconciler" (and $v.processClusterStore (not $scope))
+  "enable-cluster-external-secret-reconciler" (and $v.processClusterExternalSecret (not $scope))
+  "enable-cluster-push-secret-reconciler" (and $v.processClusterPushSecret (not $scope))
+  "enable-push-secret-reconciler" $v.processPushSecret
+  "enable-secret-store-reconciler" $v.processSecretStore
+  "record-source-versions" $v.recordSourceVersions -}}
+{{- if not $on }}{{ $_ := set $flags $flag false }}{{ end -}}
+{{- end -}}
+{{- if $v.leaderElect -}}
+{{- $_ := merge $flags (dict "enable-leader-election" true "leader-election-id" $lease
+  "leader-election-lease-duration" $v.leaderElectionLeaseDuration
+  "leader-election-renew-deadline" $v.leaderElectionRenewDeadline
+  "leader-election-retry-period" $v.leaderElectionRetryPeriod) -}}
+{{- end -}}
+{{- if $v.genericTargets.enabled }}{{ $_ := set $flags "unsafe-allow-generic-targets" true }}{{ end -}}
+{{- if $v.restarts.enabled -}}
+{{- $_ := set $flags "enable-restarts" true -}}
+{{- $_ := set $flags "restart-unannotated" $v.restarts.unannotated -}}
+{{- end -}}
+
+{{- with $v.notifications -}}
+{{- if .enabled -}}
+{{- $_ := set $flags "notification-addr" (print ":" (int .port)) -}}
+{{- $_ := set $c.ports "notifications" .port -}}
+{{- $tokens := required "notifications.tokenSecretName is required" .tokenSecretName -}}
+{{- include "coffer.addSecret" (list $c "notification-tokens" $tokens (dict "notification-token-file" "tokens")) -}}
+{{- include "coffer.addSecret" (list $c "notification-tls" .tlsSecretName (dict "notification-tls-cert-file" "tls.crt" "notification-tls-key-file" "tls.key")) -}}
+{{- include "coffer.service" (list $c (dict "ending" "-notifications" "target" "notifications" "service" .service)) -}}
+{{- end -}}
+{{- end -}}
+{{- include "coffer.workload" $c -}}
+
+{{- if $v.rbac.create -}}
+{{- $rules := include "coffer.operatorRules" . | fromYamlArray -}}
+{{- include "coffer.role" (list $c (dict "ending" "-controller" "cluster" (not $v.scopedRBAC) "namespace" $scope "rules" $rules)) -}}
+{{- $extra := $v.extraArgs | default dict -}}
+{{- if or $v.leaderElect (hasKey $extra "enable-leader-election") -}}
+{{- include "coffer.leaseRole" (list $c (get $extra "leader-election-id" | default ($v.leaderElect | ternary $lease "external-secrets-controller"))) -}}
+{{- end -}}
+{{- end -}}
+{{- if or $v.systemAuthDelegator (and $v.rbac.create $v.metrics.listen.auth.enabled) }}{{ include "coffer.authDelegator" $c }}{{ end -}}
+{{- end }}

@@ -1,0 +1,392 @@
+# The top level configures the operator. The values of the External Secrets Operator's chart keep their names.
+
+# Build the image with `cargo xtask dist`, then push it to your registry or import it on every node.
+image:
+  repository: coffer
+  # Defaults to the chart's appVersion.
+  tag: ""
+  # sha256:…; pins the image.
+  digest: ""
+  pullPolicy: IfNotPresent
+
+nameOverride: ""
+fullnameOverride: ""
+namespaceOverride: ""
+commonLabels: {}
+# More manifests, as objects or strings. They are rendered as templates, and deleted with the release.
+extraObjects: []
+
+# Used by each component that has no value of its own.
+global:
+  # Replaces every image's repository.
+  repository: ""
+  affinity: {}
+  hostAliases: []
+  imagePullSecrets: []
+  nodeSelector: {}
+  podAnnotations: {}
+  podLabels: {}
+  tolerations: []
+  topologySpreadConstraints: []
+  compatibility:
+    openshift:
+      # Leaves user and group IDs to the platform: auto (on OpenShift), force or disabled.
+      adaptSecurityContext: auto
+
+# Installs and upgrades the CRDs. The chart never deletes one.
+installCRDs: true
+crds:
+  createClusterExternalSecret: true
+  createClusterGenerator: true
+  createClusterPushSecret: true
+  createClusterSecretStore: true
+  createPushSecret: true
+  createSecretStore: true
+  annotations: {}
+  unsafeServeV1Beta1: false
+  # Refuses an upgrade that would delete a CRD of ESO's release. The check needs permission to get CRDs.
+  checkOnUpgrade: true
+  conversion:
+    # With installCRDs=false: lets the certcontroller maintain the conversion webhook of your own CRDs.
+    enabled: false
+
+createOperator: true
+leaderElect: true
+# Defaults to FULLNAME-controller.
+leaderElectionID: ""
+leaderElectionLeaseDuration: ""
+leaderElectionRenewDeadline: ""
+leaderElectionRetryPeriod: ""
+controllerClass: ""
+# ExternalSecrets reconciled at once for each store.
+concurrent: 16
+storeRequeueInterval: ""
+# Records remote versions and the time of each key's change in annotations, for `coffer trace`.
+recordSourceVersions: true
+
+# Serves one namespace with a Role instead of a ClusterRole. The cluster-scoped kinds are then not used.
+scopedRBAC: false
+# That namespace. Defaults to the release's.
+scopedNamespace: ""
+
+# A kind that is off is left out of the operator's role, unless another kind needs it.
+processClusterExternalSecret: true
+processClusterGenerator: true
+processClusterPushSecret: true
+processClusterStore: true
+processPushSecret: true
+processSecretStore: true
+
+# Lets ExternalSecrets write ConfigMaps, and the kinds in `resources`: [{apiGroup, resources, verbs}].
+genericTargets:
+  enabled: false
+  resources: []
+
+# Restarts workloads that have Reloader's annotations and hold a stale key.
+restarts:
+  enabled: false
+  unannotated: false
+
+# Refreshes ExternalSecrets when their store reports a change, through the Service FULLNAME-notifications.
+notifications:
+  enabled: false
+  # A Secret whose key `tokens` has one token per line.
+  tokenSecretName: ""
+  # A kubernetes.io/tls Secret. Without it, the endpoint serves HTTP.
+  tlsSecretName: ""
+  port: 8443
+  service:
+    type: ClusterIP
+    port: 8443
+    annotations: {}
+
+rbac:
+  create: true
+  # Stores with a serviceAccountRef need this.
+  serviceAccountTokenCreate: true
+  aggregateToView: true
+  aggregateToEdit: true
+  aggregateToAdmin: true
+  servicebindings:
+    create: true
+  extraRules: []
+# Grants the finalizers subresources, for API servers with OwnerReferencesPermissionEnforcement.
+openshiftFinalizers: true
+# Lets Vault review the operator's token with that same token.
+systemAuthDelegator: false
+
+# The IP families of all Services.
+service:
+  ipFamilyPolicy: ""
+  ipFamilies: []
+
+# From here to `podSpecExtra`, each value also exists below every other component. So does `image`.
+replicaCount: 1
+revisionHistoryLimit: 10
+strategy: {}
+log: &log
+  level: info
+serviceAccount: &serviceAccount
+  create: true
+  name: ""
+  annotations: {}
+  extraLabels: {}
+securityContext: &securityContext
+  enabled: true
+  allowPrivilegeEscalation: false
+  capabilities:
+    drop: [ALL]
+  readOnlyRootFilesystem: true
+  runAsNonRoot: true
+  runAsUser: 65532
+  seccompProfile:
+    type: RuntimeDefault
+podSecurityContext: &podSecurityContext
+  enabled: true
+metrics: &metrics
+  listen:
+    port: 8080
+    # HTTPS and authorization exist in the operator, the webhook and the certcontroller.
+    secure:
+      enabled: false
+      certDir: /etc/tls
+      certFile: /etc/tls/tls.crt
+      keyFile: /etc/tls/tls.key
+    auth:
+      enabled: false
+  service:
+    enabled: false
+    port: 8080
+    annotations: {}
+podDisruptionBudget: &podDisruptionBudget
+  # maxUnavailable, if set, replaces minAvailable.
+  enabled: false
+  minAvailable: 1
+networkPolicy: &networkPolicy
+  # Without `ingress`, the container's ports are open. All egress that is not listed is denied, to the API server too.
+  enabled: false
+  egress: []
+resources: {}
+# Flags without their dashes, such as {restart-delay: 30s, refuse-foreign-keys: true}.
+extraArgs: {}
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+extraContainers: []
+extraInitContainers: []
+deploymentAnnotations: {}
+podAnnotations: {}
+podLabels: {}
+imagePullSecrets: []
+affinity: {}
+nodeSelector: {}
+tolerations: []
+topologySpreadConstraints: []
+priorityClassName: ""
+runtimeClassName: ""
+schedulerName: ""
+hostAliases: []
+hostNetwork: false
+hostUsers: null
+dnsPolicy: ""
+dnsConfig: {}
+podSpecExtra: {}
+
+livenessProbe:
+  enabled: true
+  spec:
+    address: ""
+    port: 8082
+    httpGet: {path: /healthz, port: live}
+    timeoutSeconds: 5
+    failureThreshold: 5
+readinessProbe:
+  enabled: true
+  spec:
+    httpGet: {path: /readyz, port: live}
+    timeoutSeconds: 5
+    periodSeconds: 5
+
+webhook:
+  create: true
+  port: 10250
+  failurePolicy: Fail
+  certDir: /tmp/certs
+  certCheckInterval: 5m
+  lookaheadInterval: ""
+  # Of the ValidatingWebhookConfigurations.
+  annotations: {}
+  secretAnnotations: {}
+  service:
+    enabled: true
+    type: ClusterIP
+    loadBalancerIP: ""
+    annotations: {}
+    labels: {}
+  # Replaces the certcontroller.
+  certManager:
+    enabled: false
+    addInjectorAnnotations: true
+    cert:
+      create: true
+      issuerRef: {group: cert-manager.io, kind: Issuer, name: ""}
+      duration: 8760h0m0s
+      renewBefore: ""
+      revisionHistoryLimit: 0
+      privateKey: {}
+      signatureAlgorithm: ""
+      annotations: {}
+  replicaCount: 1
+  livenessProbe: &livenessProbe
+    enabled: true
+    timeoutSeconds: 5
+    failureThreshold: 5
+  readinessProbe: &readinessProbe
+    enabled: true
+    address: ""
+    port: 8081
+    timeoutSeconds: 5
+    periodSeconds: 5
+  log: *log
+  serviceAccount: *serviceAccount
+  securityContext: *securityContext
+  podSecurityContext: *podSecurityContext
+  metrics: *metrics
+  podDisruptionBudget: *podDisruptionBudget
+  networkPolicy: *networkPolicy
+
+certController:
+  create: true
+  requeueInterval: 5m
+  rbac:
+    create: true
+  replicaCount: 1
+  livenessProbe: *livenessProbe
+  readinessProbe: *readinessProbe
+  log: *log
+  serviceAccount: *serviceAccount
+  securityContext: *securityContext
+  podSecurityContext: *podSecurityContext
+  metrics: *metrics
+  podDisruptionBudget: *podDisruptionBudget
+  networkPolicy: *networkPolicy
+
+# `coffer keys run`. Run `coffer keys init` first.
+keyManager:
+  create: false
+  # Defaults to the release's.
+  namespace: ""
+  # Without servers, no migration is verified and no key is pruned.
+  etcd:
+    servers: []
+    # A Secret with ca.crt, tls.crt and tls.key.
+    secretName: ""
+  etcdPrefix: /registry
+  rbac:
+    create: true
+    # Grant list and patch on each encrypted resource other than Secrets and ConfigMaps.
+    extraRules: []
+  replicaCount: 2
+  livenessProbe: *livenessProbe
+  readinessProbe: &sharedPortProbe
+    enabled: true
+    timeoutSeconds: 5
+    periodSeconds: 5
+  log: *log
+  serviceAccount: *serviceAccount
+  securityContext: *securityContext
+  podSecurityContext: *podSecurityContext
+  metrics: *metrics
+  podDisruptionBudget: *podDisruptionBudget
+  networkPolicy: *networkPolicy
+
+# `coffer keys agent`, on each control-plane node.
+keyAgent:
+  create: false
+  # The agent mounts a host directory, so its namespace must allow the Pod Security level `privileged`.
+  namespace: kube-system
+  # The API server's --encryption-provider-config. Its whole directory is mounted, so give it one of its own.
+  config: ""
+  # The node's own API server. With IPv6, write https://[$(HOST_IP)]:6443.
+  apiServerURL: https://$(HOST_IP):6443
+  rbac:
+    create: true
+  nodeSelector:
+    node-role.kubernetes.io/control-plane: ""
+  tolerations:
+    - {key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}
+  securityContext:
+    <<: *securityContext
+    # The owner and group of the file.
+    runAsNonRoot: false
+    runAsUser: 0
+    runAsGroup: 0
+  livenessProbe: *livenessProbe
+  readinessProbe: *sharedPortProbe
+  log: *log
+  serviceAccount: *serviceAccount
+  podSecurityContext: *podSecurityContext
+  metrics: *metrics
+  networkPolicy: *networkPolicy
+
+# `coffer sync run`. It makes this cluster the Standby and overwrites its objects with the Active's.
+sync:
+  create: false
+  # Defaults to the release's.
+  namespace: ""
+  # The Active's etcd. The Secret has ca.crt, tls.crt and tls.key.
+  source:
+    servers: []
+    secretName: ""
+  # This cluster's etcd.
+  target:
+    servers: []
+    secretName: ""
+  etcdPrefix: /registry
+  # Not replicated. The namespaces of this release are always added.
+  localNamespaces: [default]
+  # A Secret whose key `kubeconfig` selects the Active.
+  sourceKubeconfigSecretName: ""
+  # For sites without the key manager: a Secret whose key `encryption.yaml` is this cluster's configuration.
+  encryptionConfigSecretName: ""
+  rbac:
+    create: true
+  replicaCount: 2
+  livenessProbe: *livenessProbe
+  readinessProbe: *sharedPortProbe
+  log: *log
+  serviceAccount: *serviceAccount
+  securityContext: *securityContext
+  podSecurityContext: *podSecurityContext
+  metrics: *metrics
+  podDisruptionBudget: *podDisruptionBudget
+  networkPolicy: *networkPolicy
+
+# One ServiceMonitor for each component.
+serviceMonitor:
+  enabled: false
+  # Without the Prometheus Operator's CRDs: skipIfMissing, failIfMissing or alwaysRender. Also for prometheusRule.
+  renderMode: skipIfMissing
+  namespace: ""
+  additionalLabels: {}
+  interval: 30s
+  scrapeTimeout: 25s
+  honorLabels: false
+  metricRelabelings: []
+  relabelings: []
+  # Required with metrics.listen.secure.
+  tlsConfig: {}
+
+# The alerts in files/alerts.yaml, for the components that are installed.
+prometheusRule:
+  enabled: false
+  namespace: ""
+  additionalLabels: {}
+
+# files/dashboard.json, in a ConfigMap for Grafana's sidecar.
+grafanaDashboard:
+  enabled: false
+  sidecarLabel: grafana_dashboard
+  sidecarLabelValue: "1"
+  annotations: {}
+  extraLabels: {}

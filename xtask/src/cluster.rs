@@ -115,14 +115,20 @@ pub(crate) fn task(mut arguments: &[&str]) -> anyhow::Result<()> {
 impl Cluster {
     /// Starts a cluster with a debug build of Coffer, or with the executable in [`BINARY`].
     pub(crate) fn start(setup: Setup<'_>) -> anyhow::Result<Self> {
-        if std::env::var_os(BINARY).is_none() {
-            build_coffer()?;
-        }
-        Self::start_with(setup, coffer()?)
+        Self::start_with(setup, built_coffer()?)
     }
 
     /// Starts a cluster whose node and commands use the executable `coffer`, and waits for the node.
     pub(crate) fn start_with(setup: Setup<'_>, coffer: PathBuf) -> anyhow::Result<Self> {
+        Self::start_with_flags(setup, coffer, Vec::new())
+    }
+
+    /// Like [`Self::start_with`], with more flags for the API server.
+    pub(crate) fn start_with_flags(
+        setup: Setup<'_>,
+        coffer: PathBuf,
+        flags: Vec<String>,
+    ) -> anyhow::Result<Self> {
         anyhow::ensure!(std::fs::metadata("/proc/self")?.uid() == 0, "a node needs root");
         install(&["kubectl", "containerd", "agnhost", "kube-controller-manager", "kube-scheduler"])?;
         if setup.server == Maker::Upstream {
@@ -136,6 +142,7 @@ impl Cluster {
             namespace: Some(holder.0.id()),
             issuer: "https://10.96.0.1",
             names: &[NODE_ADDRESS, SERVICE],
+            flags,
         };
         let plane = ControlPlane::start(directory.path(), &options)?;
         let path = format!(
@@ -254,6 +261,14 @@ impl Drop for Cluster {
             eprintln!("xtask: some containers may still run");
         }
     }
+}
+
+/// The executable in [`BINARY`], or else a fresh debug build.
+pub(crate) fn built_coffer() -> anyhow::Result<PathBuf> {
+    if std::env::var_os(BINARY).is_none() {
+        build_coffer()?;
+    }
+    coffer()
 }
 
 fn debs() -> anyhow::Result<PathBuf> {

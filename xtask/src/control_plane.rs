@@ -48,6 +48,8 @@ pub(crate) struct Options<'a> {
     pub(crate) names: &'a [&'a str],
     /// Issuer of tokens; that of every cluster when empty.
     pub(crate) issuer: &'a str,
+    /// More flags of the API server.
+    pub(crate) flags: Vec<String>,
 }
 
 /// A running control plane.
@@ -118,6 +120,7 @@ impl ControlPlane {
                 .arg(format!("--advertise-address={NODE_ADDRESS}"))
                 .arg("--kubelet-preferred-address-types=InternalIP");
         }
+        command.args(&options.flags);
         plane.run("apiserver", command)?;
         plane.until("apiserver", |plane| plane.kubectl(options, &["get", "--raw", "/readyz"]))?;
         if options.controllers {

@@ -6,6 +6,7 @@ pub(crate) mod azure;
 pub(crate) mod encrypted_key;
 pub(crate) mod gcp;
 pub(crate) mod identifiers;
+pub(crate) mod inline;
 pub(crate) mod jwt;
 pub(crate) mod oauth;
 mod reqsign;

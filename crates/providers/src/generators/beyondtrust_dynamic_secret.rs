@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value as Json, json};
 
 use crate::client::Method;
 use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap, config};
@@ -51,7 +51,7 @@ impl GeneratorBackend for BeyondTrustDynamicSecret {
         let client = Client::new(&spec.provider, context).await?;
         let endpoint = format!("dynamic/{name}/generate");
         let body = client.send("Generate", Method::POST, &endpoint, &[("folder", folder)]).await;
-        let body = body.map_err(|error| error.context("unable to generate dynamic secret"))?;
+        let body: Json = body.map_err(|error| error.context("unable to generate dynamic secret"))?.json()?;
         let mut data = SecretMap::new();
         for field in ["accessKeyId", "secretAccessKey", "leaseId", "expiration", "sessionToken"] {
             match (field, body["secret"][field].as_str().unwrap_or_default()) {

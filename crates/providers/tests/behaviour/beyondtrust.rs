@@ -132,3 +132,80 @@ async fn version_3_0_names_owners_by_their_own_ids() {
     let owners = json!([{"OwnerId": 3, "Owner": "ada", "Email": "ada@example.com"}, {"OwnerId": 9}]);
     assert_eq!(api.server.mock().created[0]["Owners"], owners);
 }
+
+#[tokio::test]
+async fn faulty_pushes_are_errors() {
+    let api = api("SECRET", "3.1");
+    let clients = api.open().await;
+    let prepare = || api.server.mock().secrets.clear();
+    for kind in ["credential", "text", "file"] {
+        let metadata = json!({"secret_type": kind, "title": "t", "folder_name": "apps", "username": "u", "file_name": "f"});
+        suite::faulty_write(&api.world, &api, kind, prepare, async || create(&clients, &metadata).await)
+            .await;
+    }
+    let exists = async || clients.writer.as_ref().unwrap().exists(&push_ref("t", "")).await.map(drop);
+    suite::faulty_write(&api.world, &api, "exists", prepare, exists).await;
+}
+
+#[tokio::test]
+async fn ids_of_urls_that_are_not_uuids_become_nil() {
+    let api = api("SECRET", "3.1");
+    let urls = json!([{"url": "https://a.test", "id": "454", "credential_id": BeyondTrust::ID}]);
+    let metadata = json!({"title": "t", "folder_name": "apps", "username": "u", "urls": urls});
+    create(&api.open().await, &metadata).await.unwrap();
+    let nil = "00000000-0000-0000-0000-000000000000";
+    let expected = json!([{"Url": "https://a.test", "Id": nil, "CredentialId": BeyondTrust::ID}]);
+    assert_eq!(api.server.mock().created[0]["Urls"], expected);
+}
+
+#[tokio::test]
+async fn a_file_name_cannot_add_a_header_to_the_form() {
+    let api = api("SECRET", "3.1");
+    let metadata =
+        json!({"secret_type": "file", "title": "t", "folder_name": "apps", "file_name": "a\"\r\n\r\nb"});
+    create(&api.open().await, &metadata).await.unwrap();
+    assert_eq!(api.server.mock().secrets["apps/t"].1, b"pushed");
+}
+
+#[tokio::test]
+async fn only_the_password_of_the_requested_title_is_read() {
+    let api = api("SECRET", "3.1");
+    let clients = api.open().await;
+    clients.reader.validate().await.unwrap();
+    let other = json!({"Id": "1", "Title": "root-old", "Password": "old"});
+    for (listing, expected, exists) in [
+        (json!([other, {"Id": "2", "Title": "Root", "Password": "new"}]), Some("new"), Some(true)),
+        (json!([other]), None, Some(false)),
+        (json!([{"Id": "2", "Title": "root", "Password": null}]), None, Some(true)),
+        (json!([{}]), None, None),
+    ] {
+        api.world.network.inject(0..2, Ok(Response::json(200, &listing)));
+        assert_eq!(read(&clients, "db/root", "").await.ok().as_deref(), expected, "{listing}");
+        assert_eq!(
+            clients.writer.as_ref().unwrap().exists(&push_ref("root", "")).await.ok(),
+            exists,
+            "{listing}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn without_decryption_the_value_is_empty() {
+    let mut api = api("SECRET", "3.1");
+    api.spec["server"]["decrypt"] = false.into();
+    api.seed("root", b"word");
+    assert_eq!(read(&api.open().await, "db/root", "").await.unwrap(), "");
+}
+
+#[tokio::test]
+async fn an_untrusted_certificate_is_rejected_and_the_error_names_the_ignored_option() {
+    let (mut api, server) = (api("SECRET", ""), MockServer::https(BeyondTrust::default()));
+    api.spec["server"]["apiUrl"] = format!("{}{}", server.url(), BeyondTrust::PATH).into();
+    for verify in [true, false] {
+        api.spec["server"]["verifyCA"] = verify.into();
+        let error = api.open().await.reader.validate().await.unwrap_err().to_string();
+        assert!(error.contains("invalid peer certificate"), "{error}");
+        assert_eq!(error.contains("verifyCA: false is not honoured"), !verify, "{error}");
+    }
+    assert!(server.requests().is_empty());
+}

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use coffer_providers::contract::{Find, ProviderError, RemoteRef};
-use coffer_sim::mocks::MockServer;
 use coffer_sim::mocks::beyondtrust_workload::BeyondTrustWorkload;
+use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
 use crate::suite;
-use crate::world::{World, remote_ref, shown, strings};
+use crate::world::{World, read, remote_ref, shown, strings};
 
 pub(crate) struct Api(pub(crate) World, pub(crate) Arc<MockServer<BeyondTrustWorkload>>);
 
@@ -69,4 +69,23 @@ async fn find_filters_by_path_and_tags_and_names_each_value() {
     let found = reader.get_all_secrets(&find("a")).await.unwrap();
     assert_eq!(shown(&found), json!({"infra/eu/db/port": "1", "infra/eu/db/tls": "null"}));
     assert_eq!(reader.get_all_secrets(&find("c")).await, Err(ProviderError::NotFound));
+}
+
+#[tokio::test]
+async fn a_secret_is_absent_only_from_a_site_that_exists() {
+    let api = api();
+    let clients = api.0.open(api.key(), &api.spec()).await.unwrap();
+    api.0.network.inject(0..usize::MAX, Ok(Response::json(404, &json!({"error": "Not Found"}))));
+    let expected =
+        ProviderError::Config("cannot confirm that the secret is absent: the site was not found".to_owned());
+    assert_eq!(read(&clients, "db", "").await, Err(expected.clone()));
+    assert_eq!(clients.reader.get_all_secrets(&Find::default()).await, Err(expected));
+}
+
+#[tokio::test]
+async fn numbers_keep_their_digits() {
+    let api = api();
+    let clients = api.0.open(api.key(), &api.spec()).await.unwrap();
+    api.0.network.inject(0..1, Ok(Response::new(200, r#"{"secret": {"n": 0.9452706955539223}}"#)));
+    assert_eq!(read(&clients, "db", "n").await.unwrap(), "0.9452706955539223");
 }

@@ -1,8 +1,9 @@
 //! The Delinea DevOps Secrets Vault provider against a mock API.
 
 use coffer_providers::contract::{ProviderError, RemoteRef};
-use coffer_sim::mocks::MockServer;
+use coffer_providers::registry;
 use coffer_sim::mocks::delinea::Delinea;
+use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
@@ -71,5 +72,49 @@ async fn values_that_would_change_the_address_are_rejected() {
         let mut spec = api.spec();
         spec[field] = value.into();
         assert!(matches!(api.0.open("delinea", &spec).await, Err(ProviderError::Config(_))), "{field}");
+    }
+}
+
+#[test]
+fn the_address_names_the_tenant() {
+    let spec =
+        json!({"tenant": "acme", "tld": "eu", "clientId": {"value": "a"}, "clientSecret": {"value": "b"}});
+    let address = registry::store("delinea").unwrap().address(&spec).unwrap();
+    assert!(address.starts_with("https://acme.secretsvaultcloud.eu/"), "{address}");
+}
+
+#[tokio::test]
+async fn a_credential_is_one_value_or_one_complete_reference() {
+    let api = api();
+    for (credential, expected) in [
+        (json!({}), "clientId must have exactly one of value and secretRef"),
+        (
+            json!({"value": "a", "secretRef": {"name": "b", "key": "c"}}),
+            "clientId must have exactly one of value and secretRef",
+        ),
+        (json!({"secretRef": {"name": "b"}}), "clientId.secretRef requires a name and a key"),
+    ] {
+        let mut spec = api.spec();
+        spec["clientId"] = credential;
+        assert_eq!(
+            api.0.open("delinea", &spec).await.err(),
+            Some(ProviderError::Config(expected.to_owned()))
+        );
+    }
+}
+
+#[tokio::test]
+async fn numbers_keep_their_digits_and_only_a_secret_can_have_no_data() {
+    let api = api();
+    api.seed("db", b"");
+    let clients = api.0.open("delinea", &api.spec()).await.unwrap();
+    read(&clients, "db", "").await.unwrap();
+    for (body, expected) in [
+        (r#"{"path":"db","data":{"n":0.9452706955539223}}"#, Some("0.9452706955539223")),
+        (r#"{"path":"db","data":null}"#, Some("")),
+        (r#"{"data":null}"#, None),
+    ] {
+        api.0.network.inject(0..1, Ok(Response::new(200, body)));
+        assert_eq!(read(&clients, "db", "n").await.ok().as_deref(), expected, "{body}");
     }
 }

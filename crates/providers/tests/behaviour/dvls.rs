@@ -1,8 +1,8 @@
 //! The Devolutions Server provider against a mock API.
 
 use coffer_providers::contract::ProviderError;
-use coffer_sim::mocks::MockServer;
 use coffer_sim::mocks::dvls::Dvls;
+use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
@@ -92,4 +92,43 @@ async fn pushes_change_only_the_password_of_an_existing_entry() {
     }
     assert!(push(&clients, &remote, b"new").await.unwrap_err().to_string().contains("must exist"));
     assert_eq!(api.1.unknown(), [""; 0]);
+}
+
+#[tokio::test]
+async fn faulty_writes_are_errors() {
+    let api = api();
+    let (clients, remote) = (api.0.open("dvls", &api.spec()).await.unwrap(), push_ref("db", ""));
+    let (writer, prepare) = (clients.writer.as_ref().unwrap(), || api.seed("db", b"canary-old"));
+    suite::faulty_write(&api.0, &api, "push", prepare, async || push(&clients, &remote, b"canary-new").await)
+        .await;
+    suite::faulty_write(&api.0, &api, "exists", prepare, async || writer.exists(&remote).await.map(drop))
+        .await;
+    suite::faulty_write(&api.0, &api, "delete", prepare, async || writer.delete(&remote).await).await;
+    assert_eq!(api.1.unknown(), [""; 0]);
+}
+
+#[tokio::test]
+async fn an_entry_with_a_similar_name_is_kept_and_does_not_block_a_deletion() {
+    let api = api();
+    api.seed("db-old", b"kept");
+    let expected = api.1.mock().entries.clone();
+    let (clients, remote) = (api.0.open("dvls", &api.spec()).await.unwrap(), push_ref("db", ""));
+    let writer = clients.writer.as_ref().unwrap();
+    assert_eq!(writer.exists(&remote).await, Ok(false));
+    writer.delete(&remote).await.unwrap();
+    assert!(push(&clients, &remote, b"new").await.unwrap_err().to_string().contains("must exist"));
+    assert_eq!(api.1.mock().entries, expected);
+}
+
+#[tokio::test]
+async fn incomplete_entries_are_neither_absent_nor_written_back() {
+    let api = api();
+    let clients = api.0.open("dvls", &api.spec()).await.unwrap();
+    api.0.network.inject(1..2, Ok(Response::json(200, &json!({"data": [{"id": "1"}], "totalPage": 1}))));
+    assert!(matches!(read(&clients, "db", "").await, Err(ProviderError::Retryable(_))));
+    let id = api.1.mock().add("", "db", "Default", &json!({"password": "old"}));
+    let nameless = json!({"type": "Credential", "subType": "Default", "data": {}});
+    api.0.network.inject(1..2, Ok(Response::json(200, &nameless)));
+    push(&clients, &push_ref(&id, ""), b"new").await.unwrap_err();
+    assert_eq!(api.1.mock().entries[&id]["name"], "db");
 }

@@ -1,5 +1,6 @@
 //! The Secret Server provider against a mock API.
 
+use coffer_http::HttpsError;
 use coffer_providers::contract::{Clients, ProviderError, Push, RemoteRef, SecretMap, SourceSecret};
 use coffer_sim::mocks::secret_server::SecretServer;
 use coffer_sim::mocks::{MockServer, Response};
@@ -140,9 +141,71 @@ async fn ambiguous_names_and_unclear_responses_change_nothing() {
     let (clients, remote) = (api.open().await, push_ref("db", ""));
     push(&clients, &remote, b"new").await.unwrap_err();
     clients.writer.as_ref().unwrap().delete(&remote).await.unwrap_err();
-    for (key, status, body) in [("/1/db", 404, "<html>"), ("/1/db", 404, "{}"), ("db", 200, "{}")] {
+    for (key, status, body) in [
+        ("/1/db", 404, "<html>"),
+        ("/1/db", 404, "{}"),
+        ("db", 200, "{}"),
+        ("db", 200, r#"{"records":[{"id":1}]}"#),
+        ("db", 200, r#"{"records":[{"id":1,"name":"db"}]}"#),
+    ] {
         api.world.network.inject(0..1, Ok(Response::new(status, body)));
         create(&clients, key, "", "new").await.unwrap_err();
     }
     assert!(api.server.mock().secrets.values().map(|secret| &secret.values[0]).eq([b"kept"; 2]));
+}
+
+#[tokio::test]
+async fn faulty_writes_are_errors() {
+    let api = api("");
+    let clients = api.open().await;
+    let prepare = || {
+        let mut mock = api.server.mock();
+        mock.secrets.clear();
+        mock.add(4, "db", [b"", b"canary-old", b"canary-file"]);
+    };
+    for (key, property, value) in [
+        ("new", "password", "canary-new"),
+        ("/4/new", "key-file", "canary-new"),
+        ("db", "password", "canary-new"),
+        ("1", "key-file", "canary-new"),
+        ("/4/db", "key-file", ""),
+    ] {
+        let write = async || create(&clients, key, property, value).await;
+        suite::faulty_write(&api.world, &api, &format!("{key} {property}"), prepare, write).await;
+    }
+    let (writer, remote) = (clients.writer.as_ref().unwrap(), push_ref("db", ""));
+    suite::faulty_write(&api.world, &api, "exists", prepare, async || writer.exists(&remote).await.map(drop))
+        .await;
+    suite::faulty_write(&api.world, &api, "delete", prepare, async || writer.delete(&remote).await).await;
+    assert_eq!(api.server.unknown(), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_gateways_404_does_not_make_a_path_absent() {
+    let api = api("");
+    let clients = api.open().await;
+    clients.reader.validate().await.unwrap();
+    let (writer, remote) = (clients.writer.unwrap(), push_ref("/4/db", ""));
+    assert_eq!(writer.exists(&remote).await, Ok(false));
+    api.world.network.inject(0..usize::MAX, Ok(Response::json(404, &json!({"message": "no route"}))));
+    writer.exists(&remote).await.unwrap_err();
+    writer.delete(&remote).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn a_path_outside_the_metadatas_folder_creates_no_duplicates() {
+    let api = api("");
+    let clients = api.open().await;
+    create(&clients, "/5/db", "", "one").await.unwrap();
+    let error = create(&clients, "/5/db", "", "two").await.unwrap_err().to_string();
+    assert!(error.contains("correct the key or folderId"), "{error}");
+    assert_eq!(api.server.mock().secrets.len(), 1);
+}
+
+#[tokio::test]
+async fn a_platform_may_redirect_the_health_check_of_a_server() {
+    let api = api("/platform");
+    api.world.network.inject(0..1, Err(HttpsError::Redirect(302)));
+    api.seed("db", b"word");
+    assert_eq!(read(&api.open().await, "db", "password").await.unwrap(), "word");
 }

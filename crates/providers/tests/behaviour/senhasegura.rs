@@ -70,8 +70,27 @@ async fn a_secret_is_a_list_that_extract_flattens() {
 async fn a_response_without_a_valid_list_is_not_absence() {
     let api = api();
     let clients = api.0.open("senhasegura", &api.spec()).await.unwrap();
-    for body in [json!({}), json!({"response": {"error": true}, "application": {"secrets": []}})] {
+    for body in [
+        json!({}),
+        json!({"response": {"error": true}, "application": {"secrets": []}}),
+        json!({"response": {"error": 1}, "application": {"secrets": []}}),
+        json!({"application": {"secrets": [{"identity": "db"}]}}),
+    ] {
         api.0.network.inject(0..1, Ok(Response::json(200, &body)));
         assert!(matches!(read(&clients, "db", "").await, Err(ProviderError::Retryable(_))));
     }
+}
+
+#[tokio::test]
+async fn an_untrusted_certificate_is_rejected_and_the_error_names_the_ignored_option() {
+    let (api, server) = (api(), MockServer::https(Senhasegura::default()));
+    for is_set in [false, true] {
+        let mut spec = api.spec();
+        spec["url"] = server.url().into();
+        spec["ignoreSslCertificate"] = is_set.into();
+        let error = api.0.open("senhasegura", &spec).await.err().unwrap().to_string();
+        assert!(error.contains("invalid peer certificate"), "{error}");
+        assert_eq!(error.contains("ignoreSslCertificate is not honoured"), is_set, "{error}");
+    }
+    assert!(server.requests().is_empty());
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use super::{Mock, Request, Response, stable_id};
+use super::{Mock, Request, Response, stable_id, strict};
 
 /// Secrets Safe and the managed accounts of the system `db`.
 #[derive(Default)]
@@ -74,6 +74,12 @@ impl BeyondTrust {
             _ => return None,
         };
         let key = format!("apps/{}", details["Title"].as_str()?);
+        let is_guid =
+            |id: &Value| id.as_str().is_some_and(|id| id.split('-').map(str::len).eq([8, 4, 4, 4, 12]));
+        let mut urls = details["Urls"].as_array().into_iter().flatten();
+        if !urls.all(|url| is_guid(&url["Id"]) && is_guid(&url["CredentialId"])) {
+            return Some(Response::json(400, &json!("The ID of a URL is not a GUID")));
+        }
         if self.secrets.contains_key(&key) {
             return Some(Response::json(409, &json!("A secret with this title already exists")));
         }
@@ -124,6 +130,10 @@ impl BeyondTrust {
 
 impl Mock for BeyondTrust {
     fn respond(&mut self, request: &Request) -> Option<Response> {
+        strict::parameters(
+            request,
+            &["version", "path", "title", "separator", "decrypt", "systemName", "accountName"],
+        )?;
         let cookie = format!("ASP.NET_SessionId=session-{}", self.epoch);
         let login =
             [("grant_type", "client_credentials"), ("client_id", Self::ID), ("client_secret", Self::SECRET)];

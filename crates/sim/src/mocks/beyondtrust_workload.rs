@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{Mock, Request, Response};
+use super::{Mock, Request, Response, strict};
 
 /// One site, with the dynamic secret `aws/deploy`.
 #[derive(Default)]
@@ -24,6 +24,7 @@ impl BeyondTrustWorkload {
 
 impl Mock for BeyondTrustWorkload {
     fn respond(&mut self, request: &Request) -> Option<Response> {
+        strict::parameters(request, &["folder", "path", "recursive"])?;
         let error =
             |status, error| Response::json(status, &json!({"error": error, "message": "request failed"}));
         let segments = request.segments();

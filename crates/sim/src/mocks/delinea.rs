@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{Mock, Request, Response, stable_id};
+use super::{Mock, Request, Response, stable_id, strict};
 
 /// One tenant, served below any path that ends in `/v1`.
 #[derive(Default)]
@@ -24,6 +24,7 @@ impl Delinea {
 
 impl Mock for Delinea {
     fn respond(&mut self, request: &Request) -> Option<Response> {
+        strict::parameters(request, &[])?;
         let token = format!("dsv-token-{}", self.epoch);
         let error = |status, message| Response::json(status, &json!({"code": status, "message": message}));
         let segments = request.segments();
@@ -32,6 +33,7 @@ impl Mock for Delinea {
         let login =
             json!({"grant_type": "client_credentials", "client_id": Self::ID, "client_secret": Self::SECRET});
         Some(match (request.method.as_str(), resource.as_str()) {
+            ("POST", "token") if !path.is_empty() => return None,
             ("POST", "token") if request.json() == login => {
                 Response::json(200, &json!({"accessToken": token, "tokenType": "bearer", "expiresIn": 3600}))
             }

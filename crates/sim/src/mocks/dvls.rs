@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{Mock, Request, Response};
+use super::{Mock, Request, Response, strict};
 
 /// The vault `shop`. Listings have one item on each page.
 #[derive(Default)]
@@ -54,6 +54,7 @@ impl Dvls {
 
 impl Mock for Dvls {
     fn respond(&mut self, request: &Request) -> Option<Response> {
+        strict::parameters(request, &["name", "path", "page"])?;
         let token = format!("dvls-token-{}", self.epoch);
         let has_session = request.header("tokenid") == token;
         let is_login = request.form("AppKey").as_deref() == Some(Self::KEY)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::json;
 
-use super::{Mock, Request, Response, stable_id};
+use super::{Mock, Request, Response, stable_id, strict};
 
 /// The security objects of one application.
 #[derive(Default)]
@@ -21,6 +21,8 @@ impl Fortanix {
 
 impl Mock for Fortanix {
     fn respond(&mut self, request: &Request) -> Option<Response> {
+        strict::parameters(request, &[])?;
+        strict::fields(request, &["name", "kid"])?;
         let export = match (request.method.as_str(), request.path.as_str()) {
             ("POST", "/crypto/v1/keys/info") => false,
             ("POST", "/crypto/v1/keys/export") => true,

@@ -4,11 +4,20 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{Mock, Request, Response};
+use super::{Mock, Request, Response, strict};
 
 /// The name and slug of each field of template 6. A field's ID is its position plus 1.
 const FIELDS: [(&str, &str); 3] = [("Data", "data"), ("Password", "password"), ("Key File", "key-file")];
 const FILE: usize = 2;
+const PARAMETERS: &[&str] = &[
+    "secretPath",
+    "paging.filter.searchText",
+    "paging.filter.searchField",
+    "paging.filter.doNotCalculateTotal",
+    "paging.filter.isExactMatch",
+    "paging.take",
+    "paging.skip",
+];
 
 /// A secret of the only template.
 #[derive(Default)]
@@ -140,6 +149,7 @@ impl SecretServer {
 
 impl Mock for SecretServer {
     fn respond(&mut self, request: &Request) -> Option<Response> {
+        strict::parameters(request, PARAMETERS)?;
         let token = format!("secret-server-token-{}", self.epoch);
         let grant = |form: &[(&str, &str)]| {
             let is_valid = form.iter().all(|(name, value)| request.form(name).as_deref() == Some(*value));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{Mock, Request, Response};
+use super::{Mock, Request, Response, strict};
 
 /// One application.
 #[derive(Default)]
@@ -24,6 +24,7 @@ impl Senhasegura {
 
 impl Mock for Senhasegura {
     fn respond(&mut self, request: &Request) -> Option<Response> {
+        strict::parameters(request, &[])?;
         let token = format!("dsm-token-{}", self.epoch);
         let login =
             [("grant_type", "client_credentials"), ("client_id", Self::ID), ("client_secret", Self::SECRET)];

@@ -12,8 +12,9 @@ use crate::client::{HttpClient, Method, Options, Request, Response};
 use crate::contract::{ProviderContext, Result, config};
 use crate::credentials::TokenCache;
 use crate::credentials::oauth::{Grant, grant};
-use crate::stores::cloud::utf8;
+use crate::stores::cloud::{string, utf8};
 use crate::stores::support::send_with_token;
+use crate::stores::unverified;
 
 const TIMEOUT_SECONDS: u64 = 45;
 
@@ -37,9 +38,9 @@ enum Login {
 impl Api {
     pub(super) async fn new(Spec { auth, server }: Spec, context: &ProviderContext) -> Result<Self> {
         let login = match (&auth.api_key, &auth.client_id, &auth.client_secret) {
-            (Some(key), ..) => Login::Key(key.resolve(context).await?),
+            (Some(key), ..) => Login::Key(key.resolve_text(context).await?),
             (None, Some(id), Some(secret)) => {
-                Login::Client(id.resolve(context).await?, secret.resolve(context).await?)
+                Login::Client(id.resolve_text(context).await?, secret.resolve_text(context).await?)
             }
             _ => return Err(config(NO_AUTH)),
         };
@@ -47,8 +48,8 @@ impl Api {
         let seconds = u64::try_from(server.client_time_out_seconds).ok().filter(|seconds| *seconds > 0);
         options.timeout = Duration::from_secs(seconds.unwrap_or(TIMEOUT_SECONDS));
         if let (Some(certificate), Some(key)) = (&auth.certificate, &auth.certificate_key) {
-            let certificate = certificate.resolve(context).await?.expose().to_vec();
-            options.tls.identity = Some((certificate, key.resolve(context).await?));
+            let certificate = certificate.resolve_text(context).await?.expose().to_vec();
+            options.tls.identity = Some((certificate, key.resolve_text(context).await?));
         }
         Ok(Self {
             http: context.http("BeyondTrust", options)?,
@@ -95,6 +96,10 @@ impl Api {
     }
 
     async fn sign_in(&self) -> Result<Grant> {
+        self.open_session().await.map_err(|error| unverified::explain(error, self.server.unverified()))
+    }
+
+    async fn open_session(&self) -> Result<Grant> {
         // IIS rejects a POST without a length.
         let request = self.request(Method::POST, "Auth/SignAppIn").header("content-length", "0");
         let request = match &self.login {
@@ -126,4 +131,14 @@ impl Api {
 pub(super) fn listed(response: &Response) -> Result<Vec<Json>> {
     let body: Json = response.json()?;
     body.as_array().or(body["Data"].as_array()).cloned().ok_or_else(|| response.malformed())
+}
+
+/// The first listed secret that has this title. Like the server, this ignores case.
+pub(super) fn titled(response: &Response, title: &str) -> Result<Option<Json>> {
+    for secret in listed(response)? {
+        if string(&secret, "Title")?.trim().to_lowercase() == title.trim().to_lowercase() {
+            return Ok(Some(secret));
+        }
+    }
+    Ok(None)
 }

@@ -8,6 +8,7 @@ mod writer;
 use async_trait::async_trait;
 pub use spec::Spec;
 
+use super::unverified;
 use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
 
 const NO_AUTH: &str = "set auth.apiKey, or both auth.clientId and auth.clientSecret";
@@ -30,24 +31,20 @@ impl StoreBackend for BeyondTrust {
             return Err(config("clientTimeOutSeconds must be between 1 and 300"));
         }
         let login = match (&auth.api_key, &auth.client_id, &auth.client_secret) {
-            (Some(key), ..) => vec![key],
-            (None, Some(id), Some(secret)) => vec![id, secret],
+            (Some(key), ..) => vec![("apiKey", key)],
+            (None, Some(id), Some(secret)) => vec![("clientId", id), ("clientSecret", secret)],
             _ => return Err(config(NO_AUTH)),
         };
-        for credential in login.into_iter().chain(&auth.certificate).chain(&auth.certificate_key) {
-            match (credential.value.is_empty(), &credential.secret_ref) {
-                (true, Some(selector)) => scope.check_namespace(selector.namespace.as_deref())?,
-                (false, None) => {}
-                _ => return Err(config("a credential must have exactly one of value and secretRef")),
-            }
+        let pair = [("certificate", &auth.certificate), ("certificateKey", &auth.certificate_key)];
+        let pair = pair.into_iter().filter_map(|(field, credential)| Some((field, credential.as_ref()?)));
+        for (field, credential) in login.into_iter().chain(pair) {
+            credential.check(field, |namespace| scope.check_namespace(namespace))?;
         }
         let mut warnings = Vec::new();
         if auth.certificate.is_some() != auth.certificate_key.is_some() {
             warnings.push("certificate and certificateKey are ignored unless both are set".to_owned());
         }
-        if !server.verify_ca {
-            warnings.push("verifyCA is ignored: certificates are always verified".to_owned());
-        }
+        warnings.extend(server.unverified().map(unverified::notice));
         Ok(warnings)
     }
 

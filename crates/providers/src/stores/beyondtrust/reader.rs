@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
-use super::api::{Api, listed};
+use super::api::{Api, titled};
 use crate::client::Method;
 use crate::contract::{
     Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
@@ -59,13 +59,15 @@ impl Api {
             .query("title", title)
             .query("separator", separator)
             .query("decrypt", &self.server.decrypt.to_string());
-        let secrets = listed(&self.send("GetSecret", request).await?)?;
+        let secret = titled(&self.send("GetSecret", request).await?, title)?;
         // Not `NotFound`: upstream applies no deletion policy to this provider.
         let missing = || ProviderError::Retryable(format!("secret {title:?} was not found in {path:?}"));
-        let secret = secrets.first().ok_or_else(missing)?;
-        let id = segment(string(secret, "Id")?)?;
+        let secret = secret.ok_or_else(missing)?;
+        let id = segment(string(&secret, "Id")?)?;
         if !secret["SecretType"].as_str().is_some_and(|kind| kind.eq_ignore_ascii_case("FILE")) {
-            return Ok(secret["Password"].as_str().unwrap_or_default().to_owned().into());
+            // Only `decrypt: false` asks the server to leave the value out.
+            let password = secret["Password"].as_str().or((!self.server.decrypt).then_some(""));
+            return Ok(password.ok_or_else(|| malformed("Password"))?.to_owned().into());
         }
         let request = self.versioned(Method::GET, &format!("secrets-safe/secrets/{id}/file/download"));
         let response = self.send("GetFile", request).await?;

@@ -1,11 +1,9 @@
 //! `spec.provider.beyondtrust`.
 
-use coffer_types::SecretBytes;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::contract::{ProviderContext, Result};
-use crate::references::SecretKeySelector;
+use crate::credentials::inline::ValueOrRef;
 
 /// BeyondTrust Password Safe.
 #[derive(Deserialize, JsonSchema)]
@@ -20,15 +18,15 @@ pub struct Spec {
 #[serde(rename_all = "camelCase")]
 pub(super) struct Auth {
     /// The API key, followed by `;runas=USER;`.
-    pub(super) api_key: Option<Credential>,
+    pub(super) api_key: Option<ValueOrRef>,
     /// The OAuth client ID.
-    pub(super) client_id: Option<Credential>,
+    pub(super) client_id: Option<ValueOrRef>,
     /// The OAuth client secret.
-    pub(super) client_secret: Option<Credential>,
+    pub(super) client_secret: Option<ValueOrRef>,
     /// A PEM client certificate.
-    pub(super) certificate: Option<Credential>,
+    pub(super) certificate: Option<ValueOrRef>,
     /// Its PEM private key.
-    pub(super) certificate_key: Option<Credential>,
+    pub(super) certificate_key: Option<ValueOrRef>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -50,28 +48,16 @@ pub(super) struct Server {
     pub(super) decrypt: bool,
     /// Ignored: certificates are always verified.
     #[serde(rename = "verifyCA")]
-    pub(super) verify_ca: bool,
+    verify_ca: bool,
     /// A request's time limit. Defaults to 45.
     #[serde(default)]
     pub(super) client_time_out_seconds: isize,
 }
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Credential {
-    /// The value itself.
-    #[serde(default)]
-    pub(super) value: String,
-    /// The value in a Secret.
-    pub(super) secret_ref: Option<SecretKeySelector>,
-}
-
-impl Credential {
-    pub(super) async fn resolve(&self, context: &ProviderContext) -> Result<SecretBytes> {
-        match &self.secret_ref {
-            Some(selector) => context.secret_text(selector).await,
-            None => Ok(self.value.clone().into()),
-        }
+impl Server {
+    /// The option that asks to skip the verification of certificates, if it is set.
+    pub(super) fn unverified(&self) -> Option<&'static str> {
+        (!self.verify_ca).then_some("verifyCA: false")
     }
 }
 

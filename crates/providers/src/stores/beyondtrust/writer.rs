@@ -1,15 +1,16 @@
 //! Creating Secrets Safe secrets.
 
 use async_trait::async_trait;
-use coffer_types::SecretBytes;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
-use super::api::{Api, listed};
-use crate::client::{Method, Request};
-use crate::contract::{ProviderError, Push, PushRef, Result, SecretWriter, config, parse};
+use super::api::{Api, listed, titled};
+use crate::client::Method;
+use crate::contract::{Push, PushRef, Result, SecretWriter, config, parse};
+use crate::credentials::identifiers::is_uuid;
 use crate::https::segment;
 use crate::stores::cloud::{or, string, utf8};
+use crate::stores::multipart::Form;
 
 const NIL_UUID: &str = "00000000-0000-0000-0000-000000000000";
 
@@ -55,7 +56,16 @@ impl SecretWriter for Api {
         let folder = self.folder(metadata.folder_name.trim()).await?;
         let request = self.versioned(Method::POST, &format!("secrets-safe/folders/{folder}/secrets{kind}"));
         let request = match kind {
-            "/file" => self.with_file(request, &body, &metadata.file_name, &value)?,
+            "/file" => {
+                let details = body.to_string();
+                Form::new(
+                    &self.context,
+                    &[("secretmetadata", &details)],
+                    &metadata.file_name,
+                    value.expose(),
+                )?
+                .attach(request)
+            }
             _ => request.json(&body),
         };
         string(&self.send("CreateSecret", request).await?.json()?, "Id").map(drop)
@@ -68,7 +78,7 @@ impl SecretWriter for Api {
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
         let request = self.request(Method::GET, "secrets-safe/secrets");
         let request = request.query("title", &remote.key).query("decrypt", "false");
-        Ok(!listed(&self.send("SearchSecrets", request).await?)?.is_empty())
+        Ok(titled(&self.send("SearchSecrets", request).await?, &remote.key)?.is_some())
     }
 }
 
@@ -90,10 +100,14 @@ impl Api {
                 let (group, user) = (&owner["group_id"], &owner["user_id"]);
                 json!({"GroupId": group, "UserId": user, "Name": owner["name"], "Email": owner["email"]})
             },
-            other => return Err(config(format!("unsupported API version: {other:?}"))),
+            other => {
+                return Err(config(format!(
+                    "unsupported API version {other:?}: a push requires server.apiVersion 3.0, 3.1 or 3.2"
+                )));
+            }
         };
         let link = |url: &Json| {
-            let id = |field: &str| url[field].as_str().unwrap_or(NIL_UUID);
+            let id = |field: &str| url[field].as_str().filter(|id| is_uuid(id)).unwrap_or(NIL_UUID);
             json!({"Id": id("id"), "CredentialId": id("credential_id"), "Url": url["url"]})
         };
         body["Owners"] = [&own].into_iter().chain(&metadata.owners).map(describe).map(compact).collect();
@@ -110,23 +124,6 @@ impl Api {
             listed(&self.send("ListFolders", self.versioned(Method::GET, "secrets-safe/folders/")).await?)?;
         let folder = folders.iter().find(|folder| folder["Name"] == name);
         segment(string(folder.ok_or_else(|| config(format!("folder {name:?} was not found")))?, "Id")?)
-    }
-
-    fn with_file(&self, request: Request, details: &Json, name: &str, file: &SecretBytes) -> Result<Request> {
-        let mut random = [0; 16];
-        self.context
-            .random()
-            .fill(&mut random)
-            .map_err(|error| ProviderError::Retryable(error.to_string()))?;
-        let boundary = data_encoding::HEXLOWER.encode(&random);
-        let name = name.replace(['"', '\\', '\r', '\n'], "_");
-        let head = format!(
-            "--{boundary}\r\nContent-Disposition: form-data; name=\"secretmetadata\"\r\n\r\n{details}\r\n\
-             --{boundary}\r\nContent-Disposition: form-data; name=\"file\"; filename=\"{name}\"\r\n\
-             Content-Type: application/octet-stream\r\n\r\n"
-        );
-        let body = [head.as_bytes(), file.expose(), format!("\r\n--{boundary}--\r\n").as_bytes()].concat();
-        Ok(request.header("content-type", format!("multipart/form-data; boundary={boundary}")).body(body))
     }
 }
 

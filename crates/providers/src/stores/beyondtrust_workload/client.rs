@@ -3,9 +3,10 @@
 use async_trait::async_trait;
 use coffer_types::SecretBytes;
 use serde_json::Value as Json;
+use serde_json::value::RawValue;
 
 use super::{Spec, base_url};
-use crate::client::{HttpClient, Method, Request, Tls};
+use crate::client::{HttpClient, Method, Request, Response, Tls};
 use crate::contract::{
     Document, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
     Validation, config,
@@ -41,7 +42,7 @@ impl Client {
         method: Method,
         path: &str,
         parameters: &[(&str, &str)],
-    ) -> Result<Json> {
+    ) -> Result<Response> {
         let is_read = method == Method::GET;
         let mut request = Request::new(method, format!("{}/{path}", self.base))
             .bearer(&self.token)
@@ -54,21 +55,31 @@ impl Client {
         let request = if is_read { request } else { request.header("content-length", "0") };
         let response = self.http.send(call, request).await?;
         if response.is_success() && response.body.is_empty() {
-            return Ok(Json::Null);
+            return Ok(response);
         }
         let body: Json =
             if response.is_success() { response.json()? } else { response.json().unwrap_or_default() };
         let [error, message] = ["error", "message"].map(|field| body[field].as_str().unwrap_or_default());
         match response.status {
-            200..300 if error.is_empty() => Ok(body),
+            200..300 if error.is_empty() => Ok(response),
             404 if is_read && !error.is_empty() => Err(ProviderError::NotFound),
             _ => Err(response.error(or(message, error))),
         }
     }
 
-    async fn secret(&self, folder: &str, name: &str) -> Result<Json> {
-        self.send("GetSecret", Method::GET, &format!("static/{}", segment(name)?), &[("folder", folder)])
-            .await
+    /// A 404 has no documented body and may be a gateway's, so it counts only if the site is reachable.
+    async fn get(&self, call: &'static str, path: &str, parameters: &[(&str, &str)]) -> Result<Response> {
+        let result = self.send(call, Method::GET, path, parameters).await;
+        if matches!(result, Err(ProviderError::NotFound)) {
+            self.validate()
+                .await
+                .map_err(|error| error.context("cannot confirm that the secret is absent"))?;
+        }
+        result
+    }
+
+    async fn secret(&self, folder: &str, name: &str) -> Result<Response> {
+        self.get("GetSecret", &format!("static/{}", segment(name)?), &[("folder", folder)]).await
     }
 }
 
@@ -93,8 +104,8 @@ impl SecretsClient for Client {
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         let pattern = name_pattern(find)?;
         let root = find.path.as_deref().map_or(self.folder.as_str(), |path| path.trim_end_matches('/'));
-        let listing =
-            self.send("ListSecrets", Method::GET, "static", &[("path", root), ("recursive", "true")]).await?;
+        let listing: Json =
+            self.get("ListSecrets", "static", &[("path", root), ("recursive", "true")]).await?.json()?;
         let mut found = SecretMap::new();
         for item in list(&listing, "data")? {
             let path = string(item, "path")?;
@@ -102,17 +113,20 @@ impl SecretsClient for Client {
             if !pattern.is_match(name) {
                 continue;
             }
-            let secret = match self.secret(or(folder, root), name).await {
+            let response = match self.secret(or(folder, root), name).await {
                 Err(ProviderError::NotFound) => continue,
                 result => result?,
             };
+            let secret: Json = response.json()?;
             let has_no_value = secret["secret"].is_null() && secret["path"].is_string();
             if has_no_value || find.tags.iter().any(|(tag, value)| secret["metadata"]["tags"][tag] != *value)
             {
                 continue;
             }
             found.extend(
-                values(&content(&secret)?)?.into_iter().map(|(key, value)| (format!("{path}/{key}"), value)),
+                values(&content(&response)?)?
+                    .into_iter()
+                    .map(|(key, value)| (format!("{path}/{key}"), value)),
             );
         }
         if found.is_empty() { Err(ProviderError::NotFound) } else { Ok(found) }
@@ -126,9 +140,11 @@ impl SecretsClient for Client {
     }
 }
 
-fn content(secret: &Json) -> Result<SecretBytes> {
-    let values = Some(&secret["secret"]).filter(|values| values.is_object());
-    let text = values.and_then(|values| json::canonical(&values.to_string(), Numbers::Float, true));
+/// Uses the text of the values, because parsing and printing it can change a number's last digit.
+fn content(response: &Response) -> Result<SecretBytes> {
+    let members = json::members(response.json::<&RawValue>()?.get()).unwrap_or_default();
+    let values = json::member(&members, "secret").filter(|values| values.get().starts_with('{'));
+    let text = values.and_then(|values| json::canonical(values.get(), Numbers::Float, true));
     text.map(Into::into).ok_or_else(|| malformed("secret"))
 }
 

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_types::SecretBytes;
+use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
 
-use super::spec::{Credential, Spec};
+use super::spec::Spec;
 use crate::client::{HttpClient, Options, Request};
 use crate::contract::{
     Document, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
@@ -34,8 +35,8 @@ impl Client {
     pub(super) async fn new(spec: Spec, context: &ProviderContext) -> Result<Self> {
         Ok(Self {
             http: context.http("Delinea", Options::default())?,
-            id: resolve(&spec.client_id, context).await?,
-            secret: resolve(&spec.client_secret, context).await?,
+            id: spec.client_id.resolve(context).await?,
+            secret: spec.client_secret.resolve(context).await?,
             token: TokenCache::new(context.clock().clone()),
             spec,
         })
@@ -70,9 +71,11 @@ impl SecretsClient for Client {
         if !response.is_success() {
             return Err(response.error(body["message"].as_str().unwrap_or_default()));
         }
-        let data = match body.get("data") {
-            Some(Json::Null) => Some(String::new()),
-            Some(data @ Json::Object(_)) => json::canonical(&data.to_string(), Numbers::Float, true),
+        // The text of `data` is used, because parsing and printing it can change a number's last digit.
+        let members = json::members(response.json::<&RawValue>()?.get()).unwrap_or_default();
+        let data = match (&body["data"], json::member(&members, "data")) {
+            (Json::Null, Some(_)) if body["path"].is_string() => Some(String::new()),
+            (Json::Object(_), Some(data)) => json::canonical(data.get(), Numbers::Float, true),
             _ => None,
         };
         Ok(Document::new(data.ok_or_else(|| response.malformed())?.into()))
@@ -111,12 +114,5 @@ pub(super) fn url(spec: &Spec, resource: &str, path: &str) -> Result<String> {
             Ok([start, tenant, domain, tld, api, resource, gap, path, end].concat())
         }
         _ => Err(config("urlTemplate must contain %s four times")),
-    }
-}
-
-async fn resolve(credential: &Credential, context: &ProviderContext) -> Result<SecretBytes> {
-    match &credential.secret_ref {
-        Some(selector) => context.secret(selector).await,
-        None => Ok(credential.value.clone().into()),
     }
 }

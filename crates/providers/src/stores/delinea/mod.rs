@@ -7,7 +7,7 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use super::support::require_namespace;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend};
 
 /// The `delinea` provider.
 pub struct Delinea;
@@ -21,13 +21,13 @@ impl StoreBackend for Delinea {
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
         client::url(spec, "token", "")?;
         for (field, credential) in [("clientId", &spec.client_id), ("clientSecret", &spec.client_secret)] {
-            match (credential.value.is_empty(), &credential.secret_ref) {
-                (true, Some(selector)) => require_namespace(scope, selector.namespace.as_deref())?,
-                (false, None) => {}
-                _ => return Err(config(format!("{field} must have exactly one of value and secretRef"))),
-            }
+            credential.check(field, |namespace| require_namespace(scope, namespace))?;
         }
         Ok(Vec::new())
+    }
+
+    fn endpoint(spec: &Spec) -> Option<String> {
+        client::url(spec, "", "").ok()
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::references::SecretKeySelector;
+use crate::credentials::inline::ValueOrRef;
 
 /// Delinea DevOps Secrets Vault.
 #[derive(Deserialize, JsonSchema)]
@@ -12,23 +12,13 @@ pub struct Spec {
     /// The tenant's name.
     pub(super) tenant: String,
     /// The client ID.
-    pub(super) client_id: Credential,
+    pub(super) client_id: ValueOrRef,
     /// The client secret.
-    pub(super) client_secret: Credential,
+    pub(super) client_secret: ValueOrRef,
     /// The top-level domain. Defaults to `com`.
     #[serde(default)]
     pub(super) tld: String,
     /// Overrides the format of the API's URLs.
     #[serde(default)]
     pub(super) url_template: String,
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Credential {
-    /// The value itself.
-    #[serde(default)]
-    pub(super) value: String,
-    /// The value in a Secret.
-    pub(super) secret_ref: Option<SecretKeySelector>,
 }

@@ -88,7 +88,9 @@ impl Api {
             return Err(response.error(""));
         }
         if response.status != 404 {
-            return response.success();
+            let response = response.success()?;
+            let is_clear = response.body.is_empty() || response.json::<Json>()?.is_object();
+            return if is_clear { Ok(response) } else { Err(response.malformed()) };
         }
         let found = self.send("GetVault", self.request(Method::GET, &format!("/{vault}"))).await?.success();
         string(

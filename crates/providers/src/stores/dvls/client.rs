@@ -35,15 +35,16 @@ fn properties(entry: &Json) -> Option<&'static [(&'static str, &'static str)]> {
 }
 
 impl Api {
-    async fn locate(&self, key: &str) -> Result<Location> {
+    /// `None` if only entries with similar names exist.
+    async fn locate(&self, key: &str) -> Result<Option<Location>> {
         let Some(vault) = self.vault.clone() else {
             let ids = key.split_once('/').and_then(|(vault, entry)| uuid(vault).zip(uuid(entry)));
             let invalid =
                 || config(format!("invalid key format: expected '<vault-id>/<entry-id>', got {key:?}"));
-            return ids.map(|(vault, entry)| Location { vault, entry }).ok_or_else(invalid);
+            return ids.map(|(vault, entry)| Some(Location { vault, entry })).ok_or_else(invalid);
         };
         if let Some(entry) = uuid(key) {
-            return Ok(Location { vault, entry });
+            return Ok(Some(Location { vault, entry }));
         }
         let key = key.trim().replace('/', "\\");
         let (path, name) = key.rsplit_once('\\').unwrap_or(("", &key));
@@ -52,6 +53,9 @@ impl Api {
         }
         let mut entries =
             self.list("ListEntries", &format!("/{vault}/entry"), &[("name", name), ("path", path)]).await?;
+        for entry in &entries {
+            string(entry, "type").and(string(entry, "name"))?;
+        }
         entries.retain(|entry| {
             let below = entry["path"].as_str().and_then(|folder| folder.strip_prefix(path));
             let is_inside = below.is_some_and(|rest| rest.is_empty() || rest.starts_with('\\'));
@@ -63,7 +67,8 @@ impl Api {
         // An entry with a similar name must never be overwritten or deleted.
         entries.retain(|entry| entry["name"].as_str().map(str::to_lowercase) == Some(name.to_lowercase()));
         match &entries[..] {
-            [entry] => Ok(Location { vault, entry: segment(string(entry, "id")?)? }),
+            [] => Ok(None),
+            [entry] => Ok(Some(Location { vault, entry: segment(string(entry, "id")?)? })),
             _ => Err(config(format!(
                 "found {} credential entries named {name:?}; use the entry UUID to select one",
                 entries.len()
@@ -71,8 +76,13 @@ impl Api {
         }
     }
 
-    async fn read(&self, key: &str) -> Result<(Location, Json)> {
-        let location = self.locate(key).await?;
+    /// The entry to change or delete. One with a similar name does not count.
+    async fn target(&self, key: &str) -> Result<(Location, Json)> {
+        self.read(key, ProviderError::NotFound).await
+    }
+
+    async fn read(&self, key: &str, if_similar: ProviderError) -> Result<(Location, Json)> {
+        let location = self.locate(key).await?.ok_or(if_similar)?;
         let entry: Json = self.entry("GetEntry", Method::GET, &location, None).await?.json()?;
         if string(&entry, "type").map(|_| properties(&entry))?.is_none() {
             return Err(config(format!("entry {key:?} is not a supported type of credential")));
@@ -84,7 +94,9 @@ impl Api {
 #[async_trait]
 impl SecretsClient for Api {
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
-        Ok(Document::new(self.read(&remote.key).await?.1.to_string().into()))
+        // Not `NotFound`: upstream may have read the similar entry, and its Secret must not be deleted.
+        let similar = config(format!("no entry is named {:?}; use an entry's full name or UUID", remote.key));
+        Ok(Document::new(self.read(&remote.key, similar).await?.1.to_string().into()))
     }
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
@@ -129,19 +141,20 @@ impl SecretWriter for Api {
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
         // Reading first keeps a UUID from deleting a folder or another type of entry.
-        let delete =
-            async { self.entry("DeleteEntry", Method::DELETE, &self.read(&remote.key).await?.0, None).await };
+        let delete = async {
+            self.entry("DeleteEntry", Method::DELETE, &self.target(&remote.key).await?.0, None).await
+        };
         is_present(delete.await).map(drop)
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
-        is_present(self.read(&remote.key).await)
+        is_present(self.target(&remote.key).await)
     }
 }
 
 impl Api {
     async fn set_password(&self, key: &str, password: &str) -> Result<()> {
-        let (location, mut entry) = self.read(key).await?;
+        let (location, mut entry) = self.target(key).await?;
         if !matches!(entry["subType"].as_str(), Some("Default" | "AccessCode")) {
             return Err(config(format!("cannot set secret for credential subtype {}", entry["subType"])));
         }
@@ -149,8 +162,9 @@ impl Api {
             return Ok(());
         }
         entry["data"]["password"] = password.into();
-        let [name, description, path] =
-            ["name", "description", "path"].map(|field| entry[field].as_str().unwrap_or_default());
+        let name = string(&entry, "name")?;
+        let [description, path] =
+            ["description", "path"].map(|field| entry[field].as_str().unwrap_or_default());
         let body = json!({"name": name, "description": description, "path": path, "tags": entry["tags"], "data": entry["data"]});
         self.entry("UpdateEntry", Method::PUT, &location, Some(&body)).await.map(drop)
     }

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 use super::API_URL;
-use super::spec::{Credential, Spec};
+use super::spec::Spec;
 use crate::client::{HttpClient, Method, Options, PAGE_LIMIT, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result};
 use crate::https::segment;
@@ -33,12 +33,12 @@ pub(super) struct Page {
 impl Api {
     pub(super) async fn new(spec: Spec, context: &ProviderContext) -> Result<Self> {
         // The API does not take the access key, but a broken reference is still an error.
-        resolve(spec.access_key, context).await?;
+        spec.access_key.resolve_text(context).await?;
         let (base, region) = (or(&spec.api_url, API_URL).trim_end_matches('/'), segment(&spec.region)?);
         Ok(Self {
             http: context.http("Scaleway", Options::default())?,
             secrets_url: format!("{base}/secret-manager/v1beta1/regions/{region}/secrets"),
-            secret_key: resolve(spec.secret_key, context).await?,
+            secret_key: spec.secret_key.resolve_text(context).await?,
             project_id: spec.project_id,
         })
     }
@@ -121,11 +121,4 @@ impl Api {
 pub(super) fn revision_of(response: &Response) -> Result<String> {
     let revision = response.json::<Json>()?["revision"].as_u64();
     revision.map(|number| number.to_string()).ok_or_else(|| malformed("revision"))
-}
-
-async fn resolve(credential: Credential, context: &ProviderContext) -> Result<SecretBytes> {
-    match &credential.secret_ref {
-        Some(selector) => context.secret_text(selector).await,
-        None => Ok(credential.value.into()),
-    }
 }

@@ -35,11 +35,7 @@ impl StoreBackend for Scaleway {
             return Err(config(format!("invalid project id: {:?}", spec.project_id)));
         }
         for (field, credential) in [("accessKey", &spec.access_key), ("secretKey", &spec.secret_key)] {
-            match (credential.value.is_empty(), &credential.secret_ref) {
-                (true, Some(selector)) => require_namespace(scope, selector.namespace.as_deref())?,
-                (false, None) => {}
-                _ => return Err(config(format!("{field} must have exactly one of value and secretRef"))),
-            }
+            credential.check(field, |namespace| require_namespace(scope, namespace))?;
         }
         Ok(Vec::new())
     }

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::references::SecretKeySelector;
+use crate::credentials::inline::ValueOrRef;
 
 /// Scaleway Secret Manager.
 #[derive(Deserialize, JsonSchema)]
@@ -17,17 +17,7 @@ pub struct Spec {
     /// The project's UUID.
     pub(super) project_id: String,
     /// The public part of the API key.
-    pub(super) access_key: Credential,
+    pub(super) access_key: ValueOrRef,
     /// The secret part of the API key.
-    pub(super) secret_key: Credential,
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Credential {
-    /// The value itself.
-    #[serde(default)]
-    pub(super) value: String,
-    /// The value in a Secret.
-    pub(super) secret_ref: Option<SecretKeySelector>,
+    pub(super) secret_key: ValueOrRef,
 }

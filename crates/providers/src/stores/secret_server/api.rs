@@ -37,11 +37,9 @@ struct Session {
 impl Api {
     pub(super) async fn new(spec: Spec, context: &ProviderContext) -> Result<Self> {
         let login = match (&spec.token, &spec.username, &spec.password) {
-            (Some(token), ..) => {
-                Login::Token(token.resolve(context).await?.expose().trim_ascii().to_vec().into())
-            }
+            (Some(token), ..) => Login::Token(token.0.resolve_text(context).await?),
             (None, Some(user), Some(password)) => {
-                Login::Password(user.resolve(context).await?, password.resolve(context).await?)
+                Login::Password(user.0.resolve(context).await?, password.0.resolve(context).await?)
             }
             _ => return Err(config(NO_AUTH)),
         };
@@ -84,7 +82,9 @@ impl Api {
             Login::Token(token) => return Ok((Session { url, token: token.clone() }, None)),
             Login::Password(user, password) => (utf8(user)?, utf8(password)?),
         };
-        if self.is_healthy("api/v1/healthcheck").await? {
+        // A platform may answer this path in any way, such as with a redirect to its login page.
+        let server = self.is_healthy("api/v1/healthcheck").await;
+        if server == Ok(true) {
             let mut form = vec![("grant_type", "password"), ("password", password), ("username", user)];
             if !self.domain.is_empty() {
                 form.insert(0, ("domain", &self.domain));
@@ -93,7 +93,9 @@ impl Api {
             let (token, lifetime) = grant(&self.http, "Login", request).await?;
             return Ok((Session { url, token }, lifetime));
         }
-        if !self.is_healthy("health").await? {
+        let platform = self.is_healthy("health").await;
+        if platform != Ok(true) {
+            server.and(platform)?;
             let message = "serverURL is not the address of a healthy Secret Server or Delinea Platform";
             return Err(ProviderError::Retryable(message.to_owned()));
         }

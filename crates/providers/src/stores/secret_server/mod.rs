@@ -28,16 +28,12 @@ impl StoreBackend for SecretServer {
             return Err(config("serverURL must be set"));
         }
         let credentials = match (&spec.token, &spec.username, &spec.password) {
-            (Some(token), ..) => vec![token],
-            (None, Some(username), Some(password)) => vec![username, password],
+            (Some(token), ..) => vec![("token", token)],
+            (None, Some(username), Some(password)) => vec![("username", username), ("password", password)],
             _ => return Err(config(NO_AUTH)),
         };
-        for credential in credentials {
-            match (credential.value.is_empty(), &credential.secret_ref) {
-                (true, Some(selector)) => require_namespace(scope, selector.namespace.as_deref())?,
-                (false, None) => {}
-                _ => return Err(config("exactly one of value or secretRef must be set")),
-            }
+        for (field, spec::Credential(credential)) in credentials {
+            credential.check(field, |namespace| require_namespace(scope, namespace))?;
         }
         Ok(Vec::new())
     }

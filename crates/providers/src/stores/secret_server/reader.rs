@@ -39,7 +39,12 @@ impl Api {
         let (folder, name) = match folder_prefix(key) {
             Some((folder, name)) => (Some(folder), name),
             None if key.starts_with('/') => {
-                return self.get(0, |request| request.query("secretPath", key)).await;
+                let secret = self.get(0, |request| request.query("secretPath", key)).await?;
+                if secret.is_none() {
+                    // A gateway's 404 has a `message` too, so make sure that the API is reached.
+                    self.validate().await?;
+                }
+                return Ok(secret);
             }
             None => {
                 if let Ok(id) = key.parse()
@@ -66,7 +71,7 @@ impl Api {
     }
 
     /// The IDs of the secrets that have this name.
-    async fn search(&self, name: &str, folder: Option<u64>) -> Result<Vec<u64>> {
+    pub(super) async fn search(&self, name: &str, folder: Option<u64>) -> Result<Vec<u64>> {
         if name.is_empty() {
             return Err(config("the name of a secret must not be empty"));
         }
@@ -85,8 +90,10 @@ impl Api {
                 self.send("SearchSecrets", Method::GET, "secrets", query).await?.success()?.json()?;
             let records = list(&body, "records")?;
             for record in records {
-                if text(record, "Name").to_lowercase() == name.to_lowercase()
-                    && folder.is_none_or(|folder| *member(record, "FolderID") == folder)
+                let found = member(record, "Name").as_str().ok_or_else(|| malformed("name"))?;
+                let parent = member(record, "FolderID").as_i64().ok_or_else(|| malformed("folderId"));
+                if found.to_lowercase() == name.to_lowercase()
+                    && (folder.is_none() || folder == u64::try_from(parent?).ok())
                 {
                     ids.push(member(record, "ID").as_u64().ok_or_else(|| malformed("id"))?);
                 }

@@ -1,12 +1,13 @@
 //! `spec.provider.secretserver`.
 
-use coffer_types::SecretBytes;
-use schemars::JsonSchema;
-use serde::Deserialize;
+use std::borrow::Cow;
 
-use crate::contract::{ProviderContext, Result};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::Deserialize;
+use serde_json::json;
+
 use crate::credentials::Trust;
-use crate::references::SecretKeySelector;
+use crate::credentials::inline::ValueOrRef;
 
 /// Delinea Secret Server or Platform.
 #[derive(Deserialize, JsonSchema)]
@@ -31,26 +32,25 @@ pub struct Spec {
     pub(super) trust: Trust,
 }
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-#[schemars(extend("x-kubernetes-validations" = [{
-    "rule": "has(self.value) != has(self.secretRef)",
-    "message": "exactly one of value or secretRef must be set",
-}]))]
-pub(super) struct Credential {
-    /// The value itself.
-    #[serde(default)]
-    #[schemars(length(min = 1))]
-    pub(super) value: String,
-    /// The value in a Secret.
-    pub(super) secret_ref: Option<SecretKeySelector>,
-}
+/// A credential whose schema also has upstream's rules.
+#[derive(Deserialize)]
+pub(super) struct Credential(pub(super) ValueOrRef);
 
-impl Credential {
-    pub(super) async fn resolve(&self, context: &ProviderContext) -> Result<SecretBytes> {
-        match &self.secret_ref {
-            Some(selector) => context.secret(selector).await,
-            None => Ok(self.value.clone().into()),
+impl JsonSchema for Credential {
+    fn schema_name() -> Cow<'static, str> {
+        "Credential".into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        let mut schema = ValueOrRef::json_schema(generator);
+        if let Some(value) = schema.pointer_mut("/properties/value") {
+            value["minLength"] = 1.into();
         }
+        let rules = json!([{
+            "rule": "has(self.value) != has(self.secretRef)",
+            "message": "exactly one of value or secretRef must be set",
+        }]);
+        schema.insert("x-kubernetes-validations".to_owned(), rules);
+        schema
     }
 }

@@ -4,16 +4,16 @@ use std::convert::identity;
 
 use async_trait::async_trait;
 use serde::Deserialize;
-use serde_json::{Value as Json, json};
+use serde_json::{Map, Value as Json, json};
 
 use super::api::Api;
 use super::reader::{Duplicates, folder_prefix};
 use super::secret::{content, encode, is_named, member, normalize, text};
 use crate::client::{Method, Request, Response};
-use crate::contract::{ProviderError, Push, PushRef, Result, SecretWriter, config};
+use crate::contract::{Push, PushRef, Result, SecretWriter, config};
 use crate::https::segment;
 use crate::stores::cloud::{list, or, utf8};
-use crate::stores::support::is_html;
+use crate::stores::multipart::Form;
 
 #[derive(Deserialize, Default)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
@@ -41,6 +41,12 @@ impl SecretWriter for Api {
         let name = if key.starts_with('/') { name.rsplit('/').next().unwrap_or_default() } else { name };
         if name.is_empty() || name.contains('/') {
             return Err(config(format!("invalid secret name {key:?}")));
+        }
+        // Otherwise every refresh would create another secret that the path does not find.
+        if key.starts_with('/') && !self.search(name, Some(folder)).await?.is_empty() {
+            return Err(config(format!(
+                "folder {folder} has a secret named {name:?}, but {key:?} is not its path; correct the key or folderId"
+            )));
         }
         self.create(json!({"Name": name, "FolderID": folder, "SecretTemplateID": template}), property, value)
             .await
@@ -110,26 +116,19 @@ impl Api {
                 self.send("DeleteFile", Method::PATCH, &path, |request| request.json(&patch)).await?,
             );
         }
-        let mut random = [0; 16];
-        self.context
-            .random()
-            .fill(&mut random)
-            .map_err(|error| ProviderError::Retryable(error.to_string()))?;
-        let boundary = data_encoding::HEXLOWER.encode(&random);
-        let filename = or(filename, "File").replace(['"', '\\', '\r', '\n'], "_");
+        let filename = or(filename, "File");
         let extension = if filename.contains('.') { "" } else { ".txt" };
-        let body = format!(
-            "--{boundary}\r\nContent-Disposition: form-data; name=\"file\"; filename=\"{filename}{extension}\"\r\n\
-             Content-Type: application/octet-stream\r\n\r\n{value}\r\n--{boundary}--\r\n"
-        );
-        let kind = format!("multipart/form-data; boundary={boundary}");
-        let form = |request: Request| request.header("content-type", &kind).body(body.clone());
+        let form = Form::new(&self.context, &[], &format!("{filename}{extension}"), value.as_bytes())?;
         let path = format!("secrets/{id}/fields/{}", segment(slug)?);
-        confirm(self.send("UploadFile", Method::PUT, &path, form).await?)
+        self.send("UploadFile", Method::PUT, &path, |request| form.attach(request)).await?.success()?;
+        // The response to an upload has no known form, so only the stored file confirms it.
+        let stored = self.send("GetFile", Method::GET, &path, identity).await?.success()?;
+        if stored.body.expose() == value.as_bytes() { Ok(()) } else { Err(stored.malformed()) }
     }
 }
 
+/// Accepts a successful response whose body is empty or a JSON object.
 fn confirm(response: Response) -> Result<()> {
     let response = response.success()?;
-    if is_html(&response) { Err(response.malformed()) } else { Ok(()) }
+    if response.body.is_empty() { Ok(()) } else { response.json::<Map<String, Json>>().map(drop) }
 }

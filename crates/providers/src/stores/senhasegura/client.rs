@@ -56,7 +56,7 @@ impl Client {
         let send = |token: &SecretBytes| self.http.send("GetApplication", request.clone().bearer(token));
         let (response, _) = send_with_token(&self.token, || self.login(), send).await?;
         let body: Json = response.success()?.json()?;
-        if body["response"]["error"] == true {
+        if !matches!(body["response"]["error"], Json::Null | Json::Bool(false)) {
             return Err(ProviderError::Retryable("received application error from senhasegura".to_owned()));
         }
         list(&body["application"], "secrets").map(<[Json]>::to_vec)
@@ -70,7 +70,7 @@ impl SecretsClient for Client {
         let mut matches = Vec::new();
         for secret in self.secrets().await? {
             if string(&secret, "identity")? == remote.key {
-                matches.push(secret["data"].clone());
+                matches.push(secret.get("data").ok_or_else(|| malformed("data"))?.clone());
             }
         }
         Ok(Document::new(Json::Array(matches).to_string().into()))

@@ -6,6 +6,7 @@ mod spec;
 use async_trait::async_trait;
 pub use spec::Spec;
 
+use super::unverified;
 use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
 
 /// The `senhasegura` provider.
@@ -22,8 +23,7 @@ impl StoreBackend for Senhasegura {
         if spec.auth.client_id.is_empty() {
             return Err(config("missing senhasegura authentication Client ID"));
         }
-        let warning = "ignoreSslCertificate is ignored: certificates are always verified";
-        Ok(spec.ignore_ssl_certificate.then(|| warning.to_owned()).into_iter().collect())
+        Ok(spec.unverified().map(unverified::notice).into_iter().collect())
     }
 
     fn endpoint(spec: &Spec) -> Option<String> {
@@ -34,7 +34,9 @@ impl StoreBackend for Senhasegura {
         if spec.module != "DSM" {
             return Err(config(format!("unknown senhasegura Provider Service: {}", spec.module)));
         }
-        client::Client::new(origin(&spec)?, spec.auth, context).await.map(Clients::read_only)
+        let option = spec.unverified();
+        let client = client::Client::new(origin(&spec)?, spec.auth, context).await;
+        client.map(Clients::read_only).map_err(|error| unverified::explain(error, option))
     }
 }
 

@@ -18,7 +18,14 @@ pub struct Spec {
     /// Ignored: certificates are always verified.
     #[serde(default)]
     #[schemars(extend("x-keep-default" = true))]
-    pub(super) ignore_ssl_certificate: bool,
+    ignore_ssl_certificate: bool,
+}
+
+impl Spec {
+    /// The option that asks to skip the verification of certificates, if it is set.
+    pub(super) fn unverified(&self) -> Option<&'static str> {
+        self.ignore_ssl_certificate.then_some("ignoreSslCertificate")
+    }
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{Mock, Request, Response};
+use super::{Mock, Request, Response, strict};
 
 const PAGE_SIZE: usize = 5;
 
@@ -54,6 +54,7 @@ impl Barbican {
 
 impl Mock for Barbican {
     fn respond(&mut self, request: &Request) -> Option<Response> {
+        strict::parameters(request, &["limit", "offset"])?;
         if (request.method.as_str(), request.path.as_str()) == ("POST", "/v3/auth/tokens") {
             return Some(self.login(request));
         }

@@ -10,7 +10,7 @@ use x509_parser::num_bigint::BigUint;
 use x509_parser::prelude::FromDer as _;
 use x509_parser::public_key::RSAPublicKey;
 
-use super::{Mock, Request, Response, SigningKey};
+use super::{Mock, Request, Response, SigningKey, strict};
 
 /// The organization `shop`, with the data bag `app` and the user `ada`, who has [`SigningKey::shared`].
 #[derive(Default)]
@@ -21,6 +21,7 @@ pub struct Chef {
 
 impl Mock for Chef {
     fn respond(&mut self, request: &Request) -> Option<Response> {
+        strict::parameters(request, &[])?;
         let error = |status, message: &str| Response::json(status, &json!({"error": [message]}));
         if request.header("x-ops-userid") != "ada" || is_signed(request) != Some(true) {
             return Some(error(401, "Invalid signature for user or client"));

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::quay::{is_trusted, unsigned_jwt};
-use super::{Mock, Request, Response};
+use super::{Mock, Request, Response, strict};
 
 /// The organization `acme`, whose service `pull` accepts [`super::quay::trusted_token`].
 pub struct Cloudsmith;
@@ -17,11 +17,13 @@ impl Cloudsmith {
 
 impl Mock for Cloudsmith {
     fn respond(&mut self, request: &Request) -> Option<Response> {
+        strict::parameters(request, &[])?;
         let organization = request.path.strip_prefix("/openid/")?.strip_suffix('/')?;
         let (body, is_json) = (request.json(), request.header("content-type") == "application/json");
         if request.method != "POST" || !is_json || organization.contains('/') {
             return None;
         }
+        strict::fields(request, &["oidc_token", "service_slug"])?;
         Some(if organization != "acme" {
             Response::json(404, &json!({"detail": "Not found."}))
         } else if body["service_slug"] == "pull" && body["oidc_token"].as_str().is_some_and(is_trusted) {

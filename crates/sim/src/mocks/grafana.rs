@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::quay::basic;
-use super::{Mock, Request, Response};
+use super::{Mock, Request, Response, strict};
 
 const PAGE_SIZE: usize = 2;
 
@@ -65,7 +65,15 @@ impl Grafana {
             return Some(message(404, "service account not found"));
         };
         Some(match (request.method.as_str(), rest) {
+            ("GET", []) => {
+                let tokens = self.tokens.iter().filter(|((owner, _), _)| *owner == account);
+                Response::json(
+                    200,
+                    &tokens.map(|((_, id), body)| json!({"id": id, "name": body["name"]})).collect(),
+                )
+            }
             ("POST", []) => {
+                strict::fields(request, &["name", "secondsToLive"])?;
                 self.created += 1;
                 let (body, key) = (request.json(), format!("glsa_{name}_{}", self.generation));
                 let created = json!({"id": self.created, "name": body["name"].as_str()?, "key": key});
@@ -83,13 +91,17 @@ impl Grafana {
 
 impl Mock for Grafana {
     fn respond(&mut self, request: &Request) -> Option<Response> {
+        strict::parameters(request, &["query", "page"])?;
         let path: Vec<_> = request.path.strip_prefix("/grafana/api/")?.split('/').collect();
         let is_user =
             basic(request).is_some_and(|(user, password)| user == "admin" && password == Self::PASSWORD);
         match (request.method.as_str(), &path[..]) {
             _ if !is_user && request.bearer() != Self::TOKEN => Some(message(401, "Unauthorized")),
             ("GET", ["serviceaccounts", "search"]) => self.search(request),
-            ("POST", ["serviceaccounts"]) => self.create_account(&request.json()),
+            ("POST", ["serviceaccounts"]) => {
+                strict::fields(request, &["name", "role"])?;
+                self.create_account(&request.json())
+            }
             (_, ["serviceaccounts", id, "tokens", rest @ ..]) => {
                 self.handle_tokens(request, id.parse().ok()?, rest)
             }

@@ -44,6 +44,7 @@ pub mod scaleway;
 pub mod secret_server;
 pub mod senhasegura;
 mod server;
+mod strict;
 mod tls;
 pub mod volcengine;
 mod webhook;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{Mock, Request, Response, stable_id};
+use super::{Mock, Request, Response, stable_id, strict};
 
 const VAULTS: [&str; 2] = ["other", "shop"];
 
@@ -39,6 +39,7 @@ impl Ngrok {
             self.secrets.remove(&key);
             return Some(Response::new(204, ""));
         }
+        strict::fields(request, &["value", "metadata", "description"])?;
         self.secrets.get_mut(&key)?.as_object_mut()?.extend(request.json().as_object()?.clone());
         Some(Response::json(200, &secret(&key)))
     }
@@ -46,12 +47,19 @@ impl Ngrok {
 
 impl Mock for Ngrok {
     fn respond(&mut self, request: &Request) -> Option<Response> {
+        strict::parameters(request, &["filter", "before_id"])?;
         match (request.method.as_str(), request.path.as_str()) {
             _ if request.header("ngrok-version") != "2" => None,
             _ if request.bearer() != Self::API_KEY => Some(error(403, "The API key is invalid.")),
             ("GET", "/vaults") => page(request, "vaults", VAULTS.map(vault).into()),
             ("GET", "/vault_secrets") => page(request, "secrets", self.secrets.keys().map(secret).collect()),
-            ("POST", "/vault_secrets") => self.create(request.json()),
+            ("POST", "/vault_secrets") => {
+                strict::fields(
+                    request,
+                    &["name", "value", "metadata", "description", "vault_id", "vault_name"],
+                )?;
+                self.create(request.json())
+            }
             ("PATCH" | "DELETE", path) => self.change(request, path.strip_prefix("/vault_secrets/")?),
             _ => None,
         }

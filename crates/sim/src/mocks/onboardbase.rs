@@ -7,7 +7,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use md5::{Digest as _, Md5};
 use serde_json::{Value, json};
 
-use super::{Mock, Request, Response, stable_id};
+use super::{Mock, Request, Response, stable_id, strict};
 
 /// The environment `development` of the project `shop`.
 #[derive(Default)]
@@ -27,6 +27,7 @@ impl Onboardbase {
 
 impl Mock for Onboardbase {
     fn respond(&mut self, request: &Request) -> Option<Response> {
+        strict::parameters(request, &["project", "environment"])?;
         let error = |status, message: &str| Some(Response::json(status, &json!({"messages": [message]})));
         let is = |name, value| request.parameter(name).as_deref() == Some(value);
         let data = match (request.method.as_str(), request.path.as_str()) {

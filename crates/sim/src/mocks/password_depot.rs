@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{Mock, Request, Response};
+use super::{Mock, Request, Response, strict};
 
 /// The database `shop.pswe`. An item's fingerprint is its path.
 #[derive(Default)]
@@ -32,6 +32,7 @@ impl PasswordDepot {
 
 impl Mock for PasswordDepot {
     fn respond(&mut self, request: &Request) -> Option<Response> {
+        strict::parameters(request, &["db", "folder", "entry"])?;
         let authenticated = request.header("client_id") == "client"
             && self.sessions.iter().any(|token| token == request.header("access_token"));
         let valid_login = request.header("user") == Self::USER && request.header("pass") == Self::PASSWORD;

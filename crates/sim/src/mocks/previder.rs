@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
-use super::{Mock, Request, Response};
+use super::{Mock, Request, Response, strict};
 
 /// One environment.
 #[derive(Default)]
@@ -20,6 +20,7 @@ impl Previder {
 
 impl Mock for Previder {
     fn respond(&mut self, request: &Request) -> Option<Response> {
+        strict::parameters(request, &[])?;
         if request.header("x-api-key") != Self::TOKEN {
             return Some(Response::new(401, ""));
         }

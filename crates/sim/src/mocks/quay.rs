@@ -3,7 +3,7 @@
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine as _};
 use serde_json::{Value, json};
 
-use super::{Mock, Request, Response};
+use super::{Mock, Request, Response, strict};
 
 /// One robot, which trusts the ServiceAccount `app` with the audience `registry`.
 #[derive(Default)]
@@ -24,6 +24,7 @@ impl Quay {
 
 impl Mock for Quay {
     fn respond(&mut self, request: &Request) -> Option<Response> {
+        strict::parameters(request, &[])?;
         if request.method != "GET" || request.path != "/oauth2/federation/robot/token" {
             return None;
         }

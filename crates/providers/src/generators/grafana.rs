@@ -108,6 +108,12 @@ struct Token {
     key: String,
 }
 
+#[derive(Deserialize)]
+struct Listed {
+    id: u64,
+    name: String,
+}
+
 #[async_trait]
 impl GeneratorBackend for Grafana {
     const KIND: &'static str = "Grafana";
@@ -124,16 +130,14 @@ impl GeneratorBackend for Grafana {
             }
         };
         let name = random::uuid(context.random().as_ref());
-        let mut body = json!({"name": name.map_err(|error| ProviderError::Retryable(error.to_string()))?});
-        if let Some(seconds) = seconds_to_live {
-            body["secondsToLive"] = seconds.into();
-        }
-        let request = Request::post(format!("{}/{id}/tokens", api.accounts)).json(&body);
-        let response = success(api.send("CreateToken", request).await?)?;
-        let Token { id: token, key } = response.json()?;
-        if key.is_empty() {
-            return Err(response.malformed());
-        }
+        let name = name.map_err(|error| ProviderError::Retryable(error.to_string()))?;
+        let Token { id: token, key } = match api.create_token(id, &name, seconds_to_live).await {
+            // The token may exist although its response was lost, and no state would record it.
+            Err(error @ ProviderError::Retryable(_)) if api.delete_named(id, &name).await.is_err() => {
+                return Err(error.context(&format!("the token {name} may remain in Grafana")));
+            }
+            created => created?,
+        };
         let data =
             SecretMap::from([("login".to_owned(), login.clone().into()), ("token".to_owned(), key.into())]);
         Ok(Generated { data, state: Some(json!(State { service_account: Issued { id, login, token } })) })
@@ -142,14 +146,7 @@ impl GeneratorBackend for Grafana {
     async fn release(spec: Spec, state: &Json, context: &ProviderContext) -> Result<()> {
         let state: Option<State> = parse(state, "error parsing generator state")?;
         let Some(State { service_account: Issued { id, token, .. } }) = state else { return Ok(()) };
-        let api = Api::new(&spec.url, spec.auth, context).await?;
-        let request = Request::new(Method::DELETE, format!("{}/{id}/tokens/{token}", api.accounts));
-        let response = api.send("DeleteToken", request.idempotent(true)).await?;
-        match (response.status, message(&response).as_deref()) {
-            (200, Some(_)) => Ok(()),
-            (404, Some("service account token not found" | "service account not found")) => Ok(()),
-            (_, message) => Err(response.error(message.unwrap_or_default()).context("error deleting token")),
-        }
+        Api::new(&spec.url, spec.auth, context).await?.delete_token(id, token).await
     }
 }
 
@@ -169,6 +166,8 @@ impl Api {
             (None, Some(basic)) => (Some(basic.username), context.secret(&basic.password.into()).await?),
             (None, None) => return Err(config("no auth configuration found")),
         };
+        // A URL copied from the browser has a query, which upstream ignores.
+        let url = url.split(['?', '#']).next().unwrap_or_default();
         let accounts = format!("{}/api/serviceaccounts", url.trim_end_matches('/'));
         Ok(Self { http: context.http("Grafana", Options::default())?, accounts, user, credential })
     }
@@ -179,6 +178,37 @@ impl Api {
             None => request.bearer(&self.credential),
         };
         self.http.send(call, request.header("accept", "application/json")).await
+    }
+
+    async fn create_token(&self, account: u64, name: &str, seconds_to_live: Option<i64>) -> Result<Token> {
+        let mut body = json!({"name": name});
+        if let Some(seconds) = seconds_to_live {
+            body["secondsToLive"] = seconds.into();
+        }
+        let request = Request::post(format!("{}/{account}/tokens", self.accounts)).json(&body);
+        let response = success(self.send("CreateToken", request).await?)?;
+        response.json().ok().filter(|token: &Token| !token.key.is_empty()).ok_or_else(|| response.malformed())
+    }
+
+    /// Succeeds if the token is already absent.
+    async fn delete_token(&self, account: u64, token: u64) -> Result<()> {
+        let request = Request::new(Method::DELETE, format!("{}/{account}/tokens/{token}", self.accounts));
+        let response = self.send("DeleteToken", request.idempotent(true)).await?;
+        match (response.status, message(&response).as_deref()) {
+            (200, Some(message)) if message.contains("deleted") => Ok(()),
+            (404, Some("service account token not found" | "service account not found")) => Ok(()),
+            (_, message) => Err(response.error(message.unwrap_or_default()).context("error deleting token")),
+        }
+    }
+
+    /// Deletes the token called `name`, if there is one.
+    async fn delete_named(&self, account: u64, name: &str) -> Result<()> {
+        let request = Request::get(format!("{}/{account}/tokens", self.accounts));
+        let tokens: Vec<Listed> = success(self.send("ListTokens", request).await?)?.json()?;
+        match tokens.iter().find(|token| token.name == name) {
+            Some(token) => self.delete_token(account, token.id).await,
+            None => Ok(()),
+        }
     }
 
     /// The account with exactly this name. Grafana's search also matches parts of names.

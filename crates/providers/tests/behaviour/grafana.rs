@@ -81,3 +81,46 @@ async fn needs_valid_credentials_of_its_own_namespace() {
     assert!(matches!(generator().generate(&spec, &world.context()).await, Err(ProviderError::Config(_))));
     assert_eq!(server.requests().len(), 1);
 }
+
+#[tokio::test]
+async fn a_token_whose_response_is_lost_is_deleted() {
+    let (world, server, mut spec) = setup(&["ci"]);
+    generator().generate(&spec, &world.context()).await.unwrap();
+    spec["url"] = "https://grafana.test/grafana".into();
+    let server = Arc::new(server);
+    for lost in [Response::new(504, ""), Response::new(200, r#"{"id": 2, "ke"#)] {
+        let routed = server.clone();
+        world.network.route("grafana.test", move |request| {
+            let (is_post, response) = (request.method() == "POST", routed.handle(request));
+            if is_post { lost.clone() } else { response }
+        });
+        assert!(matches!(
+            generator().generate(&spec, &world.context()).await,
+            Err(ProviderError::Retryable(_))
+        ));
+        assert_eq!(Vec::from_iter(server.mock().tokens.keys().copied()), [(1, 1)]);
+    }
+    world.network.inject(2..usize::MAX, Ok(Response::new(504, "")));
+    let error = generator().generate(&spec, &world.context()).await.err().unwrap().to_string();
+    let name = server.mock().tokens[&(1, 4)]["name"].as_str().unwrap().to_owned();
+    assert!(error.starts_with(&format!("the token {name} may remain in Grafana")), "{error}");
+    assert_eq!(server.unknown(), [""; 0]);
+}
+
+#[tokio::test]
+async fn cleanup_needs_grafanas_confirmation() {
+    let (world, _server, spec) = setup(&[]);
+    let state = generator().generate(&spec, &world.context()).await.unwrap().state.unwrap();
+    world.network.inject(0..1, Ok(Response::json(200, &json!({"message": "Please sign in"}))));
+    generator().cleanup(&spec, &state, &world.context()).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn the_query_and_fragment_of_the_url_are_ignored() {
+    let (world, server, mut spec) = setup(&[]);
+    for suffix in ["/?orgId=1", "#home"] {
+        spec["url"] = format!("{}/grafana{suffix}", server.url()).into();
+        generator().generate(&spec, &world.context()).await.unwrap();
+    }
+    assert_eq!(server.mock().tokens.len(), 2);
+}

@@ -19,7 +19,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         ("fails-password", "Viewer", json!({"basic": {"username": "admin", "password": token}})),
         ("fails-auth", "Viewer", json!({})),
     ] {
-        let spec = json!({"url": "https://grafana.test/grafana/", "auth": auth, "serviceAccount": {"name": name, "role": role}});
+        let spec = json!({"url": "https://grafana.test/grafana/?orgId=1", "auth": auth, "serviceAccount": {"name": name, "role": role}});
         scenario.generate(name, "Grafana", spec);
     }
     vec![scenario]

@@ -107,3 +107,18 @@ async fn a_hidden_variable_fails_a_search() {
     let error = clients.reader.get_all_secrets(&api.find("A")).await.unwrap_err();
     assert!(error.to_string().contains("is hidden"), "{error}");
 }
+
+#[tokio::test]
+async fn an_error_states_the_status_once() {
+    let api = Api::new("projects/1", json!({"projectID": "1"}));
+    let reader = api.open().await.reader;
+    let request = format!("cannot list the variables: GET {}/api/v4/projects/1/variables", api.server.url());
+    for (status, message, expected) in [
+        (401, "401 Unauthorized", "401 Unauthorized"),
+        (404, "404 Project Not Found", "404 Not Found: Project Not Found"),
+        (403, "insufficient_scope", "403 Forbidden: insufficient_scope"),
+    ] {
+        api.world.network.inject(0..1, Ok(Response::json(status, &json!({"message": message}))));
+        assert_eq!(reader.validate().await.unwrap_err().to_string(), format!("{request}: {expected}"));
+    }
+}

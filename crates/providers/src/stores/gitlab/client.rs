@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use coffer_types::SecretBytes;
+use http::StatusCode;
 use regex::Regex;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -193,9 +194,7 @@ impl SecretsClient for Client {
             }
             Ok(Validation::Ready)
         };
-        check.await.map_err(|error: ProviderError| {
-            error.context("could not verify whether the gitlabClient is valid")
-        })
+        check.await.map_err(|error: ProviderError| error.context("cannot list the variables"))
     }
 }
 
@@ -209,5 +208,12 @@ fn message(response: &Response) -> String {
 }
 
 fn success(response: Response) -> Result<Response> {
-    if response.is_success() { Ok(response) } else { Err(response.error(&message(&response))) }
+    if response.is_success() {
+        return Ok(response);
+    }
+    // GitLab starts its messages with the status, which the error has already.
+    let message = message(&response);
+    let message = message.strip_prefix(&format!("{} ", response.status)).unwrap_or(&message);
+    let reason = StatusCode::from_u16(response.status).ok().and_then(|status| status.canonical_reason());
+    Err(response.error(if Some(message) == reason { "" } else { message }))
 }

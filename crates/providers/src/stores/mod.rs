@@ -47,6 +47,8 @@ pub mod infisical;
 pub mod keeper;
 #[cfg(feature = "kubernetes")]
 pub mod kubernetes;
+#[cfg(any(feature = "beyondtrust", feature = "secretserver"))]
+mod multipart;
 #[cfg(feature = "nebiusmysterybox")]
 pub mod nebius;
 #[cfg(feature = "ngrok")]
@@ -78,11 +80,15 @@ pub mod secret_server;
 #[cfg(feature = "senhasegura")]
 pub mod senhasegura;
 pub(crate) mod support;
+#[cfg(any(feature = "beyondtrust", feature = "senhasegura"))]
+mod unverified;
 #[cfg(feature = "vault")]
 pub mod vault;
 #[cfg(feature = "volcengine")]
 pub mod volcengine;
 #[cfg(feature = "webhook")]
 pub mod webhook;
+#[cfg(any(feature = "github", feature = "ngrok"))]
+mod write_only;
 #[cfg(any(feature = "yandexcertificatemanager", feature = "yandexlockbox"))]
 pub mod yandex;

@@ -19,6 +19,20 @@ pub(crate) fn require_namespace(scope: &Scope, namespace: Option<&str>) -> Resul
     scope.check_namespace(namespace)
 }
 
+/// The warning for another namespace in a SecretStore, for providers whose upstream ignores it.
+pub(crate) fn ignore_namespace(scope: &Scope, namespace: Option<&str>) -> Vec<String> {
+    let warning = |_| "the credentials' namespace is ignored: a SecretStore reads only its own".to_owned();
+    Vec::from_iter(scope.check_namespace(namespace).err().map(warning))
+}
+
+/// [`require_namespace`] for a ClusterSecretStore, and [`ignore_namespace`] for a SecretStore.
+pub(crate) fn require_or_ignore_namespace(scope: &Scope, namespace: Option<&str>) -> Result<Vec<String>> {
+    if scope.cluster {
+        require_namespace(scope, namespace)?;
+    }
+    Ok(ignore_namespace(scope, namespace))
+}
+
 /// Adds HTTP Basic credentials.
 pub(crate) fn basic_auth(request: Request, user: &[u8], password: &[u8]) -> Request {
     let encoded = BASE64_STANDARD.encode(SecretBytes::new([user, b":", password].concat()));

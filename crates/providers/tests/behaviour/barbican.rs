@@ -82,3 +82,17 @@ async fn find_fails_if_nothing_matches_or_the_list_changes() {
     let error = reader.get_all_secrets(&api.find("db")).await.unwrap_err();
     assert_eq!(error.to_string(), "the secrets changed while they were listed");
 }
+
+#[tokio::test]
+async fn find_fails_if_a_secret_is_replaced_between_pages() {
+    let api = Api::default();
+    for name in ["a", "b", "c", "d", "e", "f", "g"] {
+        api.seed(name, b"value");
+    }
+    let reader = api.world.open("barbican", &api.spec()).await.unwrap().reader;
+    // With `a` deleted and `h` added, the total is the same, but each secret has moved up.
+    let moved = ["f", "g", "h"].map(|name| json!({"name": name, "secret_ref": format!("/id-{name}")}));
+    api.world.network.inject(1..2, Ok(Response::json(200, &json!({"secrets": moved, "total": 7}))));
+    let error = reader.get_all_secrets(&api.find("[b-g]")).await.unwrap_err();
+    assert_eq!(error.to_string(), "the secrets changed while they were listed");
+}

@@ -2,7 +2,7 @@
 
 use coffer_providers::contract::{ProviderError, RemoteRef};
 use coffer_sim::mocks::chef::Chef;
-use coffer_sim::mocks::{MockServer, SigningKey};
+use coffer_sim::mocks::{MockServer, Response, SigningKey};
 use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
@@ -37,7 +37,7 @@ impl Subject for Api {
     }
 
     fn seed(&self, name: &str, value: &[u8]) {
-        let item = json!({"value": String::from_utf8(value.to_vec()).unwrap()});
+        let item = json!({"id": name, "value": String::from_utf8(value.to_vec()).unwrap()});
         self.server.mock().items.insert(name.to_owned(), item.to_string());
     }
 
@@ -59,7 +59,8 @@ async fn extract_reads_every_item_of_a_bag_or_fails() {
     api.server.mock().items.insert("db".to_owned(), r#"{"port": 5432, "id": "<db>"}"#.to_owned());
     api.seed("web", b"x");
     let (clients, bag) = (api.world.open("chef", &api.spec()).await.unwrap(), remote_ref("app", ""));
-    let expected = json!({"db": r#"{"id":"\u003cdb\u003e","port":5432}"#, "web": r#"{"value":"x"}"#});
+    let expected =
+        json!({"db": r#"{"id":"\u003cdb\u003e","port":5432}"#, "web": r#"{"id":"web","value":"x"}"#});
     assert_eq!(shown(&clients.reader.get_secret_map(&bag).await.unwrap()), expected);
     assert_eq!(read(&clients, "app/db", "port").await.unwrap(), "5432");
     api.server.mock().items.insert("web".to_owned(), "[]".to_owned());
@@ -73,4 +74,23 @@ async fn an_unknown_user_fails_validation() {
     spec["username"] = json!("bob");
     let reader = api.world.open("chef", &spec).await.unwrap().reader;
     assert!(matches!(reader.validate().await, Err(ProviderError::Auth(_))));
+}
+
+#[tokio::test]
+async fn the_object_of_another_service_is_neither_an_item_nor_a_user() {
+    let api = Api::default();
+    let clients = api.world.open("chef", &api.spec()).await.unwrap();
+    api.world.network.inject(0..2, Ok(Response::json(200, &json!({"status": "ok"}))));
+    assert!(matches!(read(&clients, "app/db", "").await, Err(ProviderError::Retryable(_))));
+    assert!(matches!(clients.reader.validate().await, Err(ProviderError::Retryable(_))));
+}
+
+#[tokio::test]
+async fn the_server_url_cannot_swallow_the_path() {
+    let api = Api::default();
+    for suffix in ["/#/", "/?a=/"] {
+        let mut spec = api.spec();
+        spec["serverUrl"] = json!(format!("{}{suffix}", api.server.url()));
+        assert!(matches!(api.world.open("chef", &spec).await, Err(ProviderError::Config(_))), "{suffix}");
+    }
 }

@@ -73,6 +73,8 @@ mod onepassword_sdk;
 mod oracle;
 #[cfg(feature = "ovh")]
 mod ovh;
+#[cfg(all(feature = "ngrok", feature = "passworddepot", feature = "previder"))]
+mod own_namespace;
 #[cfg(feature = "passbolt")]
 mod passbolt;
 #[cfg(feature = "passworddepot")]
@@ -92,6 +94,7 @@ mod secret_server;
 mod senhasegura;
 mod subject;
 mod suite;
+mod unknown_requests;
 #[cfg(feature = "peers")]
 mod vault;
 mod vault_requests;

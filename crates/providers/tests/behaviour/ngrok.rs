@@ -1,13 +1,13 @@
 //! The ngrok provider against a mock API.
 
-use coffer_providers::contract::{Push, SourceSecret};
+use coffer_providers::contract::{Find, ProviderError, Push, SourceSecret};
 use coffer_sim::mocks::ngrok::Ngrok;
 use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
 use crate::suite;
-use crate::world::{World, push, push_ref};
+use crate::world::{World, push, push_ref, read};
 
 struct Api {
     world: World,
@@ -99,6 +99,47 @@ async fn the_next_page_is_never_requested_from_another_host() {
     api.world.network.inject(0..1, Ok(Response::json(200, &page)));
     reader.validate().await.unwrap();
     assert!(api.world.network.reset().iter().all(|request| request.uri().host() == Some("127.0.0.1")));
+}
+
+#[tokio::test]
+async fn an_unclear_list_or_deletion_is_an_error() {
+    let (api, remote) = (Api::default(), push_ref("db", ""));
+    api.seed("db", b"value");
+    let writer = api.world.open("ngrok", &api.spec()).await.unwrap().writer.unwrap();
+    for page in [json!({"secrets": [], "next_page_uri": 2}), json!({"secrets": [{"id": "secret_1"}]})] {
+        api.world.network.inject(1..2, Ok(Response::json(200, &page)));
+        writer.exists(&remote).await.unwrap_err();
+    }
+    api.world.network.inject(2..3, Ok(Response::new(200, "")));
+    writer.delete(&remote).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn null_metadata_fields_get_their_defaults() {
+    let api = Api::default();
+    let writer = api.world.open("ngrok", &api.spec()).await.unwrap().writer.unwrap();
+    let metadata = json!({
+        "apiVersion": "kubernetes.external-secrets.io/v1alpha1", "kind": "PushSecretMetadata",
+        "spec": {"description": null, "metadata": null},
+    });
+    let (secret, remote) = (&SourceSecret::default(), &push_ref("db", ""));
+    writer.push(&Push { secret, secret_key: "", remote, metadata: Some(&metadata) }).await.unwrap();
+    assert_eq!(
+        api.server.mock().secrets[&key("shop", "db")]["description"],
+        "Managed by External Secrets Operator"
+    );
+}
+
+#[tokio::test]
+async fn reads_fail_without_a_request() {
+    let api = Api::default();
+    let clients = api.world.open("ngrok", &api.spec()).await.unwrap();
+    let error = ProviderError::Config(
+        "not implemented - the ngrok provider only supports write operations".to_owned(),
+    );
+    assert_eq!(read(&clients, "db", "").await.unwrap_err(), error);
+    assert_eq!(clients.reader.get_all_secrets(&Find::default()).await.unwrap_err(), error);
+    assert!(api.server.requests().is_empty());
 }
 
 fn key(vault: &str, name: &str) -> (String, String) {

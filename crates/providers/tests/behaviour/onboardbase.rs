@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use coffer_providers::contract::{Find, ProviderError};
-use coffer_sim::mocks::MockServer;
 use coffer_sim::mocks::onboardbase::Onboardbase;
+use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
@@ -70,4 +70,12 @@ async fn a_wrong_passcode_fails_instead_of_finding_nothing() {
     api.world.secret("passcode", "key", "wrong");
     let reader = api.world.open("onboardbase", &api.spec()).await.unwrap().reader;
     assert!(matches!(reader.get_all_secrets(&Find::default()).await, Err(ProviderError::Auth(_))));
+}
+
+#[tokio::test]
+async fn the_response_of_another_service_fails_validation() {
+    let api = Api::default();
+    let reader = api.world.open("onboardbase", &api.spec()).await.unwrap().reader;
+    api.world.network.inject(0..1, Ok(Response::json(200, &json!("ok"))));
+    assert!(matches!(reader.validate().await, Err(ProviderError::Retryable(_))));
 }

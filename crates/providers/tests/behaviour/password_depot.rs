@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use coffer_providers::contract::{ProviderError, RemoteRef};
-use coffer_sim::mocks::MockServer;
 use coffer_sim::mocks::password_depot::PasswordDepot;
+use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
@@ -87,4 +87,14 @@ async fn the_host_cannot_carry_other_parts_of_a_url() {
             "{host}"
         );
     }
+}
+
+#[tokio::test]
+async fn a_folder_without_a_fingerprint_does_not_stand_for_the_root() {
+    let api = Api::default();
+    api.seed("db", b"in the root");
+    let clients = api.world.open("passworddepot", &api.spec()).await.unwrap();
+    let listing = json!({"entries": [{"name": "prod", "fingerprint": ""}]});
+    api.world.network.inject(1..2, Ok(Response::json(200, &listing)));
+    assert!(matches!(read(&clients, "prod.db", "pass").await, Err(ProviderError::Retryable(_))));
 }

@@ -1,8 +1,8 @@
 //! The Previder provider against a mock API.
 
 use coffer_providers::contract::ProviderError;
-use coffer_sim::mocks::MockServer;
 use coffer_sim::mocks::previder::Previder;
+use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
@@ -64,4 +64,12 @@ async fn a_wrong_token_fails_validation() {
     api.world.secret("previder", "token", "wrong");
     let reader = api.world.open("previder", &api.spec()).await.unwrap().reader;
     assert!(matches!(reader.validate().await, Err(ProviderError::Auth(_))));
+}
+
+#[tokio::test]
+async fn the_response_of_another_service_fails_validation() {
+    let api = Api::default();
+    let reader = api.world.open("previder", &api.spec()).await.unwrap().reader;
+    api.world.network.inject(0..1, Ok(Response::json(200, &json!({"status": "ok"}))));
+    assert!(matches!(reader.validate().await, Err(ProviderError::Retryable(_))));
 }

@@ -37,6 +37,14 @@ async fn passes_the_suite_against_barbican_and_keystone() {
     world.secret("keystone", "password", PASSWORD);
     suite::run(&world, &cloud).await;
 
+    // Barbican's pages have at most 100 secrets.
+    (0..100).for_each(|number| cloud.seed(&format!("paged{number}"), b"value"));
+    let reader = world.open("barbican", &cloud.spec()).await.unwrap().reader;
+    assert_eq!(reader.get_all_secrets(&cloud.find("^paged")).await.unwrap().len(), 100);
+    // `coffer store check` relies on this text.
+    let error = reader.get_secret(&remote_ref("coffer-store-check", "")).await.unwrap_err();
+    assert!(error.to_string().starts_with("no secret found"), "{error}");
+
     world.secret("keystone", "password", "wrong");
     assert!(matches!(world.open("barbican", &cloud.spec()).await, Err(ProviderError::Auth(_))));
 }

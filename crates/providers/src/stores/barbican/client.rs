@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use coffer_types::SecretBytes;
 use serde::Deserialize;
+use serde_json::Value as Json;
 
 use super::keystone::Api;
 use crate::client::PAGE_LIMIT;
@@ -33,7 +34,12 @@ impl Api {
             accept = "application/octet-stream";
             response = self.get("GetPayload", &path, accept).await?;
         }
-        let response = response.success()?;
+        if !response.is_success() {
+            let body: Json = response.json().unwrap_or_default();
+            let error = response.error(body["description"].as_str().unwrap_or_default());
+            // Not `NotFound`: upstream applies no deletion policy to this provider.
+            return Err(if body["code"] == 404 { error.context("no secret found") } else { error });
+        }
         // A payload has no structure, so only its type tells it from a proxy's page.
         if response.status != 200
             || !response.header("content-type").is_some_and(|kind| kind.starts_with(accept))
@@ -44,17 +50,22 @@ impl Api {
     }
 
     async fn list(&self) -> Result<Vec<Listed>> {
-        let (mut secrets, mut total) = (Vec::new(), None);
+        let (mut secrets, mut total) = (Vec::<Listed>::new(), None);
         for _ in 0..PAGE_LIMIT {
-            let path = format!("secrets?limit=100&offset={}", secrets.len());
+            // A deletion shifts the offsets, which would skip a secret. Pages overlap by one to detect it.
+            let path = format!("secrets?limit=100&offset={}", secrets.len().saturating_sub(1));
             let page: Page = self.get("ListSecrets", &path, "application/json").await?.success()?.json()?;
-            // A deletion shifts the offsets, which would skip a secret.
-            if *total.get_or_insert(page.total) != page.total || (page.secrets.is_empty() && page.total > 0) {
+            let mut listed = page.secrets.into_iter();
+            let shifted = secrets
+                .last()
+                .is_some_and(|last| listed.next().is_none_or(|first| first.secret_ref != last.secret_ref));
+            let stalled = listed.as_slice().is_empty() && page.total > 0;
+            if *total.get_or_insert(page.total) != page.total || shifted || stalled {
                 return Err(ProviderError::Retryable(
                     "the secrets changed while they were listed".to_owned(),
                 ));
             }
-            secrets.extend(page.secrets);
+            secrets.extend(listed);
             if secrets.len() >= page.total {
                 return Ok(secrets);
             }

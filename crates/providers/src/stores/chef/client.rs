@@ -17,7 +17,7 @@ use crate::credentials::jwt::RsaKey;
 use crate::https::segment;
 use crate::json::{self, Numbers};
 use crate::property;
-use crate::stores::cloud::{members, read_all};
+use crate::stores::cloud::{malformed, members, read_all};
 
 const NOT_AN_ITEM: &str = "invalid key format in data section. Expected value 'databagName/databagItemName'";
 const NOT_A_BAG: &str = "invalid key format in dataFrom section. Expected only 'databagName'";
@@ -74,7 +74,10 @@ impl Client {
     }
 
     async fn item(&self, bag: &str, item: &str) -> Result<Document> {
-        self.get("GetDataBagItem", &format!("data/{}/{}", name(bag)?, name(item)?)).await
+        let document = self.get("GetDataBagItem", &format!("data/{}/{}", name(bag)?, name(item)?)).await?;
+        // Chef requires an ID, so an object without one comes from something else.
+        property::get(document.text()?, "id")?.ok_or_else(|| malformed("id"))?;
+        Ok(document)
     }
 }
 
@@ -122,7 +125,10 @@ impl SecretsClient for Client {
 
     async fn validate(&self) -> Result<Validation> {
         let user = self.get("GetUser", &format!("users/{}", segment(&self.spec.username)?)).await;
-        user.map(|_| Validation::Ready).map_err(|error| error.context("unable to validate provided store"))
+        let user = user.map_err(|error| error.context("unable to validate provided store"))?;
+        // Chef Infra Server and goiardi use different fields.
+        let name = property::get(user.text()?, "username")?.or(property::get(user.text()?, "name")?);
+        name.map(|_| Validation::Ready).ok_or_else(|| malformed("username"))
     }
 }
 

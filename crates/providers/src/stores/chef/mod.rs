@@ -53,7 +53,8 @@ fn check(spec: &Spec, scope: &Scope) -> Result<()> {
     if !spec.server_url.ends_with('/') {
         return Err(config("serverurl does not end with slash(/)"));
     }
-    if !spec.server_url.parse().is_ok_and(|url: Uri| url.scheme().is_some() && url.query().is_none()) {
+    let is_absolute = spec.server_url.parse().is_ok_and(|url: Uri| url.scheme().is_some());
+    if !is_absolute || spec.server_url.contains(['?', '#']) {
         return Err(config("invalid serverurl"));
     }
     require_namespace(scope, key.namespace.as_deref())

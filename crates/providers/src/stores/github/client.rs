@@ -11,13 +11,9 @@ use serde_json::{Value as Json, json};
 use super::Spec;
 use super::app::{App, expect};
 use crate::client::{Method, PAGE_LIMIT, Response};
-use crate::contract::{
-    Document, Find, ProviderContext, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result, SecretMap,
-    SecretWriter, SecretsClient, Validation, config,
-};
+use crate::contract::{ProviderContext, ProviderError, Push, PushRef, Result, SecretWriter, Validation};
 use crate::https::segment;
-
-const WRITE_ONLY: &str = "not implemented - this provider supports write-only operations";
+use crate::stores::write_only::{self, WriteOnly};
 
 pub(super) struct Client {
     app: App,
@@ -121,7 +117,7 @@ impl Client {
 #[async_trait]
 impl SecretWriter for Client {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let value = if push.secret_key.is_empty() { base64_object(&push.secret.data) } else { push.value()? };
+        let value = write_only::value(push)?;
         let existing = self.secret(&push.remote.key).await?;
         let path = self.path(existing.as_ref().map_or(&push.remote.key, |secret| &secret.name))?;
         let mut body =
@@ -155,31 +151,12 @@ impl SecretWriter for Client {
 }
 
 #[async_trait]
-impl SecretsClient for Client {
-    async fn fetch(&self, _: &RemoteKey) -> Result<Document> {
-        Err(config(WRITE_ONLY))
-    }
-
-    fn value(&self, _: &Document, _: &RemoteRef) -> Result<SecretBytes> {
-        Err(config(WRITE_ONLY))
-    }
-
-    fn map(&self, _: &Document, _: &RemoteRef) -> Result<SecretMap> {
-        Err(config(WRITE_ONLY))
-    }
-
-    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
-        Err(config(WRITE_ONLY))
-    }
+impl WriteOnly for Client {
+    const READ_ERROR: &'static str = "not implemented - this provider supports write-only operations";
 
     async fn validate(&self) -> Result<Validation> {
         let response = self.app.get("ListSecrets", &self.collection).await;
         response.map_err(|error| error.context("store is not allowed to list secrets"))?.json::<Page>()?;
         Ok(Validation::Ready)
     }
-}
-
-/// A whole Secret as upstream pushes it here: JSON with base64 values.
-fn base64_object(data: &SecretMap) -> SecretBytes {
-    data.iter().map(|(key, value)| (key, BASE64_STANDARD.encode(value))).collect::<Json>().to_string().into()
 }

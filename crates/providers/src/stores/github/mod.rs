@@ -7,6 +7,7 @@ mod spec;
 use async_trait::async_trait;
 pub use spec::Spec;
 
+use super::write_only;
 use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend};
 
 const IGNORED_ENVIRONMENT: &str = "environment is ignored without repository: secrets go to the organization";
@@ -30,6 +31,6 @@ impl StoreBackend for GitHub {
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
-        client::Client::new(spec, context).await.map(Clients::read_write)
+        client::Client::new(spec, context).await.map(write_only::clients)
     }
 }

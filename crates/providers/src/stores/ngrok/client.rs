@@ -2,22 +2,18 @@
 
 use async_trait::async_trait;
 use aws_lc_rs::digest::{SHA256, digest};
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use coffer_types::SecretBytes;
 use data_encoding::HEXLOWER;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use crate::client::{HttpClient, Method, PAGE_LIMIT, Request, Response};
-use crate::contract::{
-    Document, Find, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter,
-    SecretsClient, Validation, config,
-};
+use crate::contract::{ProviderError, Push, PushRef, Result, SecretWriter, Validation, config};
 use crate::go_json;
 use crate::https::segment;
 use crate::stores::cloud::{Tags, list, malformed, or, string, tags_json, utf8};
+use crate::stores::write_only::{self, WriteOnly};
 
-const WRITE_ONLY: &str = "not implemented - the ngrok provider only supports write operations";
 const DESCRIPTION: &str = "Managed by External Secrets Operator";
 
 pub(super) struct Client {
@@ -30,8 +26,8 @@ pub(super) struct Client {
 #[derive(Deserialize, Default)]
 #[serde(default, deny_unknown_fields)]
 struct Metadata {
-    description: String,
-    metadata: Tags,
+    description: Option<String>,
+    metadata: Option<Tags>,
 }
 
 impl Client {
@@ -57,11 +53,16 @@ impl Client {
         for _ in 0..PAGE_LIMIT {
             let page = self.send(call, request).await?;
             for item in list(&page, field)? {
-                if item["name"] == name && (vault.is_none() || vault == Some(string(&item["vault"], "id")?)) {
+                if string(item, "name")? == name
+                    && (vault.is_none() || vault == Some(string(&item["vault"], "id")?))
+                {
                     return Ok(Some(string(item, "id")?.to_owned()));
                 }
             }
-            let Some(next) = page["next_page_uri"].as_str() else { return Ok(None) };
+            if page["next_page_uri"].is_null() {
+                return Ok(None);
+            }
+            let next = string(&page, "next_page_uri")?;
             // Only the query is used, so that the API key never goes to another host.
             let (_, query) = next.split_once('?').ok_or_else(|| malformed("next_page_uri"))?;
             request = self.request(Method::GET, &format!("{path}?{query}"));
@@ -86,8 +87,9 @@ impl Client {
 #[async_trait]
 impl SecretWriter for Client {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let (name, value) = (&push.remote.key, value(push)?);
-        let Metadata { description, mut metadata } = push.metadata_spec()?;
+        let (name, value) = (&push.remote.key, write_only::value(push)?);
+        let Metadata { description, metadata } = push.metadata_spec()?;
+        let (description, mut metadata) = (description.unwrap_or_default(), metadata.unwrap_or_default());
         metadata.insert("_sha256".to_owned(), HEXLOWER.encode(digest(&SHA256, value.expose()).as_ref()));
         let mut body = json!({
             "value": utf8(&value)?,
@@ -110,7 +112,7 @@ impl SecretWriter for Client {
         let Some(id) = self.secret_id(&remote.key).await? else { return Ok(()) };
         let response =
             self.http.send("DeleteSecret", self.request(Method::DELETE, &secret_path(&id)?)).await?;
-        if response.is_success() && response.body.is_empty() { Ok(()) } else { Err(failure(&response)) }
+        if response.status == 204 { Ok(()) } else { Err(failure(&response)) }
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
@@ -119,22 +121,8 @@ impl SecretWriter for Client {
 }
 
 #[async_trait]
-impl SecretsClient for Client {
-    async fn fetch(&self, _: &RemoteKey) -> Result<Document> {
-        Err(config(WRITE_ONLY))
-    }
-
-    fn value(&self, _: &Document, _: &RemoteRef) -> Result<SecretBytes> {
-        Err(config(WRITE_ONLY))
-    }
-
-    fn map(&self, _: &Document, _: &RemoteRef) -> Result<SecretMap> {
-        Err(config(WRITE_ONLY))
-    }
-
-    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
-        Err(config(WRITE_ONLY))
-    }
+impl WriteOnly for Client {
+    const READ_ERROR: &'static str = "not implemented - the ngrok provider only supports write operations";
 
     async fn validate(&self) -> Result<Validation> {
         self.vault_id().await?;
@@ -142,15 +130,6 @@ impl SecretsClient for Client {
         let page = page.map_err(|error| error.context("store is not allowed to list secrets"))?;
         list(&page, "secrets").map(|_| Validation::Ready)
     }
-}
-
-/// Upstream encodes a whole Secret as an object of base64 strings.
-fn value(push: &Push<'_>) -> Result<SecretBytes> {
-    if !push.secret_key.is_empty() {
-        return push.value();
-    }
-    let data = push.secret.data.iter();
-    Ok(tags_json(data.map(|(key, value)| (key.clone(), BASE64_STANDARD.encode(value.expose()))).collect()))
 }
 
 fn secret_path(id: &str) -> Result<String> {

@@ -7,7 +7,8 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use super::cloud::or;
-use super::support::require_namespace;
+use super::support::require_or_ignore_namespace;
+use super::write_only;
 use crate::client::Options;
 use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
 use crate::references::SecretKeySelector;
@@ -25,7 +26,7 @@ impl StoreBackend for Ngrok {
         if spec.vault.name.is_empty() {
             return Err(config("ngrok provider vault name is required"));
         }
-        require_namespace(scope, api_key(spec)?.namespace.as_deref()).map(|()| Vec::new())
+        require_or_ignore_namespace(scope, api_key(spec)?.namespace.as_deref())
     }
 
     fn endpoint(spec: &Spec) -> Option<String> {
@@ -33,7 +34,7 @@ impl StoreBackend for Ngrok {
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
-        Ok(Clients::read_write(client::Client {
+        Ok(write_only::clients(client::Client {
             api_key: context.secret_text(api_key(&spec)?).await?,
             http: context.http("ngrok", Options::default())?,
             base: base(&spec),

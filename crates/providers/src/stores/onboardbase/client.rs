@@ -28,7 +28,8 @@ pub(super) struct Client {
 impl Client {
     async fn send(&self, call: &'static str, request: Request) -> Result<Json> {
         let request = request.secret_header("api_key", self.api_key.expose());
-        self.http.send(call, request).await?.success()?.json()
+        let response = self.http.send(call, request).await?.success()?;
+        response.json().ok().filter(Json::is_object).ok_or_else(|| response.malformed())
     }
 
     /// Names are encrypted too, so every read downloads the whole environment.

@@ -90,7 +90,11 @@ impl Client {
         let item = items.iter().find(|item| item["name"] == name).or_else(|| items.iter().find(contains));
         // Not `NotFound`: upstream applies no deletion policy to this provider.
         let missing = || ProviderError::Retryable(format!("{name:?} not found among the {collection}"));
-        string(item.ok_or_else(missing)?, "fingerprint").map(str::to_owned)
+        match string(item.ok_or_else(missing)?, "fingerprint")? {
+            // It would address the root folder.
+            "" => Err(malformed("fingerprint")),
+            fingerprint => Ok(fingerprint.to_owned()),
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use std::net::Ipv6Addr;
 use async_trait::async_trait;
 pub use spec::Spec;
 
-use super::support::require_namespace;
+use super::support::require_or_ignore_namespace;
 use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
 use crate::credentials::oauth::is_host_label;
 use crate::references::SecretKeySelector;
@@ -24,7 +24,7 @@ impl StoreBackend for PasswordDepot {
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
         base(spec)?;
-        require_namespace(scope, credentials(spec)?.namespace.as_deref()).map(|()| Vec::new())
+        require_or_ignore_namespace(scope, credentials(spec)?.namespace.as_deref())
     }
 
     fn endpoint(spec: &Spec) -> Option<String> {

@@ -46,6 +46,7 @@ impl SecretsClient for Client {
     }
 
     async fn validate(&self) -> Result<Validation> {
-        self.get("GetTokenInfo", "token/info").await.map(|_| Validation::Ready)
+        let token = self.get("GetTokenInfo", "token/info").await?;
+        string(&token, "id").or(string(&token, "tokenType")).map(|_| Validation::Ready)
     }
 }

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use super::cloud::or;
+use super::support::ignore_namespace;
 use crate::client::Options;
 use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
 use crate::references::SecretKeySelector;
@@ -27,7 +28,7 @@ impl StoreBackend for Previder {
                 return Err(config(format!("missing Previder accessToken {field}")));
             }
         }
-        scope.check_namespace(token.namespace.as_deref()).map(|()| Vec::new())
+        Ok(ignore_namespace(scope, token.namespace.as_deref()))
     }
 
     fn endpoint(spec: &Spec) -> Option<String> {

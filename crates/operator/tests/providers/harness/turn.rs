@@ -13,6 +13,8 @@ use super::{Recording, Sandbox, Scenario, Side};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const STORES: &str = "secretstores,clustersecretstores";
+/// A Password Depot store cannot name another port.
+const PASSWORD_DEPOT_PORT: u16 = 8714;
 
 #[derive(Default)]
 pub(super) struct Observations {
@@ -43,7 +45,11 @@ impl<'a> Turn<'a> {
     ) -> Observations {
         let server = MockServer::on_ports(
             Served((scenario.service)()),
-            &[(443, Some(&sandbox.certificate)), (80, None)],
+            &[
+                (443, Some(&sandbox.certificate)),
+                (80, None),
+                (PASSWORD_DEPOT_PORT, Some(&sandbox.certificate)),
+            ],
         );
         let mut turn =
             Self { scenario, side, kubectl, server, rotation: None, seen: Observations::default() };

@@ -1,9 +1,5 @@
 //! Password Depot.
 
-use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::Once;
-use std::{io, thread};
-
 use coffer_sim::mocks::password_depot::PasswordDepot;
 use serde_json::json;
 
@@ -25,35 +21,18 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.get("fails-missing", json!({"key": "missing", "property": "pass"}));
     scenario.get("fails-property", json!({"key": "web"}));
     scenario.extract("entry", json!({"key": "prod.database"}));
+    let auth = json!({"secretRef": {"credentials": {"name": "login", "namespace": "elsewhere"}}});
+    scenario.store(
+        "ignored-namespace",
+        json!({"passworddepot": {"host": "depot.example.com", "database": "shop", "auth": auth}}),
+    );
+    scenario.get("own-credentials", json!({"key": "web", "property": "pass"}));
     vec![scenario]
 }
 
 fn mock() -> PasswordDepot {
-    static RELAY: Once = Once::new();
-    // Set only in the sandbox. A replay needs no socket.
-    if std::env::var_os("COFFER_OUTER_MOUNTS").is_some() {
-        RELAY.call_once(relay);
-    }
     let mut mock = PasswordDepot::default();
     let entries = [("web", "<é>\n"), ("prod/database", "nested")];
     mock.entries.extend(entries.map(|(path, password)| (path.to_owned(), password.to_owned())));
     mock
-}
-
-/// Both operators use the fixed port 8714, but the mock listens on 443.
-fn relay() {
-    let listener = TcpListener::bind("127.0.0.1:8714").unwrap();
-    thread::spawn(move || {
-        for client in listener.incoming().flatten() {
-            let Ok(server) = TcpStream::connect("127.0.0.1:443") else { continue };
-            for (mut from, mut to) in
-                [(client.try_clone().unwrap(), server.try_clone().unwrap()), (server, client)]
-            {
-                thread::spawn(move || {
-                    let _ = io::copy(&mut from, &mut to);
-                    let _ = to.shutdown(Shutdown::Both);
-                });
-            }
-        }
-    });
 }

@@ -66,6 +66,9 @@ fn parse(words: &[String]) -> Result<(Vec<Resource>, &str), String> {
         [word] => word.split_once('/').map_or((None, word.as_str()), |(kind, name)| (Some(kind), name)),
         _ => return Err("name one store".to_owned()),
     };
+    if words.len() == 2 && words.iter().any(|word| word.contains('/')) {
+        return Err("check one store at a time".to_owned());
+    }
     let is_name = name.starts_with(|first: char| first.is_ascii_alphanumeric()) && !name.contains('/');
     if !is_name {
         return Err(format!("{name:?} is not the name of a store"));
@@ -75,6 +78,7 @@ fn parse(words: &[String]) -> Result<(Vec<Resource>, &str), String> {
     match lower.trim_end_matches(".external-secrets.io").trim_end_matches(".v1") {
         "ss" | "secretstore" | "secretstores" => Ok((vec![SECRET_STORES], name)),
         "css" | "clustersecretstore" | "clustersecretstores" => Ok((vec![CLUSTER_SECRET_STORES], name)),
+        _ if words.len() == 2 => Err(format!("{kind:?} is not a kind of store; check one store at a time")),
         _ => Err(format!("{kind:?} is not a kind of store")),
     }
 }
@@ -171,6 +175,14 @@ mod tests {
             let (kinds, name) = parse(&words).unwrap_or((Vec::new(), "a"));
             let kinds: Vec<&str> = kinds.iter().map(|kind| kind.kind).collect();
             assert_eq!((kinds.join(" ").as_str(), name), (expected, "a"), "{line}");
+        }
+    }
+
+    #[test]
+    fn two_stores_are_rejected_with_the_reason() {
+        for words in [["a", "b"], ["ss/a", "css/b"], ["a", "css/b"]] {
+            let why = parse(&words.map(str::to_owned)).err().unwrap_or_default();
+            assert!(why.ends_with("check one store at a time"), "{words:?}: {why}");
         }
     }
 }

@@ -227,6 +227,12 @@ fn rejected(attempt: &Attempt<'_>, error: &ProviderError, response: Response) ->
     let is_auth = matches!(error, ProviderError::Auth(_));
     match attempt.ending {
         _ if status == 401 => wrong_credentials(),
+        _ if attempt.provider == "crd" && (status == 404 || cause.contains("is not registered")) => {
+            failed("correct the store's resource or server; kubectl api-resources lists the kinds")
+        }
+        _ if matches!(attempt.provider, "crd" | "kubernetes") && cause.contains("not allowed to get") => {
+            failed("grant the store's identity the verb get on this resource, with a role and its binding")
+        }
         Ending::Undetermined(_) => unproven(&cause),
         Ending::Probed(_) => {
             // A token endpoint has accepted the credentials already.
@@ -237,6 +243,8 @@ fn rejected(attempt: &Attempt<'_>, error: &ProviderError, response: Response) ->
                 (has_token && status == 403) || (attempt.provider == "aws" && cause.contains("AccessDenied"));
             match attempt.provider {
                 "webhook" => unproven(&format!("reading the key {PROBE_KEY} gave status {status}")),
+                // It has logged in already, and rejects a key that is not a UUID without a request.
+                "passbolt" if status == 200 => accepted(""),
                 _ if is_absent => accepted(""),
                 _ if is_denied => accepted(&format!(", but not for the key {PROBE_KEY}: {cause}")),
                 _ if is_auth => wrong_credentials(),

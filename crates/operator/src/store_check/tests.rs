@@ -13,6 +13,8 @@ use serde_json::json;
 use super::*;
 
 const CREDENTIAL: &str = "marked0credential";
+const KEYSTONE_TOKEN: &str = r#"{"token": {"expires_at": "2100-01-01T00:00:00Z", "catalog": [
+    {"type": "key-manager", "endpoints": [{"interface": "public", "url": "https://barbican.example.com"}]}]}}"#;
 
 /// Has the Secret `good`, and forbids the Secret `private`.
 struct Cluster;
@@ -46,7 +48,8 @@ impl Access for Cluster {
     }
 }
 
-/// Gives every request this status and body, or for status 0 this connection error. Azure's login always succeeds.
+/// Gives every request this status and body, or for status 0 this connection error.
+/// The logins of Azure and Keystone always succeed, and Kubernetes denies every access review.
 #[derive(Clone, Copy)]
 struct Server(u16, &'static str);
 
@@ -61,11 +64,17 @@ impl Transport for Server {
     async fn round_trip(&self, request: http::Request<Vec<u8>>) -> Result<Answer, HttpsError> {
         let Self(status, body) = match request.uri().host() {
             Some("login.microsoftonline.com") => Self(200, r#"{"access_token": "t", "expires_in": 3600}"#),
+            Some("keystone.example.com") => Self(201, KEYSTONE_TOKEN),
+            _ if request.uri().path().ends_with("accessreviews") => {
+                Self(201, r#"{"kind": "SelfSubjectAccessReview", "status": {"allowed": false}}"#)
+            }
             _ => *self,
         };
+        let mut headers = http::HeaderMap::new();
+        headers.insert("x-subject-token", http::HeaderValue::from_static("t"));
         match status {
             0 => Err(HttpsError::Unreachable(body.to_owned())),
-            _ => Ok(Answer { status, headers: http::HeaderMap::new(), body: body.to_owned().into() }),
+            _ => Ok(Answer { status, headers, body: body.to_owned().into() }),
         }
     }
 }
@@ -162,7 +171,12 @@ async fn a_login_that_validation_does_not_prove_is_probed() {
     let secrets = json!({"clientId": reference("good"), "clientSecret": reference("good")});
     let azure = json!({"azurekv": {"vaultUrl": "https://kv.vault.azure.net", "tenantId": "t", "authSecretRef": secrets}});
     let webhook = json!({"webhook": {"url": "https://hook.example.com/{{ .remoteRef.key }}", "result": {}}});
+    let user = json!({"username": {"value": "ada"}, "password": {"secretRef": reference("good")}});
+    let barbican =
+        json!({"barbican": {"authURL": "https://keystone.example.com", "domainName": "d", "auth": user}});
     for (provider, server, expected, text) in [
+        (&barbican, Server(404, r#"{"code": 404, "title": "Not Found"}"#), "ppppp", "accepted"),
+        (&barbican, Server(404, "<html>"), "ppppu", "404"),
         (&aws, Server(400, r#"{"__type": "ResourceNotFoundException"}"#), "ppppp", "accepted"),
         (&aws, Server(400, r#"{"__type": "AccessDeniedException"}"#), "ppppp", "but not for the key"),
         (&aws, Server(400, r#"{"__type": "UnrecognizedClientException"}"#), "ppppf", "renew"),
@@ -193,4 +207,35 @@ async fn the_callers_cloud_identity_is_used_only_on_request() {
         expect(provider, UNUSED, false, "pu---", "--ambient-credentials").await;
     }
     expect(&aws, Server(400, r#"{"__type": "ParameterNotFound"}"#), true, "psppp", "accepted").await;
+}
+
+#[test]
+fn a_passbolt_login_passes_although_the_probe_is_not_a_valid_key() {
+    let result = Some(Ok(observe::Response { status: 200, wants_tls: false }));
+    let attempt = Attempt {
+        provider: "passbolt",
+        events: &[observe::Event::Request { https: true, host: "passbolt.example.com".to_owned(), result }],
+        ending: Ending::Probed(Some(ProviderError::Config("the key is not a UUID".to_owned()))),
+        ambient_credentials: false,
+    };
+    assert_eq!(judge::steps(&attempt).last().map(|step| step.status), Some(Status::Passed));
+}
+
+#[tokio::test]
+async fn the_advice_for_an_api_server_is_about_resources_and_permissions() {
+    let (server, auth) =
+        (json!({"url": "https://api.example.com"}), json!({"token": {"bearerToken": reference("good")}}));
+    let resource = json!({"group": "", "version": "v1", "kind": "Pod"});
+    let crd = json!({"crd": {"server": server, "auth": auth, "resource": resource}});
+    let kubernetes = json!({"kubernetes": {"server": server, "auth": auth}});
+    let pods = r#"{"kind": "APIResourceList", "resources": [{"name": "pods", "kind": "Pod"}]}"#;
+    for (provider, server, text) in [
+        (&crd, Server(200, r#"{"kind": "APIResourceList", "resources": []}"#), "kubectl api-resources"),
+        (&crd, Server(404, "404 page not found"), "kubectl api-resources"),
+        (&crd, Server(200, pods), "the verb get"),
+        (&crd, Server(401, ""), "renew"),
+        (&kubernetes, Server(201, r#"{"kind": "SelfSubjectRulesReview"}"#), "the verb get"),
+    ] {
+        expect(provider, server, false, "ppppf", text).await;
+    }
 }

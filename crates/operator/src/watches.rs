@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use coffer_runtime::api::{NAMESPACES, ObjectKey, Resource, SECRETS};
 use coffer_runtime::informer::{Change, Informer, Kept};
 use coffer_runtime::queue::{Urgency, WorkQueue};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use serde::de::IgnoredAny;
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -19,6 +21,8 @@ use crate::generator::state::{self, GENERATOR_STATES, State};
 use crate::shared::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES, Shared};
 use crate::store::spec::Store;
 use crate::{external_secret, push_secret, store, wire};
+
+const RETRY: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
 pub(crate) struct Watches {
@@ -66,7 +70,13 @@ impl Watches {
                     secrets.store_changed(store);
                 }
             };
-            tasks.spawn(self.feed(resource, cache, keep_store, changed));
+            let (feed, watches) = (self.feed(resource, cache, keep_store, changed), self.clone());
+            tasks.spawn(async move {
+                tokio::select! {
+                    () = feed => {}
+                    () = watches.cluster_stores_withheld(), if !resource.namespaced => {}
+                }
+            });
         }
 
         let (secrets, stores) = (secrets.clone(), stores.clone());
@@ -122,9 +132,27 @@ impl Watches {
         caches.secret_stores.wait_synced().await;
         caches.secrets.wait_synced().await;
         if self.namespace.is_empty() {
-            caches.cluster_stores.wait_synced().await;
+            tokio::select! {
+                () = caches.cluster_stores.wait_synced() => {}
+                () = self.cluster_stores_withheld() => {}
+            }
             caches.namespaces.wait_synced().await;
         }
+    }
+
+    /// Returns only if ClusterSecretStores are turned off, and their CRD or the permission to list them is missing.
+    async fn cluster_stores_withheld(&self) {
+        let path = CLUSTER_SECRET_STORES.path("", "", "") + "?limit=1";
+        while !self.shared.settings.cluster_stores
+            && let Ok(request) = http::Request::get(&path).body(Vec::new())
+            && let Err(error) = self.shared.api.request::<IgnoredAny>(request).await
+        {
+            if matches!(error.code, 403 | 404) {
+                return;
+            }
+            self.shared.clock.sleep(RETRY).await;
+        }
+        std::future::pending().await
     }
 }
 

@@ -1,0 +1,61 @@
+# For `promtool test rules`.
+rule_files: [../../../../../deploy/charts/coffer/files/alerts.yaml]
+evaluation_interval: 1m
+tests:
+  - name: healthy, with one replica down and a short failure
+    interval: 1m
+    input_series:
+      - {series: 'up{job="coffer-metrics", pod="a"}', values: 1x130}
+      - {series: 'up{job="coffer-metrics", pod="b"}', values: 0x130}
+      - {series: 'up{job="coffer-webhook-metrics"}', values: 1x130}
+      - {series: 'externalsecret_status_condition{job="coffer-metrics", name="a", condition="Ready", status="True"}', values: 1x130}
+      - {series: 'externalsecret_status_condition{job="coffer-metrics", name="b", condition="Ready", status="False"}', values: 0x120 1x10}
+      - {series: 'externalsecret_status_condition{job="coffer-metrics", name="c", condition="Deleted", status="False"}', values: 1x130}
+      - {series: 'externalsecret_status_condition{job="another", name="d", condition="Ready", status="False"}', values: 1x130}
+      - {series: 'coffer_keys_revision{job="coffer-key-manager-metrics"}', values: 0x130}
+      - {series: 'coffer_keys_condition{job="coffer-key-manager-metrics", type="Ready"}', values: 1x130}
+      - {series: 'coffer_keys_agent_loaded{job="coffer-key-agent-metrics"}', values: 1x130}
+      - {series: 'coffer_sync_leader{job="coffer-sync-metrics", pod="a"}', values: 1x130}
+      - {series: 'coffer_sync_leader{job="coffer-sync-metrics", pod="b"}', values: 0x130}
+      - {series: 'coffer_sync_lag_seconds{job="coffer-sync-metrics"}', values: 300x130}
+      - {series: 'coffer_sync_rules_invalid{job="coffer-sync-metrics"}', values: 0x130}
+      - {series: 'coffer_sync_differences{job="coffer-sync-metrics", kind="missed"}', values: 0x130}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 130m, exp_samples: []}
+
+  - name: everything fails
+    interval: 1m
+    input_series:
+      - {series: 'up{job="coffer-metrics"}', values: 0x130}
+      # Without and with honorLabels.
+      - {series: 'externalsecret_status_condition{job="coffer-metrics", namespace="coffer", exported_namespace="shop", name="db", condition="Ready", status="False"}', values: 1x130}
+      - {series: 'externalsecret_status_condition{job="coffer-metrics", namespace="web", name="tls", condition="Ready", status="False"}', values: 1x130}
+      - {series: 'pushsecret_status_condition{job="coffer-metrics", namespace="coffer", exported_namespace="shop", condition="Ready", status="False"}', values: 1x130}
+      - {series: 'secretstore_status_condition{job="coffer-metrics", namespace="coffer", exported_namespace="shop", condition="Ready", status="False"}', values: 1x130}
+      - {series: 'clustersecretstore_status_condition{job="coffer-metrics", namespace="coffer", condition="Ready", status="False"}', values: 1x130}
+      - {series: 'coffer_keys_condition{job="coffer-key-manager-metrics", type="Ready", reason="AgentMissing"}', values: 0x130}
+      - {series: 'coffer_keys_agent_loaded{job="coffer-key-agent-metrics", pod="a"}', values: 0x130}
+      - {series: 'coffer_sync_leader{job="coffer-sync-metrics"}', values: 0x130}
+      - {series: 'coffer_sync_lag_seconds{job="coffer-sync-metrics"}', values: 301x130}
+      - {series: 'coffer_sync_key_problem{job="coffer-sync-metrics", reason="BundleMissing"}', values: 1x130}
+      - {series: 'coffer_sync_rules_invalid{job="coffer-sync-metrics"}', values: 1x130}
+      - {series: 'coffer_sync_differences{job="coffer-sync-metrics", kind="missed"}', values: 3x130}
+    promql_expr_test:
+      - expr: count by (alertname, namespace) (ALERTS{alertstate="firing"})
+        eval_time: 130m
+        exp_samples:
+          - {labels: '{alertname="CofferOperatorDown"}', value: 1}
+          - {labels: '{alertname="CofferExternalSecretNotReady", namespace="shop"}', value: 1}
+          - {labels: '{alertname="CofferExternalSecretNotReady", namespace="web"}', value: 1}
+          - {labels: '{alertname="CofferPushSecretNotReady", namespace="shop"}', value: 1}
+          - {labels: '{alertname="CofferSecretStoreNotReady", namespace="shop"}', value: 1}
+          - {labels: '{alertname="CofferClusterSecretStoreNotReady"}', value: 1}
+          - {labels: '{alertname="CofferWebhookDown"}', value: 1}
+          - {labels: '{alertname="CofferKeyManagerDown"}', value: 1}
+          - {labels: '{alertname="CofferKeyRotationProblem"}', value: 1}
+          - {labels: '{alertname="CofferKeysNotLoaded"}', value: 1}
+          - {labels: '{alertname="CofferReplicatorDown"}', value: 1}
+          - {labels: '{alertname="CofferReplicationLag"}', value: 1}
+          - {labels: '{alertname="CofferStandbyLacksKey"}', value: 1}
+          - {labels: '{alertname="CofferReplicationRulesInvalid"}', value: 1}
+          - {labels: '{alertname="CofferSitesDiffer"}', value: 1}

@@ -7,7 +7,7 @@
 //! | the same, report: something left | ask again after a while |
 //! | the same, report: nothing left | condition; remove the finalizer |
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coffer_types::Value;
@@ -17,7 +17,7 @@ use coffer_types::time::Timestamp;
 
 use super::{Action, Condition, Controller, Edit, Event, Mirror, Report, Target};
 use crate::crd::names::{self, Verdict};
-use crate::ports::{GroupResource, ServedResource};
+use crate::ports::{Change, GroupResource, ServedResource};
 
 pub use coffer_crd::definition::FINALIZER;
 
@@ -29,6 +29,9 @@ const RETRY: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(super) struct Naming {
     definitions: Mirror,
+    /// Status writes that the watch has not shown yet, each with the definition that it produces.
+    /// Their names count as taken, and they are repeated only by a resync.
+    pending: BTreeMap<String, (Edit, Value)>,
     /// Definitions whose objects are being deleted.
     busy: BTreeSet<String>,
 }
@@ -38,12 +41,37 @@ fn definitions() -> GroupResource {
 }
 
 impl Naming {
+    fn record(&mut self, mut change: Change) {
+        let objects = match &mut change {
+            Change::Reset(objects) => {
+                self.pending.clear();
+                objects.as_mut_slice()
+            }
+            Change::Applied(object) | Change::Deleted(object) => std::slice::from_mut(&mut **object),
+        };
+        for object in objects {
+            self.pending.remove(object.name());
+            // The schemas are nearly all of a definition, and no name depends on them.
+            object.remove(&["spec", "versions"]);
+        }
+        self.definitions.apply(change);
+    }
+
+    /// A definition as it is once its pending write has succeeded.
+    fn expected<'a>(&'a self, definition: &'a Value) -> &'a Value {
+        self.pending.get(definition.name()).map_or(definition, |(_, written)| written)
+    }
+
     fn look_at_all(&mut self) -> Vec<Action> {
         let mut actions = Vec::new();
         let mut starting = Vec::new();
         for definition in self.definitions.iter() {
             if definition.deletion_timestamp().is_none() {
-                actions.extend(name(definition, self.definitions.iter()));
+                let all = self.definitions.iter().map(|other| self.expected(other));
+                if let Some((edit, written)) = name(self.expected(definition), all) {
+                    actions.push(Action::Edit(Target::of(&definitions(), definition), edit.clone()));
+                    self.pending.insert(definition.name().to_owned(), (edit, written));
+                }
             } else if definition.finalizers().contains(&FINALIZER) && !self.busy.contains(definition.name()) {
                 let in_progress = terminating(
                     "True",
@@ -102,7 +130,7 @@ impl Controller for Naming {
     fn step(&mut self, event: Event) -> Vec<Action> {
         match event {
             Event::Changed(_, change) => {
-                self.definitions.apply(change);
+                self.record(change);
                 self.look_at_all()
             }
             Event::Emptied { namespace, report } if report == Report::pending() => {
@@ -110,7 +138,14 @@ impl Controller for Naming {
                 self.look_at_all()
             }
             Event::Emptied { namespace, report } => self.emptied(&namespace, &report),
-            Event::Resync => self.look_at_all(),
+            Event::Resync => {
+                let repeat = |(edit, written): &(Edit, Value)| {
+                    Action::Edit(Target::of(&definitions(), written), edit.clone())
+                };
+                let mut actions: Vec<Action> = self.pending.values().map(repeat).collect();
+                actions.extend(self.look_at_all());
+                actions
+            }
             Event::OwnersChecked { .. }
             | Event::Watching(_)
             | Event::Silent { .. }
@@ -128,8 +163,8 @@ fn terminating(status: &'static str, reason: &str, message: &str) -> Condition {
     Condition { kind: "Terminating", status, reason: reason.to_owned(), message: message.to_owned() }
 }
 
-/// The change of a definition's status that its names ask for, if any.
-fn name<'a>(definition: &Value, all: impl Iterator<Item = &'a Value>) -> Option<Action> {
+/// The change of a definition's status that its names ask for, if any, and its result.
+fn name<'a>(definition: &Value, all: impl Iterator<Item = &'a Value>) -> Option<(Edit, Value)> {
     let (names, accepted) = names::accept(definition, all);
     let mut conditions = vec![condition(names::ACCEPTED, &accepted)];
     conditions.extend(
@@ -139,7 +174,7 @@ fn name<'a>(definition: &Value, all: impl Iterator<Item = &'a Value>) -> Option<
     let mut changed = definition.clone();
     // The time stands only in conditions that change anyway.
     edit.apply(&mut changed, Timestamp::UNIX_EPOCH);
-    (changed != *definition).then(|| Action::Edit(Target::of(&definitions(), definition), edit))
+    (changed != *definition).then_some((edit, changed))
 }
 
 fn condition(kind: &'static str, verdict: &Verdict) -> Condition {

@@ -26,26 +26,29 @@ pub(crate) enum Old {
 /// Creates the missing CRDs, updates those that differ, and waits until all are served.
 pub(crate) async fn install(client: &Client, url: &str, clock: &dyn Clock, old: Old) -> Result<(), Failure> {
     let crds = if old == Old::Served { crd::all_serving_v1beta1() } else { crd::all() };
-    let installs = crds.iter().map(|crd| async move {
-        let name = field(crd, "/metadata/name");
-        let failed = |error| match error {
-            Error::Api(status) => {
-                Failure::problem(format!("cannot install the CRD {name}: {}", status.message))
-            }
-            other => client::unreachable(url, &other),
-        };
-        write(client, crd).await.map_err(failed)?;
-        let deadline = clock.monotonic() + SERVING_TIMEOUT;
-        while !is_served(client, crd).await.map_err(failed)? {
+    let failed = |crd, error| match error {
+        Error::Api(status) => {
+            let name = field(crd, "/metadata/name");
+            Failure::problem(format!("cannot install the CRD {name}: {}", status.message))
+        }
+        other => client::unreachable(url, &other),
+    };
+    let writes =
+        crds.iter().map(|crd| async move { write(client, crd).await.map_err(|error| failed(crd, error)) });
+    futures::future::try_join_all(writes).await?;
+    let deadline = clock.monotonic() + SERVING_TIMEOUT;
+    // One at a time: polling for all at once slows the server that is preparing them.
+    for crd in crds.iter() {
+        while !is_served(client, crd).await.map_err(|error| failed(crd, error))? {
             if deadline < clock.monotonic() {
+                let name = field(crd, "/metadata/name");
                 return Err(Failure::timed_out(format!("the API server does not serve the CRD {name}"))
                     .next(format!("check its conditions: kubectl get crd {name} -o yaml")));
             }
-            clock.sleep(Duration::from_millis(10)).await;
+            clock.sleep(Duration::from_millis(20)).await;
         }
-        Ok(())
-    });
-    futures::future::try_join_all(installs).await.map(drop)
+    }
+    Ok(())
 }
 
 async fn write(client: &Client, crd: &Json) -> Result<(), Error> {

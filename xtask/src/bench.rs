@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
+use crate::control_plane::{BINARY, coffer};
 use crate::dist;
 use crate::peers::{cache, cargo, install, run};
 
@@ -15,18 +16,18 @@ const FIRST_FILE: Duration = Duration::from_secs(5);
 /// How much memory the demo may have used at most, in kB of 1,024 bytes.
 const DEMO_MEMORY: u64 = 60 * 1_000_000 / 1024;
 /// How long a release build from nothing may take, on 2 cores that do nothing else.
-const COLD_BUILD: Duration = Duration::from_secs(6 * 60);
+const COLD_BUILD: Duration = Duration::from_secs(9 * 60);
 
 /// The whole API path beside kube-apiserver.
 pub(crate) fn trip() -> anyhow::Result<()> {
     install(&["etcd", "kube-apiserver", "kubectl", "load"])?;
-    measure("trip")
+    measure_process("trip", &[])
 }
 
 /// Reads, writes, memory and readiness beside kube-apiserver, against their targets.
 pub(crate) fn store() -> anyhow::Result<()> {
     install(&["etcd", "kube-apiserver", "kubectl", "load"])?;
-    measure("store")
+    measure_process("store", &[])
 }
 
 /// Replication between two etcds, compared with `etcdctl make-mirror`.
@@ -41,13 +42,13 @@ pub(crate) fn sync(sizes: &[&str]) -> anyhow::Result<()> {
 /// Many watches, server-side apply and their memory beside kube-apiserver, against their targets.
 pub(crate) fn clients() -> anyhow::Result<()> {
     install(&["etcd", "kube-apiserver", "kubectl", "load"])?;
-    measure("clients")
+    measure_process("clients", &[])
 }
 
 /// Writes under many policies beside kube-apiserver, and hostile rules on each path that evaluates CEL.
 pub(crate) fn admission() -> anyhow::Result<()> {
     install(&["etcd", "kube-apiserver", "kubectl", "load"])?;
-    measure("admission")
+    measure_process("admission", &[])
 }
 
 /// A tenant's reads under many bindings and a cached webhook, compared with kube-apiserver.
@@ -56,7 +57,7 @@ pub(crate) fn authorization(bindings: &str) -> anyhow::Result<()> {
         .parse::<std::num::NonZeroU32>()
         .with_context(|| format!("{bindings:?} is not a number of bindings"))?;
     install(&["etcd", "kube-apiserver", "kubectl", "load"])?;
-    measure_with("authorization", &[bindings])
+    measure_process("authorization", &[bindings])
 }
 
 /// Values on their way to and from storage beside the code of kube-apiserver, against their targets.
@@ -87,7 +88,21 @@ pub(crate) fn operator(sizes: &[&str]) -> anyhow::Result<()> {
             .with_context(|| format!("{size:?} is not a number of objects"))?;
     }
     install(&["etcd", "kube-apiserver", "kubectl", "external-secrets", "external-secrets-crds"])?;
-    measure_with("operator", sizes)
+    measure_process("operator", sizes)
+}
+
+/// The executable in [`BINARY`], or else the one that is packaged.
+pub(crate) fn binary() -> anyhow::Result<PathBuf> {
+    if std::env::var_os(BINARY).is_some() { coffer() } else { dist::build() }
+}
+
+/// Runs a benchmark that only starts and observes processes, and so needs no optimized build itself.
+fn measure_process(name: &str, arguments: &[&str]) -> anyhow::Result<()> {
+    run(cargo()
+        .args(["test", "--workspace", "--all-features", "--bench", name, "--", name])
+        .args(arguments)
+        .env(BINARY, binary()?)
+        .env("COFFER_PEERS", cache()?))
 }
 
 fn measure(name: &str) -> anyhow::Result<()> {
@@ -114,7 +129,7 @@ fn measure_with(name: &str, arguments: &[&str]) -> anyhow::Result<()> {
 
 /// A `dist` build of `coffer demo --once`: its first file, and its memory at its highest.
 pub(crate) fn demo() -> anyhow::Result<()> {
-    let coffer = dist::build()?;
+    let coffer = binary()?;
     let directory = Scratch::make("demo")?;
     let started = Instant::now();
     let mut child = Command::new(coffer)

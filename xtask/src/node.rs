@@ -3,7 +3,6 @@
 use anyhow::Context;
 
 use crate::cluster::{Cluster, Maker, Setup};
-use crate::control_plane::{BINARY, coffer};
 use crate::kubernetes::{PROTOBUF, expressions, judge, not_yet, specs_of};
 use crate::peers::{install, stdout};
 
@@ -36,7 +35,7 @@ pub(crate) fn delivery(cases: &[&str]) -> anyhow::Result<()> {
 
 /// Compares Coffer's node with the kubelet. Each has its own kube-apiserver, and both are measured at once.
 pub(crate) fn bench(pods: u32) -> anyhow::Result<()> {
-    let binary = if std::env::var_os(BINARY).is_some() { coffer()? } else { crate::dist::build()? };
+    let binary = crate::bench::binary()?;
     let phase = |cluster: &Cluster, phase| {
         stdout(cluster.command("python3").args(["peers/node/bench.py", phase, &pods.to_string()]))
     };

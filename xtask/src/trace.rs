@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use crate::cluster::{Cluster, Maker, Setup};
-use crate::control_plane::{BINARY, ControlPlane, Options, coffer, program};
+use crate::control_plane::{ControlPlane, Options, program};
 use crate::peers::{install, root, run};
 
 /// Compares trace's verdicts with what processes hold, on upstream's API server and kubelet.
@@ -15,7 +15,7 @@ pub(crate) fn conformance() -> anyhow::Result<()> {
 /// Compares `trace -A` with kubectl, with so many Secrets and as many pods.
 pub(crate) fn bench(sizes: &[&str]) -> anyhow::Result<()> {
     install(&["etcd", "kube-apiserver", "kubectl"])?;
-    let coffer = if std::env::var_os(BINARY).is_some() { coffer()? } else { crate::dist::build()? };
+    let coffer = crate::bench::binary()?;
     let directory = tempfile::tempdir()?;
     let plane = ControlPlane::start(directory.path(), &Options { upstream: true, ..Options::default() })?;
     run(Command::new("python3")

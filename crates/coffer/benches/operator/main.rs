@@ -2,6 +2,7 @@
 //!
 //! Each operator gets a new kube-apiserver and etcd with ESO's CRDs and the same objects, and runs with its default
 //! flags: one worker and 50 requests a second for ESO, 16 workers per store for Coffer.
+//! Idle memory is read after a single ExternalSecret, whose sync shows that the operator has started.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a benchmark's output is what it prints")]
 
@@ -26,6 +27,7 @@ const AFTERMATH: Duration = Duration::from_secs(2);
 struct Figures {
     cpu_ms_per_object: f64,
     peak_mib: f64,
+    resident_mib: f64,
     seconds: f64,
 }
 
@@ -41,17 +43,11 @@ async fn main() {
     }
     sizes.sort_unstable();
     servers::print_machine();
+    let (theirs, ours) = compare("idle", 1).await;
+    print_row("resident memory (MiB)", theirs.resident_mib, ours.resident_mib, 4.0);
     let mut costs = Vec::new();
     for &size in &sizes {
-        let ours = measure("coffer", servers::coffer().args(["operator", "--live-addr=0"]), size).await;
-        let theirs = measure("external-secrets", &mut Command::new(program("external-secrets")), size).await;
-        println!(
-            "{:<28}{:>10}{:>10}{:>8}  target",
-            format!("{size} ExternalSecrets"),
-            "ESO",
-            "coffer",
-            "factor"
-        );
+        let (theirs, ours) = compare(&format!("{size} ExternalSecrets"), size).await;
         print_row("CPU per object (ms)", theirs.cpu_ms_per_object, ours.cpu_ms_per_object, 8.0);
         print_row("peak memory (MiB)", theirs.peak_mib, ours.peak_mib, 5.0);
         print_row("start to all ready (s)", theirs.seconds, ours.seconds, 5.0);
@@ -64,6 +60,14 @@ async fn main() {
             verdict(growth <= FLAT)
         );
     }
+}
+
+/// ESO's figures and Coffer's. Prints the heading of their table.
+async fn compare(title: &str, size: u32) -> (Figures, Figures) {
+    let ours = measure("coffer", servers::coffer().args(["operator", "--live-addr=0"]), size).await;
+    let theirs = measure("external-secrets", &mut Command::new(program("external-secrets")), size).await;
+    println!("{title:<28}{:>10}{:>10}{:>8}  target", "ESO", "coffer", "factor");
+    (theirs, ours)
 }
 
 fn print_row(what: &str, theirs: f64, ours: f64, target: f64) {
@@ -90,10 +94,11 @@ async fn measure(name: &str, command: &mut Command, size: u32) -> Figures {
     tokio::time::sleep(AFTERMATH).await;
     let cpu_ms_per_object = cpu_seconds(operator.id()) * 1000.0 / f64::from(size);
     let peak_mib = servers::memory(operator.id(), "VmHWM:");
+    let resident_mib = servers::memory(operator.id(), "VmRSS:");
     let server = cpu_seconds(cluster.server.id()) - server_before;
     eprintln!("  kube-apiserver used {server:.1} CPU s and stored {} events", cluster.events().await);
     cluster.verify().await;
-    Figures { cpu_ms_per_object, peak_mib, seconds }
+    Figures { cpu_ms_per_object, peak_mib, resident_mib, seconds }
 }
 
 /// User and system time. Linux reports both in hundredths of a second.

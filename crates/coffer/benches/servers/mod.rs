@@ -168,8 +168,9 @@ pub(crate) fn compare(rows: &[Row]) {
     }
 }
 
+/// The binary that `COFFER_BINARY` names, or else the one built with the benchmark.
 pub(crate) fn coffer() -> Command {
-    Command::new(env!("CARGO_BIN_EXE_coffer"))
+    Command::new(std::env::var_os("COFFER_BINARY").unwrap_or_else(|| env!("CARGO_BIN_EXE_coffer").into()))
 }
 
 /// The versions, and how busy the machine is.

@@ -141,6 +141,7 @@ BY_NAME = {
     *("external-secrets", "external-secrets.test"),
     *SDKS,
     *("goiardi", "dvls-sdk", "ovh-sdk", "onepassword-sdk"),
+    *("beyondtrust-sdk", "secretserver-sdk"),
 }
 for folder in sorted((HERE / "go").iterdir()):
     if (folder / "main.go").exists():

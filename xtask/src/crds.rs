@@ -26,7 +26,6 @@ const KEYWORDS: [&str; 14] = [
 #[derive(Default)]
 struct Comparison {
     fields: usize,
-    unimplemented: BTreeSet<String>,
     differences: Vec<String>,
 }
 
@@ -43,11 +42,10 @@ pub(crate) fn compare(path: &str) -> anyhow::Result<()> {
         let theirs = upstream.iter().find(|theirs| theirs["metadata"]["name"] == *name);
         comparison.crd(&crd["spec"], &theirs.with_context(|| format!("{path} lacks {name}"))?["spec"]);
     }
-    let Comparison { fields, unimplemented, differences } = comparison;
+    let Comparison { fields, differences } = comparison;
     for difference in &differences {
         println!("{difference}");
     }
-    println!("Not implemented, and not compared: {}", Vec::from_iter(unimplemented).join(", "));
     println!("{} CRDs, {fields} fields, {} differences", ours.lines().count(), differences.len());
     anyhow::ensure!(0 < fields && differences.is_empty(), "the CRDs differ from {path}");
     Ok(())
@@ -78,10 +76,6 @@ impl Comparison {
     }
 
     fn schema(&mut self, path: &str, ours: &Json, theirs: &Json) {
-        if ours["description"].as_str().is_some_and(|text| text.starts_with("Not implemented by Coffer")) {
-            self.unimplemented.extend(path.rsplit('.').next().map(str::to_owned));
-            return;
-        }
         self.fields += 1;
         self.members(path, &KEYWORDS, ours, theirs);
         let mut theirs = children(theirs);

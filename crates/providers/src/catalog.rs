@@ -6,20 +6,6 @@ use serde::Serialize;
 
 use crate::registry;
 
-/// Every key in `spec.provider` of the External Secrets Operator 2.9.
-const UPSTREAM_STORES: &str = "
-    akeyless aws azurekv barbican beyondtrust beyondtrustworkloadcredentials bitwardensecretsmanager chef
-    cloudrusm conjur crd delinea doppler dvls fake fortanix gcpsm github gitlab ibm infisical
-    keepersecurity kubernetes nebiusmysterybox ngrok onboardbase onepassword onepasswordSDK openBao oracle
-    ovh passbolt passworddepot previder pulumi scaleway secretserver senhasegura vault volcengine webhook
-    yandexcertificatemanager yandexlockbox";
-
-/// Every kind of generator of the External Secrets Operator 2.9.
-const UPSTREAM_GENERATORS: &str = "
-    ACRAccessToken BeyondtrustWorkloadCredentialsDynamicSecret CloudsmithAccessToken ECRAuthorizationToken
-    Fake GCRAccessToken GithubAccessToken GitlabDeployToken Grafana MFA Password QuayAccessToken SSHKey
-    STSSessionToken UUID VaultDynamicSecret Webhook";
-
 /// Name, operations, best witness and details of an implementation.
 type Row = (&'static str, &'static [Operation], Witness, &'static str);
 
@@ -43,8 +29,8 @@ const STORES: &[Row] = &[
     ("barbican", READ_FIND, Witness::RealServer,
         "Barbican 23 with Keystone 30; region selection and token renewal only against a mock."),
     ("beyondtrust", READ_PUSH, Witness::Mock,
-        "a mock, shared with ESO 0.16.2 for both logins and managed accounts; Secrets Safe reads and pushes \
-        had only the mock; client certificates and the real service are untested."),
+        "a mock, shared with ESO 0.16.2 for both logins and managed accounts, and with BeyondTrust's Go SDK \
+        1.3.0 for Secrets Safe reads and pushes; client certificates are untested."),
     ("beyondtrustworkloadcredentials", READ_FIND, Witness::Mock,
         "only a mock written from the source of ESO 2.9; no other client has used it."),
     ("bitwardensecretsmanager", ALL, Witness::Mock, "a mock of the SDK server, shared with ESO 0.16.2."),
@@ -87,8 +73,8 @@ const STORES: &[Row] = &[
         "a mock, shared with ESO 0.16.2."),
     ("onepassword", ALL, Witness::Mock, "a mock of the Connect server, shared with ESO 0.16.2."),
     ("onepasswordSDK", ALL, Witness::Mock,
-        "a mock of the SDK's core, and the real core for failed logins (compared with the Go SDK 0.4.1) and \
-        the format of each call; a successful login, read or push with the real core was never run."),
+        "1Password's real core on a mock of the service that verifies the login and signatures, shared with the \
+        Go SDK 0.4.1; files and Environments had only a mock of the core."),
     ("openBao", READ_FIND, Witness::RealServer, "real OpenBao."),
     ("oracle", ALL, Witness::Mock,
         "a mock that verifies signatures, shared with ESO 0.16.2 for user and instance principals (workload \
@@ -108,8 +94,8 @@ const STORES: &[Row] = &[
     ("scaleway", ALL, Witness::Mock,
         "a mock, shared with ESO 0.16.2."),
     ("secretserver", READ_PUSH, Witness::Mock,
-        "a mock, shared with ESO 0.16.2 for password and platform logins and reads by ID or name; tokens, \
-        paths, folders and pushes had only the mock."),
+        "a mock, shared with ESO 0.16.2 for password and platform logins and reads by ID or name, and with \
+        Delinea's Go SDK 3.0.2 for tokens, paths, pushes and deletions."),
     ("senhasegura", READ, Witness::Mock,
         "a mock, shared with ESO 0.16.2."),
     ("vault", ALL, Witness::RealServer,
@@ -171,14 +157,12 @@ pub struct Entry {
     /// What a store reports in `status.capabilities`. As in ESO, `doppler` reports `ReadOnly` and can push.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub capabilities: Option<&'static str>,
-    /// What it can do. Empty unless it is implemented.
+    /// What it can do.
     pub operations: &'static [Operation],
     /// The best thing that it was tested against.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub witness: Option<Witness>,
+    pub witness: Witness,
     /// The details of its tests, in Markdown.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tested_against: Option<String>,
+    pub tested_against: String,
 }
 
 /// Whether a build has a store or generator.
@@ -189,8 +173,6 @@ pub enum Status {
     Available,
     /// Its Cargo feature is off.
     NotBuilt,
-    /// Only ESO has it.
-    NotImplemented,
 }
 
 /// Something that a store or generator can do.
@@ -248,18 +230,17 @@ impl Witness {
 /// All stores, sorted by key.
 pub fn stores() -> Vec<Entry> {
     let built = crate::all();
-    let entries = UPSTREAM_STORES.split_whitespace().map(|key| {
-        let provider = built.iter().find(|provider| provider.key() == key);
+    let entries = STORES.iter().map(|row| {
+        let provider = built.iter().find(|provider| provider.key() == row.0);
         let capabilities = provider.map(|provider| provider.capabilities().as_str());
-        Entry { capabilities, ..entry(key, STORES, provider.is_some()) }
+        Entry { capabilities, ..entry(row, provider.is_some()) }
     });
     entries.collect()
 }
 
 /// All generators, sorted by kind.
 pub fn generators() -> Vec<Entry> {
-    let kinds = UPSTREAM_GENERATORS.split_whitespace();
-    kinds.map(|kind| entry(kind, GENERATORS, registry::generator(kind).is_some())).collect()
+    GENERATORS.iter().map(|row| entry(row, registry::generator(row.0).is_some())).collect()
 }
 
 /// The Cargo feature that builds the store `key`, if Coffer implements it.
@@ -268,18 +249,12 @@ pub fn feature(key: &str) -> Option<String> {
     STORES.iter().any(|row| row.0 == key).then_some(name)
 }
 
-fn entry(name: &'static str, rows: &[Row], built: bool) -> Entry {
-    let row = rows.iter().find(|row| row.0 == name).copied();
-    let status = match row {
-        _ if built => Status::Available,
-        Some(_) => Status::NotBuilt,
-        None => Status::NotImplemented,
-    };
-    let tested_against = row.map(|(_, _, witness, details)| match witness {
+fn entry(&(name, operations, witness, details): &Row, built: bool) -> Entry {
+    let status = if built { Status::Available } else { Status::NotBuilt };
+    let tested_against = match witness {
         Witness::Emulator | Witness::Mock => format!("{details} Never run against the real service."),
         Witness::RealServer | Witness::Local => details.to_owned(),
-    });
-    let (operations, witness) = (row.map(|row| row.1).unwrap_or_default(), row.map(|row| row.2));
+    };
     Entry { name, status, capabilities: None, operations, witness, tested_against }
 }
 
@@ -293,11 +268,12 @@ mod tests {
             [(stores(), 43, registry::stores().len()), (generators(), 17, registry::generators().len())];
         for (entries, upstream, built) in lists {
             assert_eq!(entries.len(), upstream);
+            assert!(entries.is_sorted_by_key(|entry| entry.name.to_lowercase()));
             let available: Vec<_> =
                 entries.iter().filter(|entry| entry.status == Status::Available).collect();
             assert_eq!(available.len(), built);
             for entry in available {
-                assert!(entry.witness.is_some() && !entry.operations.is_empty(), "{}", entry.name);
+                assert!(!entry.operations.is_empty(), "{}", entry.name);
             }
         }
     }
@@ -310,11 +286,5 @@ mod tests {
                 "{key}"
             );
         }
-    }
-
-    #[test]
-    fn a_disabled_feature_differs_from_a_missing_implementation() {
-        assert_eq!(entry("aws", STORES, false).status, Status::NotBuilt);
-        assert_eq!(entry("acme", STORES, false).status, Status::NotImplemented);
     }
 }

@@ -1,6 +1,6 @@
 //! `coffer providers`.
 
-use coffer_providers::catalog::{self, Entry, Status, Witness};
+use coffer_providers::catalog::{self, Entry, Status};
 use serde::Serialize;
 
 use crate::cli::{Global, Output};
@@ -35,14 +35,10 @@ fn names(noun: &str, entries: &[Entry]) -> String {
 fn table(noun: &str, entries: &[Entry]) -> String {
     let mut rows =
         vec![vec![noun.to_uppercase(), "STATUS".to_owned(), "CAN".to_owned(), "TESTED AGAINST".to_owned()]];
-    for (status, label) in [
-        (Status::Available, "available"),
-        (Status::NotBuilt, "not in this build"),
-        (Status::NotImplemented, "not implemented"),
-    ] {
+    for (status, label) in [(Status::Available, "available"), (Status::NotBuilt, "not in this build")] {
         for entry in entries.iter().filter(|entry| entry.status == status) {
             let operations: Vec<&str> = entry.operations.iter().map(|operation| operation.as_str()).collect();
-            let witness = entry.witness.map_or("", Witness::summary);
+            let witness = entry.witness.summary();
             rows.push([entry.name, label, &operations.join(", "), witness].map(str::to_owned).to_vec());
         }
     }

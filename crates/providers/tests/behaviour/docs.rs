@@ -22,7 +22,7 @@ fn pages_match_the_specs() {
         let (key, capabilities) = (entry.provider.key(), entry.provider.capabilities().as_str());
         let file = format!("{}.md", key.to_lowercase());
         let listed = stores.iter().find(|listed| listed.name == key).unwrap();
-        let witness = listed.tested_against.as_deref().unwrap();
+        let witness = &listed.tested_against;
         let operations: Vec<_> = listed.operations.iter().map(|operation| operation.as_str()).collect();
         page(&file, &format!("spec.provider.{key}"), (entry.schema)().as_value(), witness, &mut problems);
         index += &format!("| [`{key}`]({file}) | {} | {capabilities} | {witness} |\n", operations.join(", "));
@@ -32,7 +32,7 @@ fn pages_match_the_specs() {
         let kind = entry.generator.kind();
         let file = format!("generator-{}.md", kind.to_lowercase());
         let listed = generators.iter().find(|listed| listed.name == kind).unwrap();
-        let witness = listed.tested_against.as_deref().unwrap();
+        let witness = &listed.tested_against;
         page(&file, "spec", (entry.schema)().as_value(), witness, &mut problems);
         index += &format!("| [`{kind}`]({file}) | {witness} |\n");
     }

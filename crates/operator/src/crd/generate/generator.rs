@@ -42,13 +42,9 @@ pub(super) struct ClusterSpec {
 }
 
 fn generators(_: &mut SchemaGenerator) -> Schema {
-    let mut implemented = super::generator_schemas();
-    let members: serde_json::Map<_, _> = UPSTREAM
-        .into_iter()
-        .map(|(kind, field)| {
-            (field.to_owned(), implemented.remove(kind).unwrap_or_else(super::unimplemented))
-        })
-        .collect();
+    let schemas = super::generator_schemas();
+    let members: serde_json::Map<_, _> =
+        UPSTREAM.into_iter().map(|(kind, field)| (field.to_owned(), schemas[kind].clone())).collect();
     json_schema!({"type": "object", "minProperties": 1, "maxProperties": 1, "properties": members})
 }
 

@@ -210,14 +210,6 @@ fn converted(name: &str, schema: fn() -> schemars::Schema) -> (String, Json) {
     (name.to_owned(), structural::convert(schema().as_value()))
 }
 
-/// Keeps the fields of a provider or generator that only upstream has, so that switching back loses nothing.
-fn unimplemented() -> Json {
-    json!({
-        "type": "object", "x-kubernetes-preserve-unknown-fields": true,
-        "description": "Not implemented by Coffer. The fields are stored unchanged.",
-    })
-}
-
 fn generate() -> Vec<Json> {
     stable_kinds().into_iter().chain(push_kinds()).chain(generator_kinds()).collect()
 }

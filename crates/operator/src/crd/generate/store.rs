@@ -1,6 +1,5 @@
 //! The schema of SecretStore and ClusterSecretStore.
 
-use coffer_providers::catalog;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use super::common::{Condition, LabelSelector};
@@ -53,8 +52,6 @@ pub(super) struct Status {
 }
 
 fn providers(_: &mut SchemaGenerator) -> Schema {
-    let mut members: serde_json::Map<_, _> =
-        catalog::stores().into_iter().map(|entry| (entry.name.to_owned(), super::unimplemented())).collect();
-    members.extend(super::store_schemas());
+    let members = super::store_schemas();
     json_schema!({"type": "object", "minProperties": 1, "maxProperties": 1, "properties": members})
 }

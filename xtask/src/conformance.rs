@@ -2,8 +2,10 @@
 
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 
+use anyhow::Context as _;
+
 use crate::binaries::Suite;
-use crate::peers::{cache, cargo, install, module, run};
+use crate::peers::{cache, cargo, install, module, root, run, stdout};
 
 /// Histories of concurrent clients under faults, each kind of run for so many minutes.
 pub(crate) fn linearizability(minutes: u32) -> anyhow::Result<()> {
@@ -114,15 +116,44 @@ pub(crate) fn providers(names: &[&str]) -> anyhow::Result<()> {
 pub(crate) fn witnesses(names: &[&str]) -> anyhow::Result<()> {
     install(&[
         "barbican",
+        "beyondtrust-sdk",
         "goiardi",
         "cloudsmith-sdk",
         "dvls-sdk",
         "gitlab-sdk",
         "infisical-sdk",
         "keeper-sdk",
+        "secretserver-sdk",
     ])?;
     install(&["nebius-sdk", "ngrok-sdk", "onepassword-sdk", "ovh-sdk", "volcengine-sdk"])?;
     Suite::new("providers/witnesses", names)?.run()
+}
+
+/// Checks that `coffer-providers` compiles without warnings with no feature, and with each feature alone.
+pub(crate) fn features() -> anyhow::Result<()> {
+    let metadata = stdout(cargo().args(["metadata", "--no-deps", "--format-version", "1"]))?;
+    let metadata: serde_json::Value = serde_json::from_str(&metadata)?;
+    let mut packages = metadata["packages"].as_array().into_iter().flatten();
+    let package = packages.find(|package| package["name"] == "coffer-providers");
+    let features = package.and_then(|package| package["features"].as_object());
+    let features = features.context("cargo lists no features of coffer-providers")?.keys();
+    let features: Vec<_> = features.map(String::as_str).filter(|name| *name != "peers").chain([""]).collect();
+    let mut failed = Vec::new();
+    for feature in &features {
+        eprintln!("xtask: feature {feature:?}");
+        let output = cargo()
+            .args(["check", "--quiet", "--package", "coffer-providers", "--no-default-features"])
+            .args(["--features", feature])
+            .current_dir(root())
+            .output()?;
+        if !output.status.success() || !output.stderr.is_empty() {
+            eprint!("{}", String::from_utf8_lossy(&output.stderr));
+            failed.push(feature);
+        }
+    }
+    anyhow::ensure!(failed.is_empty(), "errors or warnings with the features {failed:?}");
+    println!("{} builds have no warnings", features.len());
+    Ok(())
 }
 
 /// ESO and Coffer take turns on one cluster, in a network namespace that has only loopback.

@@ -4,6 +4,9 @@
 //! share one HTTP [`client`] and the [`credentials`] code. No error contains a secret value, and only
 //! a service's own "not found" response counts as absent.
 
+// Providers share helpers, of which a smaller build uses only some. The default build finds those that none uses.
+#![cfg_attr(not(feature = "default"), allow(dead_code, unused_imports))]
+
 pub mod catalog;
 pub mod client;
 pub mod contract;

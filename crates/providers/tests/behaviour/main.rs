@@ -26,6 +26,7 @@ mod cloudsmith;
 #[cfg(feature = "conjur")]
 mod conjur;
 mod contract;
+mod coverage;
 #[cfg(feature = "crd")]
 mod crd;
 #[cfg(feature = "delinea")]
@@ -54,6 +55,7 @@ mod grafana;
 mod ibm;
 #[cfg(feature = "infisical")]
 mod infisical;
+mod injection;
 #[cfg(feature = "keepersecurity")]
 mod keeper;
 #[cfg(feature = "peers")]

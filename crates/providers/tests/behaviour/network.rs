@@ -16,6 +16,9 @@ type Handler = Arc<dyn Fn(Request) -> Response + Send + Sync>;
 /// What a request gets instead of reaching its server.
 pub(crate) type Fault = Result<Response, HttpsError>;
 
+/// Requests and what they got.
+pub(crate) type Tape = Vec<(Request, Fault)>;
+
 #[derive(Clone)]
 pub(crate) struct TestNetwork {
     system: Arc<SystemNetwork>,
@@ -27,6 +30,8 @@ struct State {
     routes: BTreeMap<String, Handler>,
     requests: Vec<Request>,
     fault: Option<(Range<usize>, Fault)>,
+    recorded: Tape,
+    replayed: Option<Tape>,
 }
 
 impl Default for TestNetwork {
@@ -48,10 +53,21 @@ impl TestNetwork {
         self.state.lock().fault = Some((positions, fault));
     }
 
-    /// Ends the fault and returns the requests since the last reset or injection.
+    /// The exchanges since the last reset or injection.
+    pub(crate) fn tape(&self) -> Tape {
+        self.state.lock().recorded.clone()
+    }
+
+    /// Gives each request the unused response of the most similar one on `tape`, or else a 400. None is sent.
+    pub(crate) fn replay(&self, tape: Tape) {
+        self.reset();
+        self.state.lock().replayed = Some(tape);
+    }
+
+    /// Ends the fault or replay and returns the requests since the last reset or injection.
     pub(crate) fn reset(&self) -> Vec<Request> {
         let mut state = self.state.lock();
-        state.fault = None;
+        (state.fault, state.replayed, state.recorded) = (None, None, Tape::new());
         std::mem::take(&mut state.requests)
     }
 
@@ -59,11 +75,25 @@ impl TestNetwork {
         let mut state = self.state.lock();
         let position = state.requests.len();
         state.requests.push(request.clone());
+        if let Some(tape) = &mut state.replayed {
+            let candidates =
+                (0..tape.len()).rev().filter(|index| tape[*index].0.method() == request.method());
+            let best = candidates.max_by_key(|index| similarity(&tape[*index].0, request));
+            return Some(best.map_or(Ok(Response::new(400, "")), |index| tape.remove(index).1));
+        }
         match &state.fault {
             Some((positions, fault)) if positions.contains(&position) => Some(fault.clone()),
             _ => state.routes.get(request.uri().host()?).map(|handler| Ok(handler(request.clone()))),
         }
     }
+}
+
+/// The length of the common start of the URLs, then the number of equal headers.
+fn similarity(one: &Request, other: &Request) -> (usize, usize) {
+    let (url, other_url) = (one.uri().to_string(), other.uri().to_string());
+    let start = url.bytes().zip(other_url.bytes()).take_while(|(one, other)| one == other);
+    let headers = one.headers().iter().filter(|(name, value)| other.headers().get(*name) == Some(*value));
+    (start.count(), headers.count())
 }
 
 impl Network for TestNetwork {
@@ -80,14 +110,19 @@ struct TestTransport {
 #[async_trait]
 impl Transport for TestTransport {
     async fn round_trip(&self, request: Request) -> Result<Answer, HttpsError> {
-        match self.network.intercept(&request) {
-            Some(result) => {
-                result.map(|Response { status, headers, body }| Answer { status, headers, body: body.into() })
-            }
+        let result = match self.network.intercept(&request) {
+            Some(result) => result,
             None if matches!(request.uri().host(), Some("127.0.0.1" | "localhost")) => {
-                self.system.round_trip(request).await
+                let answer = self.system.round_trip(request.clone()).await;
+                answer.map(|Answer { status, headers, body }| Response {
+                    status,
+                    headers,
+                    body: body.expose().to_vec(),
+                })
             }
             None => Err(HttpsError::Unreachable("tests reach only loopback".to_owned())),
-        }
+        };
+        self.network.state.lock().recorded.push((request, result.clone()));
+        result.map(|Response { status, headers, body }| Answer { status, headers, body: body.into() })
     }
 }

@@ -30,6 +30,10 @@ pub(crate) enum Feature {
     Login,
     /// The protocol defines every 404 as absent and every 2xx to a write as success, whatever the body.
     StatusOnly,
+    /// The protocol forbids repeating a request, so a throttled read fails at once.
+    NoRetry,
+    /// A login takes seconds, so the checks share one, and each request gets one of the faults in turn.
+    SlowLogin,
     /// Has no server and no credentials.
     InMemory,
 }
@@ -55,6 +59,11 @@ pub(crate) trait Subject {
     /// The reference that reads exactly the seeded value.
     fn reference(&self, name: &str) -> RemoteRef {
         remote_ref(name, "")
+    }
+
+    /// What a read returns for a seeded value.
+    fn as_read(&self, value: &[u8]) -> Vec<u8> {
+        value.to_vec()
     }
 
     /// The destination that writes the value that [`Subject::reference`] reads.

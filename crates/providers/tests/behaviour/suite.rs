@@ -1,5 +1,6 @@
 //! The checks that every store passes, selected by its features.
 
+use std::cell::Cell;
 use std::fmt::Debug;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use coffer_sim::mocks::Response;
 use coffer_types::time::Clock as _;
 use serde_json::Value as Json;
 
+use crate::injection;
 use crate::network::Fault;
 use crate::subject::{Feature, Subject};
 use crate::world::{NAMESPACE, World, push, scope, text};
@@ -25,7 +27,7 @@ const MIN_CREDENTIAL_LENGTH: usize = 12;
 /// Runs all checks that apply to `subject`.
 pub(crate) async fn run(world: &World, subject: &dyn Subject) {
     subject.seed("existing", VALUE);
-    let suite = Suite { world, subject };
+    let mut suite = Suite::new(world, subject);
     let listed = catalog::stores().into_iter().find(|entry| entry.name == subject.key()).unwrap();
     for (feature, operation) in
         [(Feature::Read, Operation::Read), (Feature::Find, Operation::Find), (Feature::Push, Operation::Push)]
@@ -37,6 +39,7 @@ pub(crate) async fn run(world: &World, subject: &dyn Subject) {
     }
     let clients = suite.open().await;
     assert!(matches!(clients.reader.validate().await.unwrap(), Validation::Ready | Validation::Unknown));
+    suite.shared = suite.has(Feature::SlowLogin).then_some(clients);
     if suite.has(Feature::Read) {
         suite.values_are_read_exactly().await;
         suite.a_missing_secret_has_no_value().await;
@@ -57,18 +60,45 @@ pub(crate) async fn run(world: &World, subject: &dyn Subject) {
         suite.an_expired_token_is_replaced().await;
     }
     if !suite.has(Feature::InMemory) {
-        suite.throttled_reads_wait_and_retry().await;
+        if !suite.has(Feature::NoRetry) {
+            suite.throttled_reads_wait_and_retry().await;
+        }
         suite.credentials_stay_in_their_namespace().await;
     }
+    injection::check(world, subject).await;
     assert!(!world.cluster.calls.lock().is_empty(), "calls are counted");
+}
+
+/// Starts each fault at each request of a write, for stores that [`Feature::Push`] does not fit.
+/// `prepare` restores the server's state.
+#[allow(dead_code, reason = "other test targets include this file and do not call it")]
+pub(crate) async fn faulty_write(
+    world: &World,
+    subject: &dyn Subject,
+    what: &str,
+    prepare: impl Fn(),
+    write: impl AsyncFn() -> Result<(), ProviderError>,
+) {
+    let prepared = async || {
+        prepare();
+        write().await
+    };
+    Suite::new(world, subject).under_each_fault(what, prepared).await;
 }
 
 struct Suite<'a> {
     world: &'a World,
     subject: &'a dyn Subject,
+    /// The clients that all checks share with [`Feature::SlowLogin`].
+    shared: Option<Clients>,
+    next_fault: Cell<usize>,
 }
 
-impl Suite<'_> {
+impl<'a> Suite<'a> {
+    fn new(world: &'a World, subject: &'a dyn Subject) -> Self {
+        Self { world, subject, shared: None, next_fault: Cell::new(0) }
+    }
+
     async fn values_are_read_exactly(&self) {
         let large = vec![b'x'; 4000];
         let cases: [(Feature, &str, &[u8]); 5] = [
@@ -82,7 +112,7 @@ impl Suite<'_> {
         for (_, name, value) in cases.into_iter().filter(|(feature, ..)| self.has(*feature)) {
             self.subject.seed(name, value);
             let clients = if self.has(Feature::InMemory) { self.open().await } else { remote.clone() };
-            assert_eq!(self.read(&clients, name).await.unwrap(), value, "{name}");
+            assert_eq!(self.read(&clients, name).await.unwrap(), self.subject.as_read(value), "{name}");
         }
     }
 
@@ -167,6 +197,12 @@ impl Suite<'_> {
             }
         }
         self.world.network.reset();
+        let count = Cell::new(0);
+        let update = async || {
+            count.set(count.get() + 1);
+            push(&clients, &remote, format!("{CANARY}-{}", count.get()).as_bytes()).await
+        };
+        self.under_each_fault("update", update).await;
     }
 
     /// The ownership check also holds when the request that it depends on fails.
@@ -236,16 +272,31 @@ impl Suite<'_> {
         self.world.network.reset();
         operation().await.unwrap();
         for position in 0..self.world.network.reset().len() {
-            for (name, fault) in self.faults() {
+            for (name, fault) in self.faults_for_one_request() {
                 self.world.network.inject(position..usize::MAX, fault);
                 let case = format!("{what}: {name} from request {position}");
                 let error = operation().await.expect_err(&case);
                 assert_ne!(error, ProviderError::NotFound, "{case}");
                 self.assert_no_leak(&error);
             }
+            // A lost login would shift the positions of the next requests.
+            if let Some(clients) = &self.shared {
+                self.world.network.reset();
+                self.probe(clients).await.unwrap();
+            }
         }
         self.world.network.reset();
         assert_eq!(operation().await.unwrap(), expected, "{what} recovers");
+    }
+
+    /// All faults, or only the next one if each can cost a slow login.
+    fn faults_for_one_request(&self) -> Vec<(&'static str, Fault)> {
+        let mut faults = self.faults();
+        if !self.has(Feature::SlowLogin) {
+            return faults;
+        }
+        let index = self.next_fault.replace(self.next_fault.get() + 1) % faults.len();
+        vec![faults.swap_remove(index)]
     }
 
     fn faults(&self) -> Vec<(&'static str, Fault)> {
@@ -313,7 +364,10 @@ impl Suite<'_> {
     }
 
     async fn open(&self) -> Clients {
-        self.world.open(self.subject.key(), &self.subject.spec()).await.unwrap()
+        match &self.shared {
+            Some(clients) => clients.clone(),
+            None => self.world.open(self.subject.key(), &self.subject.spec()).await.unwrap(),
+        }
     }
 
     fn has(&self, feature: Feature) -> bool {

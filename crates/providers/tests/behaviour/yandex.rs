@@ -128,11 +128,54 @@ mod lockbox {
 
 #[cfg(feature = "yandexcertificatemanager")]
 mod certificates {
+    use coffer_providers::contract::RemoteRef;
+
     use super::*;
+    use crate::subject::{Feature, Subject};
+    use crate::suite;
 
     const KEY: &str = "yandexcertificatemanager";
 
-    /// Values get a final newline, so the suite's exact reads do not apply.
+    struct Certificates(Cloud);
+
+    impl Subject for Certificates {
+        fn key(&self) -> &'static str {
+            "yandexcertificatemanager"
+        }
+
+        fn features(&self) -> &'static [Feature] {
+            &[Feature::Read, Feature::Login]
+        }
+
+        fn spec(&self) -> Json {
+            self.0.spec.clone()
+        }
+
+        fn seed(&self, name: &str, value: &[u8]) {
+            let content = (vec!["leaf".to_owned()], String::from_utf8(value.to_vec()).unwrap());
+            self.0.server.mock().certificates.insert(name.to_owned(), content);
+        }
+
+        fn reference(&self, name: &str) -> RemoteRef {
+            remote_ref(name, "privateKey")
+        }
+
+        fn as_read(&self, value: &[u8]) -> Vec<u8> {
+            [value.trim_ascii(), b"\n"].concat()
+        }
+
+        fn expire_tokens(&self) {
+            self.0.server.mock().sessions.clear();
+        }
+    }
+
+    #[tokio::test]
+    async fn passes_the_suite() {
+        let certificates = Certificates(cloud("key"));
+        suite::run(&certificates.0.world, &certificates).await;
+        assert_eq!(certificates.0.server.unknown(), [""; 0]);
+    }
+
     #[tokio::test]
     async fn reads_the_chain_and_key_by_id_and_by_name() {
         let mut cloud = cloud("key");

@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot continue fails at that line")]
 
+#[path = "../behaviour/injection.rs"]
+mod injection;
 #[path = "../behaviour/network.rs"]
 mod network;
 #[path = "../behaviour/subject.rs"]

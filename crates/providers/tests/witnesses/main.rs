@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot continue fails at that line")]
 
+#[path = "../behaviour/injection.rs"]
+mod injection;
 #[path = "../behaviour/network.rs"]
 mod network;
 #[path = "../behaviour/subject.rs"]
@@ -13,6 +15,8 @@ mod world;
 
 #[cfg(feature = "barbican")]
 mod barbican;
+#[cfg(feature = "beyondtrust")]
+mod beyondtrust;
 #[cfg(feature = "chef")]
 mod chef;
 #[cfg(feature = "cloudsmith")]
@@ -33,5 +37,7 @@ mod ngrok;
 mod onepassword_sdk;
 #[cfg(feature = "ovh")]
 mod ovh;
+#[cfg(feature = "secretserver")]
+mod secret_server;
 #[cfg(feature = "volcengine")]
 mod volcengine;

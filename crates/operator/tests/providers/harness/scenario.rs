@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 /// with `fails`, `eso-fails` or `coffer-fails`. `${CA_BUNDLE}` stands for the mock's base64-encoded CA.
 pub(crate) struct Scenario {
     pub(crate) name: &'static str,
-    /// Host names that lead to the mock, on ports 80 and 443.
+    /// Host names that lead to the mock, on ports 80, 443 and 8714.
     pub(crate) hosts: &'static [&'static str],
     /// Environment variables of both operators.
     pub(crate) environment: &'static [(&'static str, &'static str)],

@@ -18,30 +18,30 @@ use crate::world::{World, remote_ref};
 
 #[tokio::test]
 async fn kv_v1_passes_the_suite() {
-    run("vault", "suite1", 1).await;
+    run(false, "suite1", 1).await;
 }
 
 #[tokio::test]
 async fn kv_v2_passes_the_suite() {
-    run("vault", "suite2", 2).await;
+    run(false, "suite2", 2).await;
 }
 
 #[tokio::test]
 async fn the_open_bao_provider_passes_the_suite() {
-    run("openBao", "suite3", 2).await;
+    run(true, "suite3", 2).await;
 }
 
-async fn run(key: &'static str, mount: &'static str, version: u8) {
+async fn run(open_bao: bool, mount: &'static str, version: u8) {
     let (world, server) = (World::default(), Server::shared());
     server.mount(mount, version);
     let mut spec = server.spec(&world, mount, version);
     spec["auth"] = server.app_role(&world, mount, json!({}));
-    suite::run(&world, &Engine { server, key, mount, version, spec }).await;
+    suite::run(&world, &Engine { server, open_bao, mount, version, spec }).await;
 }
 
 struct Engine {
     server: Arc<Server>,
-    key: &'static str,
+    open_bao: bool,
     mount: &'static str,
     version: u8,
     spec: Json,
@@ -55,11 +55,14 @@ impl Engine {
 
 impl Subject for Engine {
     fn key(&self) -> &'static str {
-        self.key
+        match self.open_bao {
+            false => "vault",
+            true => "openBao",
+        }
     }
 
     fn features(&self) -> &'static [Feature] {
-        match self.key {
+        match self.key() {
             "vault" => &[Read, Absent, Empty, Find, Push, Exists, Delete, Ownership, Login],
             _ => &[Read, Empty, Find, Login],
         }

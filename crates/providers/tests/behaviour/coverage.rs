@@ -1,0 +1,33 @@
+//! Every store in the registry has a subject that runs the suite, which includes the injection check.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use coffer_providers::registry;
+
+/// Adds the keys that are named in `Subject::key` by the modules of `file` that run the suite.
+fn add_subjects(file: &Path, keys: &mut BTreeSet<String>) {
+    let source = std::fs::read_to_string(file).unwrap();
+    if source.contains("suite::run(") && !source.contains("#[ignore") {
+        for rest in source.split("fn key(&self)").skip(1) {
+            let body = rest.split('}').next().unwrap();
+            keys.extend(body.split('"').skip(1).step_by(2).map(str::to_owned));
+        }
+    }
+    for name in source.lines().filter_map(|line| line.strip_prefix("mod ")?.strip_suffix(';')) {
+        let files = [format!("{name}.rs"), format!("{name}/mod.rs")].map(|name| file.with_file_name(name));
+        for module in files.iter().filter(|module| module.exists() && !module.ends_with("coverage.rs")) {
+            add_subjects(module, keys);
+        }
+    }
+}
+
+#[test]
+fn every_store_runs_the_suite() {
+    let (tests, mut tested) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("tests"), BTreeSet::new());
+    for target in ["behaviour/main.rs", "witnesses/main.rs"] {
+        add_subjects(&tests.join(target), &mut tested);
+    }
+    let keys = registry::stores().into_iter().map(|entry| entry.provider.key());
+    assert_eq!(Vec::from_iter(keys.filter(|key| !tested.contains(*key))), [""; 0], "these have no subject");
+}

@@ -1,4 +1,4 @@
-//! The 1Password SDK store on a mock core. The shared suite needs an HTTP service, so it does not apply.
+//! The 1Password SDK store on a mock core. The shared suite needs the real core, and runs among the witnesses.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -32,6 +32,7 @@ pub mod nebius;
 pub mod ngrok;
 pub mod onboardbase;
 mod onepassword;
+pub mod onepassword_account;
 pub mod onepassword_sdk;
 pub mod oracle;
 pub mod ovh;

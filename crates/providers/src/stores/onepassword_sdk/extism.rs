@@ -38,6 +38,8 @@ struct Call {
     output: (u64, u64),
     error: u64,
     status: u16,
+    /// Why a request got no response.
+    outage: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -63,7 +65,10 @@ impl Host {
         match (code, call.error, call.output) {
             (0, 0, (address, length)) => Ok(Reply::Output(call.bytes(address, length)?.to_vec().into())),
             (_, 0, _) => Err(Error::new(format!("exit code {code}"))),
-            (_, error, _) => Ok(Reply::Failure(call.buffer(error)?.to_vec().into())),
+            (_, error, _) => Ok(Reply::Failure(match call.outage.take() {
+                Some(outage) => outage.into(),
+                None => call.buffer(error)?.to_vec().into(),
+            })),
         }
     }
 
@@ -80,10 +85,17 @@ impl Host {
         let request = Request::new(method, url).idempotent(false).body(self.call.buffer(body)?.to_vec());
         let request =
             headers.iter().fold(request, |request, (name, value)| request.secret_header(name, value));
-        let response = self.runtime.block_on(self.http.send("Request", request));
-        let response = response.map_err(|error| Error::new(error.to_string()))?;
-        self.call.status = response.status;
-        self.call.share(response.body.expose())
+        match self.runtime.block_on(self.http.send("Request", request)) {
+            Ok(response) => {
+                self.call.status = response.status;
+                self.call.share(response.body.expose())
+            }
+            // A trap would lose the login, which takes seconds to repeat.
+            Err(error) => {
+                (self.call.status, self.call.outage) = (500, Some(error.to_string()));
+                self.call.share(b"{}")
+            }
+        }
     }
 
     fn random(&mut self, length: u64) -> Result<u64> {

@@ -57,7 +57,7 @@ impl Core for WasmCore {
         let host = Host::new(self.context.clone(), self.http.clone(), Handle::current());
         blocking(move || {
             let mut slot = running.lock();
-            // A login starts anew, which frees the previous one. A trap leaves the slot empty,
+            // A login gets a new instance, which frees the previous one. A trap leaves the slot empty,
             // because the core's memory is then in an unknown state.
             let mut running = match slot.take().filter(|_| function != "init_client") {
                 Some(running) => running,

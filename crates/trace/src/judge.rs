@@ -2,12 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use crate::Severity::{Problem, Undetermined, Warning};
 use crate::cluster::{Inventory, kinds};
 use crate::copies::SAME_REMOTE_KEY;
 use crate::gather::Subject;
 use crate::secret::Secret;
 use crate::text::{self, count};
-use crate::{AtRest, Consumer, Evidence, Life, Options, Search, SearchResult, Source, State, Verdict};
+use crate::{
+    AtRest, Consumer, Evidence, Finding, Life, Options, Part, Search, SearchResult, Severity, Source, State,
+    Verdict,
+};
 
 pub(crate) const SOURCE_VALUE: &str = "the source's value";
 pub(crate) const AT_REST: &str = "encryption at rest";
@@ -20,13 +24,33 @@ pub(crate) struct Judge<'a> {
 
 #[derive(Default)]
 struct Findings {
-    broken: Vec<String>,
-    undetermined: Vec<String>,
-    warnings: Vec<String>,
+    /// The part that is being judged.
+    part: Part,
+    /// Each finding, and its line of text.
+    all: Vec<(Finding, String)>,
     not_checked: Vec<String>,
 }
 
 impl Findings {
+    fn of(&mut self, part: Part) -> &mut Self {
+        self.part = part;
+        self
+    }
+
+    fn add(&mut self, severity: Severity, message: String) {
+        self.with_fix(severity, message, "", "");
+    }
+
+    /// `lead` joins the message and the command in the line of text, such as `; see: `.
+    fn with_fix(&mut self, severity: Severity, message: String, lead: &'static str, fix: &str) {
+        let (line, action) = (format!("{message}{lead}{fix}"), lead.trim_matches([';', ':', ' ']));
+        self.all.push((Finding { severity, part: self.part, message, action, fix: fix.to_owned() }, line));
+    }
+
+    fn lines(&self, severity: Severity) -> Vec<String> {
+        self.all.iter().filter(|(it, _)| it.severity == severity).map(|(_, line)| line.clone()).collect()
+    }
+
     fn skipped(&mut self, part: &str) {
         if !self.not_checked.iter().any(|known| known == part) {
             self.not_checked.push(part.to_owned());
@@ -37,15 +61,16 @@ impl Findings {
 impl Judge<'_> {
     pub(crate) fn conclude(&self, life: Life) -> Life {
         let mut found = Findings::default();
-        life.sources().for_each(|source| self.source(source, &mut found));
+        life.sources().for_each(|source| self.source(source, found.of(Part::Sync)));
         if life.source.is_none() {
-            self.other_owner(&life, &mut found);
+            self.other_owner(&life, found.of(Part::Sync));
         }
-        self.secret(&life, &mut found);
-        self.at_rest(&life.at_rest, &mut found);
-        self.consumers(&life, &mut found);
-        self.elsewhere(&life, &mut found);
-        let Findings { broken, undetermined, warnings, mut not_checked } = found;
+        self.secret(&life, found.of(Part::Secret));
+        self.at_rest(&life.at_rest, found.of(Part::AtRest));
+        self.consumers(&life, found.of(Part::Workload));
+        self.elsewhere(&life, found.of(Part::Elsewhere));
+        let [broken, undetermined, warnings] = [Problem, Undetermined, Warning].map(|it| found.lines(it));
+        let Findings { all, mut not_checked, .. } = found;
         not_checked.extend(life.not_checked.iter().cloned().chain(unsearched(&life.searched)));
         let (verdict, result) = match (broken.len(), undetermined.len()) {
             (0, 0) if not_checked.is_empty() && warnings.is_empty() => {
@@ -61,6 +86,7 @@ impl Judge<'_> {
             broken,
             undetermined,
             warnings,
+            findings: all.into_iter().map(|(finding, _)| finding).collect(),
             not_checked,
             ..life
         }
@@ -75,35 +101,43 @@ impl Judge<'_> {
         if !source.ready {
             let why = if source.message.is_empty() { &source.reason } else { &source.message };
             let describe = self.command("kubectl describe", &[external]);
-            found.broken.push(format!("{external} is not ready: {why}; see: {describe}"));
+            found.with_fix(Problem, format!("{external} is not ready: {why}"), "; see: ", &describe);
         } else if source.overdue {
             let last = &source.last_sync;
-            found.broken.push(format!(
-                "{external} is overdue: its last sync was at {last}; check that the operator is running"
-            ));
+            found.add(
+                Problem,
+                format!(
+                    "{external} is overdue: its last sync was at {last}; check that the operator is running"
+                ),
+            );
         } else if source.outdated {
-            found.broken.push(format!("{external} was changed after its last sync"));
+            found.add(Problem, format!("{external} was changed after its last sync"));
         }
         let annotate = self
             .command("kubectl annotate externalsecret", &[external.trim_start_matches("ExternalSecret/")]);
-        let refresh = format!("to refresh now: {annotate} force-sync=$(date +%s) --overwrite");
+        let (lead, refresh) =
+            ("; to refresh now: ", format!("{annotate} force-sync=$(date +%s) --overwrite"));
         match source.verdict {
             Verdict::Stale | Verdict::Unknown if source.edited => {
-                found
-                    .broken
-                    .push(format!("the Secret was edited after {external} wrote it: {evidence}; {refresh}"));
+                let message = format!("the Secret was edited after {external} wrote it: {evidence}");
+                found.with_fix(Problem, message, lead, &refresh);
             }
             Verdict::Stale if source.entries.iter().any(|entry| entry.gone) => {
-                found.broken.push(format!("{external}: {evidence}"));
+                found.add(Problem, format!("{external}: {evidence}"));
             }
             Verdict::Stale if self.subject.secret.is_some() => {
-                found.broken.push(format!("{external} is not refreshed yet: {evidence}; {refresh}"));
+                found.with_fix(
+                    Problem,
+                    format!("{external} is not refreshed yet: {evidence}"),
+                    lead,
+                    &refresh,
+                );
             }
             Verdict::Unknown if self.options.source.is_some() => {
-                found.undetermined.push(format!("{external}: {evidence}"))
+                found.add(Undetermined, format!("{external}: {evidence}"))
             }
             Verdict::Current if source.edited => {
-                found.broken.push(format!("the Secret was edited after {external} wrote it"))
+                found.add(Problem, format!("the Secret was edited after {external} wrote it"))
             }
             _ => {}
         }
@@ -143,24 +177,25 @@ impl Judge<'_> {
         };
         found.skipped(SOURCE_VALUE);
         if self.options.source.is_some() {
-            found.undetermined.push(format!("{finding}; use --skip-source to check only the cluster"));
+            found.add(Undetermined, format!("{finding}; use --skip-source to check only the cluster"));
         }
     }
 
     fn secret(&self, life: &Life, found: &mut Findings) {
         let key = &self.subject.key;
-        found.broken.extend(match &life.secret {
+        let problem = match &life.secret {
             None if self.subject.unreadable => Some(format!("secret {key} is stored but cannot be read")),
             None if life.source.is_none() && life.consumers.is_empty() && life.references.is_empty() => {
                 Some(format!("secret {key} does not exist; use -n to select another namespace"))
             }
             None => Some(format!("secret {key} does not exist")),
             Some(secret) => secret.deleting.then(|| format!("secret {key} is being deleted")),
-        });
+        };
+        problem.into_iter().for_each(|message| found.add(Problem, message));
         let expiry = self.subject.secret.as_ref().and_then(Secret::certificate_expiry);
         match expiry.and_then(|expiry| certificate(expiry, self.inventory, self.options)) {
-            Some((Verdict::Stale, finding)) => found.broken.push(finding),
-            Some((_, finding)) => found.warnings.push(finding),
+            Some((Verdict::Stale, finding)) => found.add(Problem, finding),
+            Some((_, finding)) => found.add(Warning, finding),
             None => {}
         }
     }
@@ -168,32 +203,34 @@ impl Judge<'_> {
     fn at_rest(&self, at_rest: &AtRest, found: &mut Findings) {
         let specified = self.options.at_rest.contains_key(&self.subject.key.name);
         match at_rest {
-            AtRest::Encrypted { provider, key, readable: false, .. } if specified => found.broken.push(format!(
+            AtRest::Encrypted { provider, key, readable: false, .. } if specified => found.add(Problem, format!(
                 "the stored copy is under {provider} key {key}, which the encryption configuration does not \
                  decrypt: check that it is the server's, and do not restart the server without that key"
             )),
             AtRest::Unknown { why } if specified && self.subject.secret.is_some() => {
-                found.undetermined.push(why.clone());
+                found.add(Undetermined, why.clone());
                 found.skipped(AT_REST);
             }
             AtRest::Plaintext => {
-                found
-                    .broken
-                    .push("the stored copy is plaintext: configure encryption, then rewrite it".to_owned());
+                found.add(Problem, "the stored copy is plaintext: configure encryption, then rewrite it".to_owned());
             }
-            AtRest::Encrypted { provider, key, readable: false, .. } => found.broken.push(format!(
+            AtRest::Encrypted { provider, key, readable: false, .. } => found.add(Problem, format!(
                 "the stored copy is under {provider} key {key}, and none of the server's keys decrypts it: \
                  put that key back into the encryption configuration and start the server again"
             )),
-            AtRest::Encrypted { key, only_in_memory: true, .. } => found.broken.push(format!(
-                "the stored copy is under {key}, which is only in the server's memory: \
-                 do not restart the server; see: coffer audit --api-server"
-            )),
-            AtRest::Encrypted { key, stale: true, .. } => found.broken.push(format!(
-                "the stored copy is under {key}, which is not the write key; rewrite it: {} | {}",
-                self.command("kubectl get secret", &[&self.subject.key.name, "-o", "yaml"]),
-                self.command("kubectl replace", &["-f", "-"]),
-            )),
+            AtRest::Encrypted { key, only_in_memory: true, .. } => {
+                let message = format!(
+                    "the stored copy is under {key}, which is only in the server's memory: do not restart the server"
+                );
+                let audit = format!("coffer audit --api-server{}", self.options.quoted_connection_flags());
+                found.with_fix(Problem, message, "; see: ", &audit);
+            }
+            AtRest::Encrypted { key, stale: true, .. } => {
+                let message = format!("the stored copy is under {key}, which is not the write key");
+                let get = self.command("kubectl get secret", &[&self.subject.key.name, "-o", "yaml"]);
+                let replace = self.command("kubectl replace", &["-f", "-"]);
+                found.with_fix(Problem, message, "; rewrite it: ", &format!("{get} | {replace}"));
+            }
             AtRest::Encrypted { .. } => {}
             AtRest::Unverified { .. } => found.skipped("whether the stored copy decrypts"),
             AtRest::Unknown { .. } => found.skipped(AT_REST),
@@ -202,12 +239,12 @@ impl Judge<'_> {
 
     fn consumers(&self, life: &Life, found: &mut Findings) {
         if let Some(error) = self.inventory.failure(&kinds::PODS) {
-            found.undetermined.push(format!("the consumers are unknown: {error}"));
+            found.add(Undetermined, format!("the consumers are unknown: {error}"));
         }
         let failed = failed(&self.inventory.searched).filter(|search| search.resource != kinds::PODS.plural);
-        found
-            .undetermined
-            .extend(failed.map(|it| format!("the list of {} failed: {}", it.resource, it.message)));
+        for Search { resource, message, .. } in failed {
+            found.add(Undetermined, format!("the list of {resource} failed: {message}"));
+        }
         let fixes: BTreeMap<_, _> = life.workloads.iter().map(|it| (&it.name, it.fix.as_str())).collect();
         for group in life.consumer_groups() {
             let Consumer { workload, kind, place, message, pod, .. } = group[0];
@@ -222,21 +259,23 @@ impl Judge<'_> {
                 }
                 State::Current => {}
                 State::Unknown => {
-                    found.undetermined.push(format!("{who}: {message}"));
+                    found.add(Undetermined, format!("{who}: {message}"));
                     found.skipped("the values that some pods hold");
                 }
-                State::Silent | State::Missing => found.broken.push(format!("{who}: {message}")),
+                State::Silent | State::Missing => found.add(Problem, format!("{who}: {message}")),
                 State::Stale => {
                     let holds = if group[0].certain { "holds" } else { "may hold" };
-                    found.broken.push(
-                        match fixes.get(workload).filter(|fix| group[0].needs_restart && !fix.is_empty()) {
-                            Some(fix) => format!("{who} {holds} an older value: restart it: {fix}"),
-                            None if !group[0].needs_restart && group[0].evidence == Evidence::Exec => {
-                                format!("{who} {holds} an older value: {message}; wait for the kubelet's next sync")
-                            }
-                            None => format!("{who} {holds} an older value: {message}"),
-                        },
-                    );
+                    let stale = format!("{who} {holds} an older value");
+                    match fixes.get(workload).filter(|fix| group[0].needs_restart && !fix.is_empty()) {
+                        Some(fix) => found.with_fix(Problem, stale, ": restart it: ", fix),
+                        None if !group[0].needs_restart && group[0].evidence == Evidence::Exec => {
+                            found.add(
+                                Problem,
+                                format!("{stale}: {message}; wait for the kubelet's next sync"),
+                            );
+                        }
+                        None => found.add(Problem, format!("{stale}: {message}")),
+                    }
                 }
             }
         }
@@ -246,10 +285,10 @@ impl Judge<'_> {
         for reference in life.references.iter().filter(|reference| !reference.missing.is_empty()) {
             if !life.consumers.iter().any(|it| it.workload == reference.object && it.state == State::Missing)
             {
-                found.broken.push(format!(
-                    "{} ({}): missing {}",
-                    reference.object, reference.usage, reference.missing
-                ));
+                found.add(
+                    Problem,
+                    format!("{} ({}): missing {}", reference.object, reference.usage, reference.missing),
+                );
             }
         }
         if life.references.iter().any(|reference| reference.object.starts_with("PushSecret/")) {
@@ -263,10 +302,10 @@ impl Judge<'_> {
             let line = format!("{} in {}: {}", copy.object, copy.namespace, copy.message);
             match (copy.verdict, is_sibling && self.options.follow_copies) {
                 (Verdict::Current, _) => {}
-                (Verdict::Stale, true) => found.broken.push(line),
-                (Verdict::Unknown, true) => found.undetermined.push(line),
-                (Verdict::Stale, false) if is_sibling || copy.fix.is_empty() => found.warnings.push(line),
-                (Verdict::Stale, false) => found.warnings.push(format!("{line}; to remove it: {}", copy.fix)),
+                (Verdict::Stale, true) => found.add(Problem, line),
+                (Verdict::Unknown, true) => found.add(Undetermined, line),
+                (Verdict::Stale, false) if is_sibling || copy.fix.is_empty() => found.add(Warning, line),
+                (Verdict::Stale, false) => found.with_fix(Warning, line, "; to remove it: ", &copy.fix),
                 (Verdict::Unknown, false) => found.skipped("some copies"),
             }
             if is_sibling && !self.options.follow_copies {

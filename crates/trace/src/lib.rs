@@ -9,7 +9,9 @@ mod consumers;
 mod copies;
 pub mod gather;
 mod judge;
+mod links;
 mod overview;
+mod recent;
 mod report;
 pub mod restart;
 mod secret;
@@ -26,10 +28,12 @@ use coffer_providers::contract::{Ambient, StaticEnvironment};
 use coffer_types::time::Clock;
 
 pub use judge::summarize;
+pub use links::Link;
 pub use overview::overview;
+pub use recent::RecentReads;
 pub use report::{
-    AtRest, Consumer, Entry, Evidence, Life, Overview, Reference, Row, Search, SearchResult, SecretFacts,
-    Source, State, ValueCopy, Verdict, Workload,
+    AtRest, Consumer, Entry, Evidence, Finding, Life, Overview, Part, Reference, Row, Search, SearchResult,
+    SecretFacts, Severity, Source, State, ValueCopy, Verdict, Workload,
 };
 
 /// The settings of a trace.
@@ -40,6 +44,8 @@ pub struct Options {
     pub clock: Arc<dyn Clock>,
     /// The network and environment for reading external stores. With `None`, the source is not checked.
     pub source: Option<Ambient>,
+    /// Comparisons to reuse. With `None`, every trace reads the stores.
+    pub recent_reads: Option<Arc<RecentReads>>,
     /// Whether to read variables and files in the containers, through exec.
     pub verify: bool,
     /// Whether other Secrets with the same remote key, and their consumers, count towards the verdict.
@@ -63,6 +69,7 @@ impl Options {
         Self {
             clock,
             source: None,
+            recent_reads: None,
             verify: false,
             follow_copies: false,
             files_read_once: false,
@@ -81,11 +88,14 @@ impl Options {
         Self { source: Some(Ambient { network, environment }), ..self }
     }
 
+    /// `connection_flags` for a shell, each after a space.
+    pub fn quoted_connection_flags(&self) -> String {
+        self.connection_flags.iter().fold(String::new(), |line, word| line + " " + &text::quote(word))
+    }
+
     /// A command line in which everything but `program` is quoted for a shell.
     pub(crate) fn command(&self, program: &'static str, namespace: &str, arguments: &[&str]) -> String {
-        let words = self.connection_flags.iter().map(String::as_str).chain(["-n", namespace]);
-        words
-            .chain(arguments.iter().copied())
-            .fold(program.to_owned(), |line, word| line + " " + &text::quote(word))
+        let start = program.to_owned() + &self.quoted_connection_flags();
+        ["-n", namespace].iter().chain(arguments).fold(start, |line, word| line + " " + &text::quote(word))
     }
 }

@@ -30,6 +30,8 @@ pub struct Life {
     pub undetermined: Vec<String>,
     /// Findings that do not affect the verdict.
     pub warnings: Vec<String>,
+    /// The items of the last three lists, each with its command in a separate field.
+    pub findings: Vec<Finding>,
     /// The parts that were not checked.
     pub not_checked: Vec<String>,
     /// The consuming pods, by controller.
@@ -51,6 +53,55 @@ impl Life {
     pub fn sources(&self) -> impl Iterator<Item = &Source> {
         self.source.iter().chain(&self.other_sources)
     }
+}
+
+/// Something that needs attention.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+pub struct Finding {
+    /// Its effect on the verdict.
+    pub severity: Severity,
+    /// The part that it concerns.
+    pub part: Part,
+    /// The description, without the command.
+    pub message: String,
+    /// The purpose of `fix`, such as "restart it", or "".
+    pub action: &'static str,
+    /// The command that fixes or examines it, or "".
+    pub fix: String,
+}
+
+/// The effect of a [`Finding`] on the verdict.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Severity {
+    /// The verdict is stale.
+    Problem,
+    /// The verdict is at best unknown.
+    #[default]
+    Undetermined,
+    /// None.
+    Warning,
+}
+
+/// A position on a value's way from the store to the pods.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Part {
+    /// An external store or a generator.
+    Store,
+    /// The ExternalSecret or other object that writes the Secret.
+    Sync,
+    /// The Secret.
+    #[default]
+    Secret,
+    /// Its stored copy.
+    AtRest,
+    /// A controller of consuming pods, or a pod without one.
+    Workload,
+    /// A consuming pod.
+    Pod,
+    /// References and copies.
+    Elsewhere,
 }
 
 /// The Secret's metadata.
@@ -438,6 +489,7 @@ mod tests {
                 only_in_memory: false,
             },
             consumers: vec![Consumer { path: text(), ..Consumer::default() }],
+            findings: vec![Finding::default()],
             workloads: vec![Workload::default()],
             references: vec![Reference::default()],
             copies: vec![ValueCopy::default()],

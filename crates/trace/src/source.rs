@@ -14,6 +14,7 @@ use serde_json::{Value as Json, json};
 
 use crate::cluster::Inventory;
 use crate::cluster::object::{Object, filled, items, members, string};
+use crate::recent::Outcome;
 use crate::secret::Secret;
 use crate::{Entry, Options, Search, Source, Verdict, text};
 
@@ -26,6 +27,8 @@ pub(crate) struct External {
     pub(crate) source: Source,
     /// Whether others may write keys of the same Secret.
     merges: bool,
+    /// Changes with its spec, and when it is re-created.
+    revision: String,
     /// Its name and spec as JSON, which is much smaller than the parsed form.
     manifest: String,
 }
@@ -95,7 +98,9 @@ impl External {
             overdue: compare::is_overdue(&manifest, now),
             ..Source::default()
         };
-        let external = Self { source, merges: policy.ends_with("Merge"), manifest: manifest.to_string() };
+        let revision = format!("{}/{}", metadata.uid, metadata.generation);
+        let external =
+            Self { source, revision, merges: policy.ends_with("Merge"), manifest: manifest.to_string() };
         Some((ObjectKey::new(&metadata.namespace, target_name(object)), external))
     }
 
@@ -122,7 +127,7 @@ pub(crate) async fn check(
             None if inventory.searched.iter().any(hides_stores) => "not visible".to_owned(),
             None => "not found".to_owned(),
         };
-        match query(client, options, external, secret.unwrap_or(&Secret::default())).await {
+        match &*recent(client, options, external, secret.unwrap_or(&Secret::default())).await {
             Ok(comparison) => apply(&mut source, comparison),
             Err(why) => {
                 source.not_asked = why.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -134,6 +139,13 @@ pub(crate) async fn check(
     let owner = secret.and_then(Secret::owner).unwrap_or_default().0;
     sources.sort_by_key(|source| source.external_secret != owner);
     sources
+}
+
+async fn recent(client: &Client, options: &Options, external: &External, secret: &Secret) -> Outcome {
+    let read = async { Arc::new(query(client, options, external, secret).await) };
+    let Some(recent) = &options.recent_reads else { return read.await };
+    let version = secret.metadata.resource_version.as_deref().unwrap_or_default();
+    recent.get(&*options.clock, format!("{}/{version}", external.revision), read).await
 }
 
 async fn query(
@@ -148,14 +160,14 @@ async fn query(
     compare::run(config, ambient, &manifest, (&secret.metadata, &secret.data)).await
 }
 
-fn apply(source: &mut Source, comparison: Comparison) {
+fn apply(source: &mut Source, comparison: &Comparison) {
     for entry in &mut source.entries {
         entry.gone = comparison.absent.iter().any(|field| field.starts_with(&entry.field));
         entry.current =
             comparison.versions.get(&entry.path).filter(|_| !entry.pinned).cloned().unwrap_or_default();
     }
-    source.differing_keys = comparison.differing.into_iter().collect();
-    let incomparable = Vec::from_iter(comparison.incomparable);
+    source.differing_keys = comparison.differing.iter().cloned().collect();
+    let incomparable = Vec::from_iter(comparison.incomparable.iter().cloned());
     (source.verdict, source.evidence) = if comparison.blocked {
         let gone: Vec<&str> =
             source.entries.iter().filter(|it| it.gone).map(|it| it.remote.as_str()).collect();

@@ -2,7 +2,7 @@
 
 use coffer_trace::restart::{Action, Report};
 use coffer_trace::text::{count, printable, span};
-use coffer_trace::{AtRest, Entry, Evidence, Life, Overview, SearchResult, Source, State, Verdict};
+use coffer_trace::{AtRest, Entry, Evidence, Life, Overview, SearchResult, Source, Verdict};
 use jiff::Timestamp;
 
 use crate::print::{Paint, columns};
@@ -208,8 +208,7 @@ impl Page {
         self.heading("Consumers");
         let rows = life.consumer_groups().into_iter().map(|group| {
             let first = group[0];
-            let verdict =
-                if first.state == State::Missing { "missing" } else { first.verdict.label(first.certain) };
+            let verdict = first.label();
             let keys =
                 if first.keys.len() <= 3 { first.keys.join(",") } else { count(first.keys.len(), "key") };
             let usage = format!("{} {}", first.kind, first.place);

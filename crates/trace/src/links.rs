@@ -1,0 +1,189 @@
+//! The state of each object on the way from the store to the pods, for diagrams. Pure.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use crate::{AtRest, Consumer, Life, Part, Severity, Source, State, Verdict};
+
+/// One object on a value's way.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Link {
+    /// Its position on that way.
+    pub part: Part,
+    /// `KIND/NAME`; for a pod its name, and for the stored copy "".
+    pub object: String,
+    /// The ExternalSecret of a store, the workload of a pod, or "".
+    pub parent: String,
+    /// Its own state.
+    pub verdict: Verdict,
+    /// That state in a few words.
+    pub label: &'static str,
+}
+
+type Status = (Verdict, &'static str);
+
+fn link(part: Part, object: &str, parent: &str, (verdict, label): Status) -> Link {
+    Link { part, object: object.to_owned(), parent: parent.to_owned(), verdict, label }
+}
+
+impl Life {
+    /// The stores, ExternalSecrets, Secret, stored copy, workloads and pods. The last two are ordered worst first.
+    pub fn links(&self) -> Vec<Link> {
+        let mut links = Vec::new();
+        for source in self.sources() {
+            let mut stores: Vec<&str> = source.entries.iter().map(|entry| entry.store.as_str()).collect();
+            stores.sort_unstable();
+            stores.dedup();
+            let external = &source.external_secret;
+            links.extend(stores.into_iter().map(|it| link(Part::Store, it, external, store(source, it))));
+            links.push(link(Part::Sync, external, "", sync(source)));
+        }
+        if self.source.is_none() && self.has(Part::Sync, Severity::Undetermined) {
+            links.push(link(Part::Sync, &self.owner, "", (Verdict::Unknown, "not readable")));
+        }
+        links.push(link(Part::Secret, &format!("Secret/{}", self.name), "", self.secret_status()));
+        links.push(link(Part::AtRest, "", "", at_rest(&self.at_rest)));
+        for (part, name) in [(Part::Workload, workload as fn(&Consumer) -> (&str, &str)), (Part::Pod, pod)] {
+            let mut worst = BTreeMap::new();
+            for consumer in &self.consumers {
+                let known = worst.entry(name(consumer)).or_insert(consumer);
+                *known = std::cmp::max_by_key(*known, consumer, |it| rank(it));
+            }
+            let mut worst = Vec::from_iter(worst);
+            worst.sort_by_key(|(_, consumer)| std::cmp::Reverse(rank(consumer)));
+            let status = |consumer: &Consumer| (consumer.verdict, consumer.label());
+            links.extend(worst.iter().map(|((object, parent), it)| link(part, object, parent, status(it))));
+        }
+        links
+    }
+
+    fn has(&self, part: Part, severity: Severity) -> bool {
+        self.findings.iter().any(|finding| (finding.part, finding.severity) == (part, severity))
+    }
+
+    fn secret_status(&self) -> Status {
+        let source = self.sources().map(|source| source.verdict).max();
+        match (&self.secret, source) {
+            (None, _) if self.at_rest == AtRest::default() => (Verdict::Stale, "missing"),
+            (None, _) => (Verdict::Stale, "unreadable"),
+            (Some(secret), _) if secret.deleting => (Verdict::Stale, "being deleted"),
+            _ if self.has(Part::Secret, Severity::Problem) => (Verdict::Stale, "certificate expired"),
+            (_, Some(verdict)) => (verdict, verdict.label(true)),
+            _ if self.has(Part::Sync, Severity::Undetermined) => (Verdict::Unknown, "unknown"),
+            (_, None) => (Verdict::Current, "exists"),
+        }
+    }
+}
+
+impl Consumer {
+    /// The verdict for people.
+    pub fn label(&self) -> &'static str {
+        if self.state == State::Missing { "missing" } else { self.verdict.label(self.certain) }
+    }
+}
+
+fn workload(consumer: &Consumer) -> (&str, &str) {
+    (&consumer.workload, "")
+}
+
+fn pod(consumer: &Consumer) -> (&str, &str) {
+    (&consumer.pod, &consumer.workload)
+}
+
+/// Orders current, presumed current, unknown, possibly stale, stale and missing.
+fn rank(consumer: &Consumer) -> (Verdict, bool, bool) {
+    let is_current = consumer.verdict == Verdict::Current;
+    (consumer.verdict, consumer.certain != is_current, consumer.state == State::Missing)
+}
+
+fn store(source: &Source, name: &str) -> Status {
+    let entries = || source.entries.iter().filter(|entry| entry.store == name);
+    if entries().all(|entry| entry.generated) {
+        (Verdict::Unknown, "not checked")
+    } else if !source.not_asked.is_empty() {
+        (Verdict::Unknown, "not read")
+    } else if entries().any(|entry| entry.gone) {
+        (Verdict::Stale, "value deleted")
+    } else {
+        (Verdict::Current, "readable")
+    }
+}
+
+fn sync(source: &Source) -> Status {
+    let problems = [
+        (!source.ready, "failed"),
+        (source.overdue, "overdue"),
+        (source.outdated, "outdated"),
+        (source.edited, "Secret edited"),
+        (source.verdict == Verdict::Stale, "not refreshed"),
+    ];
+    match problems.into_iter().find(|(applies, _)| *applies) {
+        Some((_, label)) => (Verdict::Stale, label),
+        None if source.verdict == Verdict::Unknown => (Verdict::Unknown, "not compared"),
+        None => (Verdict::Current, "synced"),
+    }
+}
+
+fn at_rest(copy: &AtRest) -> Status {
+    match copy {
+        AtRest::Encrypted { readable: false, .. } => (Verdict::Stale, "undecryptable"),
+        AtRest::Encrypted { only_in_memory: true, .. } => (Verdict::Stale, "key only in memory"),
+        AtRest::Encrypted { stale: true, .. } => (Verdict::Stale, "old key"),
+        AtRest::Encrypted { .. } => (Verdict::Current, "encrypted"),
+        AtRest::Plaintext => (Verdict::Stale, "plaintext"),
+        AtRest::Unverified { .. } => (Verdict::Unknown, "not decrypted"),
+        AtRest::Unknown { .. } => (Verdict::Unknown, "not checked"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Entry, SecretFacts};
+
+    fn labels(life: &Life) -> Vec<String> {
+        life.links().iter().map(|link| format!("{}: {}", link.object, link.label)).collect()
+    }
+
+    #[test]
+    fn workloads_and_pods_have_their_worst_use_and_come_worst_first() {
+        let uses = [
+            ("a", "a-1", Verdict::Current, true),
+            ("a", "a-1", Verdict::Current, false),
+            ("b", "b-1", Verdict::Unknown, false),
+            ("b", "b-2", Verdict::Current, true),
+            ("b", "b-2", Verdict::Stale, false),
+        ];
+        let consumers = uses.map(|(workload, pod, verdict, certain)| Consumer {
+            workload: workload.to_owned(),
+            pod: pod.to_owned(),
+            verdict,
+            certain,
+            ..Consumer::default()
+        });
+        let expected = [
+            "Secret/: missing",
+            ": not checked",
+            "b: possibly stale",
+            "a: presumed current",
+            "b-2: possibly stale",
+            "b-1: unknown",
+            "a-1: presumed current",
+        ];
+        assert_eq!(labels(&Life { consumers: consumers.to_vec(), ..Life::default() }), expected);
+    }
+
+    #[test]
+    fn a_store_that_was_not_read_leaves_the_secret_unknown() {
+        let source = Source {
+            external_secret: "es".to_owned(),
+            entries: vec![Entry { store: "vault".to_owned(), ..Entry::default() }; 2],
+            ready: true,
+            not_asked: "sealed".to_owned(),
+            ..Source::default()
+        };
+        let life = Life { secret: Some(SecretFacts::default()), source: Some(source), ..Life::default() };
+        assert_eq!(labels(&life)[..3], ["vault: not read", "es: not compared", "Secret/: unknown"]);
+    }
+}

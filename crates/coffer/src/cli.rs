@@ -23,6 +23,7 @@ pub(crate) mod store;
 pub(crate) mod sync;
 pub(crate) mod template;
 pub(crate) mod trace;
+pub(crate) mod ui;
 pub(crate) mod up;
 
 use std::ffi::OsString;
@@ -138,6 +139,8 @@ pub(crate) enum Command {
     Trace(Box<Trace>),
     /// Restart the workloads that hold an old value of a Secret
     Restart(Restart),
+    /// Serve a read-only console for Secrets, rotations and keys on this machine
+    Ui(Box<ui::Ui>),
     /// Rotate, derive and recover the keys that encrypt stored objects
     Keys(KeysCommand),
     /// Replicate etcd to a disaster-recovery Standby, and compare the two sites

@@ -13,6 +13,7 @@ use crate::cli::Global;
 use crate::exit::Failure;
 
 /// A server that a kubeconfig names.
+#[derive(Clone)]
 pub(crate) struct Server {
     pub(crate) client: Client,
     /// Its URL, for errors.
@@ -74,7 +75,8 @@ pub(crate) fn unreachable(url: &str, error: &kube::Error) -> Failure {
     match error {
         kube::Error::Api(status) => {
             let reason = ApiError::from(kube::Error::Api(status.clone()));
-            let failure = Failure::unreachable(format!("{url} rejected the request: {reason}"));
+            let failure =
+                Failure::unreachable(format!("{url} rejected the request: {reason}")).status(reason.code);
             match status.code {
                 401 => failure.next(CHECK_CREDENTIALS),
                 403 => failure

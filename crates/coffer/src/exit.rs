@@ -35,27 +35,38 @@ pub(crate) struct Failure {
     pub(crate) message: String,
     /// What to do next, or "".
     pub(crate) next: String,
+    /// The HTTP status with which a server rejected the request, or 0.
+    pub(crate) status: u16,
 }
 
 impl Failure {
+    fn new(exit: Exit, message: impl fmt::Display) -> Self {
+        Self { exit, message: message.to_string(), next: String::new(), status: 0 }
+    }
+
     /// The operation failed.
     pub(crate) fn problem(message: impl fmt::Display) -> Self {
-        Self { exit: Exit::Problem, message: message.to_string(), next: String::new() }
+        Self::new(Exit::Problem, message)
     }
 
     /// The command line asks for something that cannot be.
     pub(crate) fn usage(message: impl fmt::Display) -> Self {
-        Self { exit: Exit::Usage, message: message.to_string(), next: String::new() }
+        Self::new(Exit::Usage, message)
     }
 
     /// What was named could not be reached or read.
     pub(crate) fn unreachable(message: impl fmt::Display) -> Self {
-        Self { exit: Exit::Unreachable, message: message.to_string(), next: String::new() }
+        Self::new(Exit::Unreachable, message)
     }
 
     /// Out of time.
     pub(crate) fn timed_out(message: impl fmt::Display) -> Self {
-        Self { exit: Exit::TimedOut, message: message.to_string(), next: String::new() }
+        Self::new(Exit::TimedOut, message)
+    }
+
+    /// Records the server's HTTP status.
+    pub(crate) fn status(self, status: u16) -> Self {
+        Self { status, ..self }
     }
 
     /// Adds what to do next.

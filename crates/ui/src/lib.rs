@@ -1,1 +1,64 @@
-//! The read-only web console.
+//! The read-only console of `coffer ui`: embedded pages, and the reports that they display.
+//!
+//! The binary supplies the [`Reports`], with their verdicts. `guard` admits requests, `routes` dispatches them,
+//! `cache` limits how often the cluster is read, and `page` selects the overview's rows.
+//! Nothing here computes a verdict, sees a Secret's value or writes to a cluster.
+
+mod assets;
+mod cache;
+mod guard;
+mod page;
+mod reports;
+mod routes;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_types::random::Random;
+use coffer_types::time::Clock;
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+
+pub use reports::{Assessment, Cause, Reports, Session, Site, Unavailable};
+
+/// The settings of a [`Console`].
+pub struct Settings {
+    /// The source of all data.
+    pub reports: Arc<dyn Reports>,
+    /// The description of the cluster and of the command's flags.
+    pub session: Session,
+    /// The shortest pause between two reads of one report.
+    pub refresh: Duration,
+    /// Measures those pauses.
+    pub clock: Arc<dyn Clock>,
+}
+
+/// A console that is ready to serve.
+pub struct Console {
+    listener: TcpListener,
+    guard: guard::Guard,
+    settings: Settings,
+}
+
+impl Console {
+    /// Generates the token.
+    ///
+    /// # Errors
+    /// If `listener` is not on a loopback address, or there is no randomness.
+    pub fn new(listener: TcpListener, settings: Settings, random: &dyn Random) -> io::Result<Self> {
+        Ok(Self { guard: guard::Guard::new(listener.local_addr()?, random)?, listener, settings })
+    }
+
+    /// The URL of a page, such as `/` or `/secrets/default/db`, with the token. Browsers do not send the
+    /// fragment, so the token reaches no proxy or log.
+    pub fn link(&self, page: &str) -> String {
+        self.guard.link(page)
+    }
+
+    /// Serves until `stop`.
+    pub async fn serve(self, stop: CancellationToken) {
+        let routes = routes::Routes::new(self.guard, self.settings, stop.clone());
+        coffer_runtime::serve::serve(self.listener, None, Arc::new(routes), stop).await;
+    }
+}

@@ -46,12 +46,14 @@ const ACTING: &[(&[&str], &[&str])] = &[
     (&["inspect"], &["kubeconfig", "context", "output", "color", "verbose"]),
     (&["restart"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
     (&["trace"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
+    (&["ui"], &["namespace", "kubeconfig", "context", "verbose"]),
 ];
 
 /// What a flag means to one command, where that is something else than elsewhere.
 const MEANINGS: &[(&[&str], &str, &str)] = &[
     (&["operator"], "namespace", "Watch only this namespace; defaults to all namespaces"),
     (&["operator", "plan"], "namespace", "Report only this namespace; defaults to all namespaces"),
+    (&["ui"], "namespace", "Namespace that the link opens; defaults to all namespaces"),
 ];
 
 /// The command line of this process. Ends the process after `--help` and on wrong usage.

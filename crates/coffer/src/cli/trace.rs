@@ -37,7 +37,21 @@ pub(crate) struct Trace {
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = go_duration, requires = "wait")]
     pub(crate) timeout: Duration,
 
-    /// Do not read external stores; their values then do not affect the exit code
+    #[command(flatten)]
+    pub(crate) source: SourceFlags,
+
+    #[command(flatten, next_help_heading = "Encryption at rest")]
+    pub(crate) store: StoreFlags,
+
+    /// EncryptionConfiguration whose keys are used to decrypt the stored copy
+    #[arg(long, value_name = "FILE", requires = "store", conflicts_with = "api_server")]
+    pub(crate) config: Option<PathBuf>,
+}
+
+/// How sources and certificates are checked.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct SourceFlags {
+    /// Do not read external stores; their values then do not affect the verdict
     #[arg(long)]
     pub(crate) skip_source: bool,
 
@@ -48,13 +62,6 @@ pub(crate) struct Trace {
     /// Report certificates that expire within this time
     #[arg(long, value_name = "DURATION", default_value = "720h", value_parser = go_duration)]
     pub(crate) expires_within: Duration,
-
-    #[command(flatten, next_help_heading = "Encryption at rest")]
-    pub(crate) store: StoreFlags,
-
-    /// EncryptionConfiguration whose keys are used to decrypt the stored copy
-    #[arg(long, value_name = "FILE", requires = "store", conflicts_with = "api_server")]
-    pub(crate) config: Option<PathBuf>,
 }
 
 /// How consumers are evaluated.
@@ -64,6 +71,13 @@ pub(crate) struct ConsumerFlags {
     #[arg(long)]
     pub(crate) verify: bool,
 
+    #[command(flatten)]
+    pub(crate) inference: InferenceFlags,
+}
+
+/// The assumptions about consumers that are not verified.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct InferenceFlags {
     /// Assume that programs read mounted files only when they start
     #[arg(long)]
     pub(crate) files_read_once: bool,

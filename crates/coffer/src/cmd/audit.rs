@@ -21,37 +21,62 @@ use crate::{put, say};
 
 /// Prints the report; 1 when something is not as it should be, 4 when that could not be established.
 pub(crate) async fn run(global: &Global, flags: &Audit) -> Result<Exit, Failure> {
+    let outcome = evaluate(global, flags).await?;
+    if let Some(warning) = outcome.warning {
+        say(&format!("coffer: warning: {warning}"));
+    }
+    let (report, exit) = (&outcome.report, outcome.exit());
+    let text = match global.output {
+        Output::Table => audit::render(
+            report,
+            outcome.failure.as_ref().map(|failure| failure.exit),
+            Paint::new(global.color),
+        ),
+        Output::Json | Output::Yaml => print::document(&outcome.document(), global.output)?,
+        Output::Name => report.findings.iter().map(|found| escaped(&found.etcd_key) + "\n").collect(),
+    };
+    put(&text)?;
+    outcome.failure.map_or(Ok(exit), Err)
+}
+
+/// A finished audit.
+pub(super) struct Outcome {
+    pub(super) report: Report,
+    /// What is wrong with the server's configuration file, or why that is unknown.
+    pub(super) failure: Option<Failure>,
+    pub(super) warning: Option<&'static str>,
+}
+
+impl Outcome {
+    pub(super) fn exit(&self) -> Exit {
+        let of_report = if self.report.clean { Exit::Done } else { Exit::Problem };
+        self.failure.as_ref().map_or(of_report, |failure| failure.exit)
+    }
+
+    /// The output of `-o json`.
+    pub(super) fn document(&self) -> impl serde::Serialize {
+        Document { report: &self.report, configuration: self.failure.as_ref().map(|it| &*it.message) }
+    }
+}
+
+pub(super) async fn evaluate(global: &Global, flags: &Audit) -> Result<Outcome, Failure> {
     let (place, mut report) = gather(global, flags).await.map_err(stored::sanitized)?;
     let failure = match &place {
         Place::Server(server) => check_configuration(server, &report).await.err().map(stored::sanitized),
         _ => None,
     };
     let one_etcd = flags.store.snapshot.is_some() || matches!(place, Place::Store(_));
-    if one_etcd && report.copies.iter().all(|copies| copies.resource != "secrets") {
-        say(
-            "coffer: warning: this etcd contains no Secrets under the audited prefix\n  if the server has --etcd-servers-overrides, audit each of its etcds",
-        );
-    }
+    let warning = (one_etcd && report.copies.iter().all(|copies| copies.resource != "secrets")).then_some(
+        "this etcd contains no Secrets under the audited prefix\n  if the server has --etcd-servers-overrides, audit each of its etcds",
+    );
     report.clean &= failure.is_none();
-    let text = match global.output {
-        Output::Table => {
-            audit::render(&report, failure.as_ref().map(|failure| failure.exit), Paint::new(global.color))
-        }
-        Output::Json | Output::Yaml => {
-            let configuration = failure.as_ref().map(|failure| &*failure.message);
-            print::document(&Document { report: &report, configuration }, global.output)?
-        }
-        Output::Name => report.findings.iter().map(|found| escaped(&found.etcd_key) + "\n").collect(),
-    };
-    put(&text)?;
-    failure.map_or(Ok(if report.clean { Exit::Done } else { Exit::Problem }), Err)
+    Ok(Outcome { report, failure, warning })
 }
 
 #[derive(serde::Serialize)]
 struct Document<'a> {
     #[serde(flatten)]
     report: &'a Report,
-    /// What is wrong with the server's configuration file, or why that is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     configuration: Option<&'a str>,
 }

@@ -19,6 +19,7 @@ mod stored;
 mod sync;
 mod template;
 mod trace;
+mod ui;
 mod up;
 mod watch;
 
@@ -40,6 +41,7 @@ pub(crate) async fn run(cli: Cli) -> Result<Exit, Failure> {
         Command::Run(flags) => run::run(&cli.global, &flags).await,
         Command::Trace(flags) => trace::run(&cli.global, &flags).await,
         Command::Restart(flags) => restart::run(&cli.global, &flags).await,
+        Command::Ui(flags) => ui::run(&cli.global, &flags).await,
         Command::Keys(command) => keys::run(&cli.global, &command.command).await,
         Command::Sync(command) => sync::run(&cli.global, &command).await,
         Command::Audit(flags) => audit::run(&cli.global, &flags).await,

@@ -224,6 +224,7 @@ pub(super) fn not_told(server: &Server, error: &kube::Error) -> Failure {
             "{} is not a Coffer API server: it has no storage audit endpoint",
             server.url
         ))
+        .status(status.code)
         .next("specify its etcd: --etcd-servers URL"),
         kube::Error::Api(status) if status.code == 429 => {
             let seconds = status.details.as_ref().map_or(0, |details| details.retry_after_seconds);

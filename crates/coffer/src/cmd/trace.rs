@@ -1,5 +1,6 @@
 //! `coffer trace`.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use coffer_trace::text::printable;
 use coffer_trace::{AtRest, Life, Options, Verdict, gather};
 use serde::Serialize;
 
-use crate::cli::{ConsumerFlags, Global, Output, Trace};
+use crate::cli::{ConsumerFlags, Global, InferenceFlags, Output, SourceFlags, StoreFlags, Trace};
 use crate::client::{self, Server};
 use crate::exit::{Exit, Failure};
 use crate::print::{Paint, document, trace as print};
@@ -25,13 +26,8 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
         .map_err(|why| Failure::usage(why).next("write it as: coffer trace secret/NAME [-n NAMESPACE]"))?;
     let server = client::connect(global).await?;
     let names = secret_names(&server, &targets).await?;
-    let mut options = options(global, &flags.consumers);
-    (options.follow_copies, options.expiry_warning) = (flags.wait, flags.expires_within);
-    if flags.ambient_credentials {
-        options.source = Some(Ambient::system(environment::variables(), options.clock.clone()));
-    } else if !flags.skip_source {
-        options = options.with_source(environment::proxies());
-    }
+    let mut options = with_source(options(global, &flags.consumers), &flags.source);
+    options.follow_copies = flags.wait;
     let single = matches!(targets.as_slice(), [target] if target.is_one_secret());
     let request = Request { global, flags, server, names, single, options };
     if flags.wait {
@@ -48,8 +44,24 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
 }
 
 pub(super) fn options(global: &Global, flags: &ConsumerFlags) -> Options {
-    let mut options = Options::new(Arc::new(SystemClock::new()));
+    let mut options = inferring(global, &flags.inference);
     options.verify = flags.verify;
+    options
+}
+
+pub(super) fn with_source(mut options: Options, flags: &SourceFlags) -> Options {
+    options.expiry_warning = flags.expires_within;
+    if flags.ambient_credentials {
+        options.source = Some(Ambient::system(environment::variables(), options.clock.clone()));
+    } else if !flags.skip_source {
+        options = options.with_source(environment::proxies());
+    }
+    options
+}
+
+/// The options of a trace that reads no container and no external store.
+pub(super) fn inferring(global: &Global, flags: &InferenceFlags) -> Options {
+    let mut options = Options::new(Arc::new(SystemClock::new()));
     options.files_read_once = flags.files_read_once;
     options.kubelet_sync_period = flags.kubelet_sync_period;
     let kubeconfig = global.kubeconfig.as_ref().map(|path| path.display().to_string());
@@ -180,13 +192,24 @@ impl Request<'_> {
         }
         let (namespace, config) = (self.server.client.default_namespace(), self.flags.config.as_deref());
         for name in &self.names {
-            let found = super::inspect::secret(self.global, store, config, namespace, name).await;
-            let found = found.map_err(super::stored::sanitized)?;
-            let copy = found.map(|(explained, it)| (it.revision, at_rest(explained, it.only_in_memory)));
+            let copy = stored_copy(self.global, store, config, namespace, name).await?;
             options.at_rest.insert(name.clone(), copy);
         }
         Ok(options)
     }
+}
+
+/// The revision and encryption of a Secret in a store.
+pub(super) async fn stored_copy(
+    global: &Global,
+    store: &StoreFlags,
+    config: Option<&Path>,
+    namespace: &str,
+    name: &str,
+) -> Result<Option<(i64, AtRest)>, Failure> {
+    let found = super::inspect::secret(global, store, config, namespace, name).await;
+    let found = found.map_err(super::stored::sanitized)?;
+    Ok(found.map(|(explained, it)| (it.revision, at_rest(explained, it.only_in_memory))))
 }
 
 fn at_rest(explained: Explained, only_in_memory: bool) -> AtRest {

@@ -9,7 +9,9 @@ use super::{Paint, columns, escaped};
 use crate::exit::Exit;
 
 /// How many findings are shown; `-o json` has them all.
-const SHOWN: usize = 50;
+pub(crate) const SHOWN: usize = 50;
+
+const MIGRATE: &str = "When every server encrypts them with the key that you want: ";
 
 /// The text: totals, what is not as it should be, and what to do next. `configuration` is the result of
 /// checking the server's configuration file, unless that succeeded.
@@ -45,6 +47,30 @@ pub(crate) fn render(report: &Report, configuration: Option<Exit>, paint: Paint)
     out.push('\n');
     out.push_str(&verdict(report, configuration, paint));
     out
+}
+
+/// The state of each group of copies, without colours.
+pub(crate) fn states(report: &Report) -> Vec<String> {
+    report.copies.iter().map(|copies| state(copies, report, Paint(false))).collect()
+}
+
+/// The closing lines, without colours and without the [`migration`].
+pub(crate) fn conclusion(report: &Report, configuration: Option<Exit>) -> Vec<String> {
+    let text = verdict(report, configuration, Paint(false));
+    text.lines().filter(|line| !line.starts_with(MIGRATE)).map(str::to_owned).collect()
+}
+
+/// The command that rewrites the copies that are plaintext or under an old key.
+pub(crate) fn migration(report: &Report) -> Option<String> {
+    let stale = report.copies.iter().filter(|copies| 0 < copies.old_key).map(|copies| &*copies.resource);
+    let plain = report.findings.iter().filter(|found| found.problem == Problem::Plaintext);
+    // Anything else cannot be migrated, and must not reach a command that the user pastes.
+    let valid = |name: &&str| {
+        !name.starts_with('-')
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte))
+    };
+    let resources: BTreeSet<&str> = stale.chain(plain.map(|found| &*found.resource)).filter(valid).collect();
+    (!resources.is_empty()).then(|| format!("coffer keys migrate {}", Vec::from_iter(resources).join(" ")))
 }
 
 fn or_dash(text: &str) -> String {
@@ -122,20 +148,8 @@ fn verdict(report: &Report, configuration: Option<Exit>, paint: Paint) -> String
             report.revision
         ),
     };
-    let stale = report.copies.iter().filter(|copies| 0 < copies.old_key).map(|copies| &*copies.resource);
-    let plain = report.findings.iter().filter(|found| found.problem == Problem::Plaintext);
-    // Anything else cannot be migrated, and must not reach a command that the user pastes.
-    let valid = |name: &&str| {
-        !name.starts_with('-')
-            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte))
-    };
-    let resources: BTreeSet<&str> = stale.chain(plain.map(|found| &*found.resource)).filter(valid).collect();
-    if !resources.is_empty() {
-        let resources = Vec::from_iter(resources).join(" ");
-        let _ = writeln!(
-            out,
-            "When every server encrypts them with the key that you want: coffer keys migrate {resources}"
-        );
+    if let Some(command) = migration(report) {
+        let _ = writeln!(out, "{MIGRATE}{command}");
     }
     let history: u64 = report
         .copies

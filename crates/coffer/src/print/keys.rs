@@ -13,6 +13,9 @@ use crate::cli::{Global, Output};
 use crate::exit::Failure;
 use crate::put;
 
+pub(crate) const NO_MANAGER: &str =
+    "No manager has reported in the last 5 minutes. Start one with: coffer keys run";
+
 /// Prints the form that `-o` selects.
 pub(crate) fn either(
     global: &Global,
@@ -48,7 +51,7 @@ pub(crate) fn status(global: &Global, report: &Report, now: Timestamp) -> Result
         text += &format!("\n{reason}: {}\n", condition.message);
     }
     if !report.is_current(now) {
-        text += "\nNo manager has reported in the last 5 minutes. Start one with: coffer keys run\n";
+        text += &format!("\n{NO_MANAGER}\n");
     }
     either(global, report, &text, &lines(report.keys.iter().map(|key| &key.name)))
 }

@@ -19,7 +19,8 @@ use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
 use super::{Show, chain_options, interrupted};
-use crate::cli::RotationFlags;
+use crate::cli::{Global, RotationFlags};
+use crate::cmd::ui;
 use crate::cmd::up::Chain;
 use crate::exit::Failure;
 use crate::signals::Signals;
@@ -31,6 +32,7 @@ const POLL: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) async fn run(
+    global: &Global,
     show: &mut Show,
     directory: &Path,
     once: bool,
@@ -54,12 +56,17 @@ pub(super) async fn run(
         };
     }
     if outcome.is_ok() && !once {
-        let hint =
-            format!("Until Ctrl-C, try: coffer keys status --kubeconfig {}", b.chain.kubeconfig.display());
-        outcome = show.line(&hint);
-        signals.asked_to_end().await;
+        outcome = stay(global, show, &b.chain.kubeconfig, signals).await;
     }
     outcome.and(b.chain.stop().await)
+}
+
+async fn stay(global: &Global, show: &Show, kubeconfig: &Path, signals: &mut Signals) -> Result<(), Failure> {
+    let console = ui::of_demo(global, kubeconfig).await?;
+    show.line(&format!("See its keys in a browser: {}", console.link("/keys")))?;
+    show.line(&format!("Until Ctrl-C, try: coffer keys status --kubeconfig {}", kubeconfig.display()))?;
+    ui::serve(console, signals).await;
+    Ok(())
 }
 
 async fn story(show: &mut Show, a: &Site, b: &Site) -> Result<(), Failure> {

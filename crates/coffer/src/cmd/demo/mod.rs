@@ -16,6 +16,7 @@ use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Api, Client};
 use serde_json::{Value, json};
 
+use super::ui;
 use super::up::{Chain, ChainOptions};
 use crate::cli::{Demo, EtcdFlags, Global};
 use crate::exit::{Exit, Failure};
@@ -45,7 +46,7 @@ pub(crate) async fn run(global: &Global, flags: &Demo) -> Result<Exit, Failure> 
     let started = clock.monotonic();
     let mut show = Show { paint: Paint::new(global.color), step: 0 };
     if flags.dr {
-        let outcome = Box::pin(dr::run(&mut show, &fresh.path, flags.once, &mut signals)).await;
+        let outcome = Box::pin(dr::run(global, &mut show, &fresh.path, flags.once, &mut signals)).await;
         fresh.remove();
         return outcome.map(|()| Exit::Done);
     }
@@ -60,17 +61,12 @@ pub(crate) async fn run(global: &Global, flags: &Demo) -> Result<Exit, Failure> 
     };
     show.line(&format!("directory   {}", fresh.path.display()))?;
     show.line(&format!("API server  https://{}", chain.address))?;
-    let outcome = tokio::select! {
+    let mut outcome = tokio::select! {
         outcome = story(&mut show, &chain, &remote, &clock, started) => outcome,
         () = signals.asked_to_end() => Err(interrupted()),
     };
     if outcome.is_ok() && !flags.once {
-        show.step("The server keeps running until Ctrl-C")?;
-        show.line(&format!("export KUBECONFIG={}", chain.kubeconfig.display()))?;
-        show.line("kubectl get secret,externalsecret,pod")?;
-        show.line("kubectl get secret db -o jsonpath='{.data.password}' | base64 -d")?;
-        show.line("coffer trace secret/db")?;
-        signals.asked_to_end().await;
+        outcome = stay(global, &mut show, &chain, &mut signals).await;
     }
     let stopped = chain.stop().await;
     fresh.remove();
@@ -79,6 +75,20 @@ pub(crate) async fn run(global: &Global, flags: &Demo) -> Result<Exit, Failure> 
         signals::ended();
     }
     Ok(Exit::Done)
+}
+
+/// Serves the console until Ctrl-C.
+async fn stay(global: &Global, show: &mut Show, chain: &Chain, signals: &mut Signals) -> Result<(), Failure> {
+    let console = ui::of_demo(global, &chain.kubeconfig).await?;
+    show.step("See the rotation in a browser")?;
+    show.line(&console.link(&format!("/secrets/{NAMESPACE}/db")))?;
+    show.step("The server keeps running until Ctrl-C")?;
+    show.line(&format!("export KUBECONFIG={}", chain.kubeconfig.display()))?;
+    show.line("kubectl get secret,externalsecret,pod")?;
+    show.line("kubectl get secret db -o jsonpath='{.data.password}' | base64 -d")?;
+    show.line("coffer trace secret/db")?;
+    ui::serve(console, signals).await;
+    Ok(())
 }
 
 fn chain_options(directory: &Path) -> ChainOptions {
@@ -108,6 +118,7 @@ async fn story(
     show.step(&format!("A credential is written to {}", remote.describe()))?;
     remote.write(client, "correct-horse-1").await?;
     remote.install_store(client).await?;
+    wait_for_store(client, clock).await?;
     apply(client, "external-secrets.io", "v1", "ExternalSecret", "externalsecrets", external_secret())
         .await?;
     show.line("ExternalSecret db syncs it; pod web mounts it and reads it as an environment variable")?;
@@ -296,6 +307,28 @@ fn refused(what: &str, error: &kube::Error) -> Failure {
 
 async fn life(client: &Client, ask: Ask) -> Result<coffer_trace::Life, Failure> {
     gather::life(client, NAMESPACE, "db", ask).await.map_err(|error| refused("tracing the Secret", &error))
+}
+
+/// An ExternalSecret that is created earlier fails its first sync.
+async fn wait_for_store(client: &Client, clock: &SystemClock) -> Result<(), Failure> {
+    let path = format!("/apis/external-secrets.io/v1/namespaces/{NAMESPACE}/secretstores/demo");
+    let until = clock.monotonic() + STEP_LIMIT;
+    loop {
+        let request = http::Request::get(&path).body(Vec::new()).map_err(Failure::problem)?;
+        let store: Value =
+            client.request(request).await.map_err(|error| refused("reading the store", &error))?;
+        let condition = &store["status"]["conditions"][0];
+        if condition["status"] == "True" {
+            return Ok(());
+        }
+        if until <= clock.monotonic() {
+            return Err(too_slow(
+                "the store to become ready",
+                condition["message"].as_str().unwrap_or_default(),
+            ));
+        }
+        clock.sleep(LOOK).await;
+    }
 }
 
 /// The node tells where the file is.

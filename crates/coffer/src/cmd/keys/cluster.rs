@@ -6,7 +6,7 @@ use coffer_keys::rotation::Error;
 use coffer_keys::rotation::report::{self, Phase, Report};
 use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
-use coffer_types::time::Clock;
+use coffer_types::time::{Clock, Timestamp};
 
 use crate::cli::Global;
 use crate::cli::rotation::Wait;
@@ -21,7 +21,7 @@ const PROBLEM_TIMEOUT: Duration = Duration::from_secs(20);
 /// Waiting ends when the API server or the manager has been absent this long.
 const ABSENCE_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub(super) struct Cluster<'a> {
+pub(in crate::cmd) struct Cluster<'a> {
     pub(super) global: &'a Global,
     pub(super) server: Server,
     pub(super) api: Api,
@@ -30,8 +30,11 @@ pub(super) struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     pub(super) async fn connect(global: &'a Global) -> Result<Self, Failure> {
-        let server = client::connect(global).await?;
-        Ok(Self { global, api: Api::new(server.client.clone()), server, clock: SystemClock::new() })
+        Ok(Self::new(global, client::connect(global).await?))
+    }
+
+    pub(in crate::cmd) fn new(global: &'a Global, server: Server) -> Self {
+        Self { global, api: Api::new(server.client.clone()), server, clock: SystemClock::new() }
     }
 
     /// Gives an error its exit code and hint.
@@ -44,13 +47,13 @@ impl<'a> Cluster<'a> {
                 ),
                 Error::Api(cause) if matches!(cause.code, 0 | 429 | 500..) => unreachable.next(CHECK_SERVER),
                 Error::Api(cause) if cause.code == 401 => unreachable.next(CHECK_CREDENTIALS),
-                Error::Api(cause) if cause.code == 403 => unreachable,
+                Error::Api(cause) if cause.code == 403 => unreachable.status(cause.code),
                 _ => Failure::problem(&error),
             }
         })
     }
 
-    pub(super) async fn report_if_set_up(&self) -> Result<Option<Report>, Failure> {
+    pub(in crate::cmd) async fn report_if_set_up(&self) -> Result<Option<Report>, Failure> {
         self.check(report::status(&self.api).await)
     }
 
@@ -68,14 +71,7 @@ impl<'a> Cluster<'a> {
             report = self.wait(flags.timeout, None).await?;
         }
         print::status(self.global, &report, self.clock.now())?;
-        let has = |status: &str| report.conditions.iter().any(|condition| condition.status == status);
-        let unknown =
-            has("Unknown") || report.phase == Phase::Pending || !report.is_current(self.clock.now());
-        Ok(match (has("False"), unknown) {
-            (true, _) => Exit::Problem,
-            (false, true) => Exit::Undetermined,
-            (false, false) => Exit::Done,
-        })
+        Ok(exit_code(&report, self.clock.now()))
     }
 
     /// Shows the progress until the manager has finished `request` and all other work.
@@ -131,6 +127,17 @@ impl<'a> Cluster<'a> {
         })?;
         let failure = Failure::problem(format!("{}: {}", condition.reason, condition.message));
         Some((failure.next("the manager continues once this is fixed"), PROBLEM_TIMEOUT))
+    }
+}
+
+/// The result of `coffer keys status`.
+pub(in crate::cmd) fn exit_code(report: &Report, now: Timestamp) -> Exit {
+    let has = |status: &str| report.conditions.iter().any(|condition| condition.status == status);
+    let unknown = has("Unknown") || report.phase == Phase::Pending || !report.is_current(now);
+    match (has("False"), unknown) {
+        (true, _) => Exit::Problem,
+        (false, true) => Exit::Undetermined,
+        (false, false) => Exit::Done,
     }
 }
 

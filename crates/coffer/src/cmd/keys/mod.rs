@@ -1,7 +1,7 @@
 //! `coffer keys …`.
 
 mod change;
-mod cluster;
+pub(super) mod cluster;
 mod derive;
 mod init;
 mod migrate;

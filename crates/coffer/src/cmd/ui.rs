@@ -1,0 +1,192 @@
+//! `coffer ui`: serves the console, and runs the commands whose reports it displays.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use clap::Parser as _;
+use coffer_runtime::random::SystemRandom;
+use coffer_trace::{Life, Options, Overview, RecentReads, Verdict, gather};
+use coffer_types::random::Random;
+use coffer_ui::{Assessment, Cause, Console, Reports, Session, Settings, Site, Unavailable};
+use serde_json::json;
+use tokio_util::sync::CancellationToken;
+
+use super::keys::cluster::{Cluster, exit_code};
+use super::{audit, trace};
+use crate::cli::ui::Ui;
+use crate::cli::{Audit, Global, StoreFlags};
+use crate::client::{self, Server};
+use crate::control_plane::encryption;
+use crate::control_plane::listen::bind;
+use crate::exit::{Exit, Failure};
+use crate::signals::{self, Signals};
+use crate::{print, put, say};
+
+pub(crate) async fn run(global: &Global, flags: &Ui) -> Result<Exit, Failure> {
+    let console = open(global, flags).await?;
+    let mut signals = Signals::listen()?;
+    let page = match global.namespace.as_deref() {
+        None | Some("") => "/".to_owned(),
+        Some(namespace) => {
+            let mut page = "/?namespace=".to_owned();
+            coffer_runtime::api::percent_encode(namespace, &mut page);
+            page
+        }
+    };
+    put(&format!("{}\n", console.link(&page)))?;
+    say("coffer: open this link in a browser; the console runs until Ctrl-C");
+    serve(console, &mut signals).await;
+    signals::ended();
+    Ok(Exit::Done)
+}
+
+/// A console with the default flags for the server of a demo.
+pub(super) async fn of_demo(global: &Global, kubeconfig: &Path) -> Result<Console, Failure> {
+    let flags = Ui::try_parse_from(["ui", "--refresh=1s"]).map_err(Failure::problem)?;
+    open(&Global { kubeconfig: Some(kubeconfig.to_owned()), ..global.clone() }, &flags).await
+}
+
+/// Serves until Ctrl-C.
+pub(super) async fn serve(console: Console, signals: &mut Signals) {
+    let stop = CancellationToken::new();
+    tokio::select! {
+        () = console.serve(stop.clone()) => {}
+        () = signals.asked_to_end() => stop.cancel(),
+    }
+}
+
+/// Sends no request to the API server, so the console also starts while the cluster is down.
+async fn open(global: &Global, flags: &Ui) -> Result<Console, Failure> {
+    let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
+    // Each report loads the file again, but a wrong path should fail now.
+    encryption::readers(flags.config.as_deref(), &random).await?;
+    let server = client::connect(global).await?;
+    let mut peer = None;
+    if flags.peer_kubeconfig.is_some() || flags.peer_context.is_some() {
+        let kubeconfig = flags.peer_kubeconfig.clone().or_else(|| global.kubeconfig.clone());
+        let site = Global { kubeconfig, context: flags.peer_context.clone(), ..global.clone() };
+        peer = Some(client::connect(&site).await?);
+    }
+    let mut options = trace::with_source(trace::inferring(global, &flags.inference), &flags.source);
+    options.recent_reads = Some(Arc::new(RecentReads::new(flags.source_refresh)));
+    let session = Session {
+        server: server.url.clone(),
+        peer: peer.as_ref().map(|peer| peer.url.clone()),
+        namespace: server.client.default_namespace().to_owned(),
+        connection_flags: options.quoted_connection_flags(),
+        source_seconds: options.source.as_ref().map(|_| flags.source_refresh.as_secs()),
+    };
+    let api_server = flags.etcd.etcd_servers.is_empty();
+    let store = StoreFlags { etcd: flags.etcd.clone(), snapshot: None, data_dir: None, api_server };
+    let audit = Audit { store, config: Vec::from_iter(flags.config.clone()), skip_hash_check: false };
+    let clock = options.clock.clone();
+    let reports = Arc::new(Commands { global: global.clone(), server, peer, options, audit });
+    let settings = Settings { reports, session, refresh: flags.refresh, clock };
+    let listener = bind(flags.listen, "--listen").await?;
+    Console::new(listener, settings, &*random).map_err(Failure::problem)
+}
+
+struct Commands {
+    global: Global,
+    server: Server,
+    peer: Option<Server>,
+    options: Options,
+    audit: Audit,
+}
+
+#[async_trait]
+impl Reports for Commands {
+    async fn overview(&self, namespace: &str) -> Result<Overview, Unavailable> {
+        let overview = coffer_trace::overview(&self.server.client, namespace, &self.options).await;
+        Ok(overview.map_err(|error| trace::failed(&self.server, &error))?)
+    }
+
+    async fn secret(&self, namespace: &str, name: &str) -> Result<Life, Unavailable> {
+        let mut options = self.options.clone();
+        if !self.audit.store.api_server {
+            let (global, Audit { store, mut config, .. }) = (self.global.clone(), self.audit.clone());
+            let (namespace, secret, config) = (namespace.to_owned(), name.to_owned(), config.pop());
+            let copy = on_own_thread(move || async move {
+                trace::stored_copy(&global, &store, config.as_deref(), &namespace, &secret).await
+            });
+            options.at_rest.insert(name.to_owned(), copy.await?);
+        }
+        let life = gather::trace(&self.server.client, namespace, name, &options).await;
+        Ok(life.map_err(|error| trace::failed(&self.server, &error))?)
+    }
+
+    async fn keys(&self, site: Site) -> Result<Assessment, Unavailable> {
+        let absent = |message: &str| Unavailable {
+            cause: Cause::Absent,
+            message: message.to_owned(),
+            hint: String::new(),
+        };
+        let server = match site {
+            Site::Local => &self.server,
+            Site::Peer => self.peer.as_ref().ok_or_else(|| absent("no other site was specified"))?,
+        };
+        let report = Cluster::new(&self.global, server.clone()).report_if_set_up().await?;
+        let report = report.ok_or_else(|| absent("key rotation is not set up on this cluster"))?;
+        let now = self.options.clock.now();
+        let notes = Vec::from_iter((!report.is_current(now)).then(|| print::keys::NO_MANAGER.to_owned()));
+        let verdict = verdict(exit_code(&report, now));
+        Ok(Assessment { verdict, notes, report: json!(report), ..Assessment::default() })
+    }
+
+    async fn audit(&self) -> Result<Assessment, Unavailable> {
+        let direct = Global { kubeconfig: None, context: None, ..self.global.clone() };
+        let flags = self.audit.clone();
+        let global = if flags.store.api_server { self.global.clone() } else { direct };
+        let mut outcome =
+            on_own_thread(move || async move { audit::evaluate(&global, &flags).await }).await?;
+        let (report, failure) = (&outcome.report, outcome.failure.as_ref());
+        let mut notes = print::audit::conclusion(report, failure.map(|failure| failure.exit));
+        notes.extend(failure.map(|failure| format!("{}; {}", failure.message, failure.next)));
+        notes.extend(outcome.warning.map(str::to_owned));
+        let states = print::audit::states(report);
+        let fix = print::audit::migration(report).map(|it| it + &self.options.quoted_connection_flags());
+        outcome.report.findings.truncate(print::audit::SHOWN);
+        let (verdict, report) = (verdict(outcome.exit()), json!(outcome.document()));
+        Ok(Assessment { report, verdict, notes, fix: fix.unwrap_or_default(), states })
+    }
+}
+
+/// Runs code that opens a store, whose futures cannot move between threads. Dropping the result cancels it.
+async fn on_own_thread<T, Work>(start: impl FnOnce() -> Work + Send + 'static) -> Result<T, Failure>
+where
+    T: Send + 'static,
+    Work: Future<Output = Result<T, Failure>>,
+{
+    let (mut sender, receiver) = tokio::sync::oneshot::channel();
+    tokio::task::spawn_blocking(move || {
+        tokio::runtime::Handle::current().block_on(async move {
+            let result = tokio::select! {
+                result = start() => result,
+                () = sender.closed() => return,
+            };
+            drop(sender.send(result));
+        });
+    });
+    receiver.await.map_err(|_| Failure::problem("reading the store was interrupted"))?
+}
+
+fn verdict(exit: Exit) -> Verdict {
+    match exit {
+        Exit::Done => Verdict::Current,
+        Exit::Problem => Verdict::Stale,
+        _ => Verdict::Unknown,
+    }
+}
+
+impl From<Failure> for Unavailable {
+    fn from(failure: Failure) -> Self {
+        let cause = match (failure.status, failure.exit) {
+            (403, _) => Cause::Forbidden,
+            (404, _) => Cause::Absent,
+            (0 | 401 | 502.., Exit::Unreachable) => Cause::Disconnected,
+            _ => Cause::Failed,
+        };
+        Self { cause, message: failure.message, hint: failure.next }
+    }
+}

@@ -1,0 +1,223 @@
+// @ts-check
+// Connects the address bar, the feeds and the pages, and handles the user's actions.
+
+/** @import { Child, Failure, Session } from "./types.d.ts" */
+import { Feed, offerToken, request } from "./api.js";
+import { drawEdges } from "./diagram.js";
+import { h, patch, printable } from "./dom.js";
+import { listenToKeys } from "./keyboard.js";
+import { keysPage } from "./keys.js";
+import { overview } from "./overview.js";
+import { failed, icon, notice } from "./parts.js";
+import { changed, currentRoute, href } from "./route.js";
+import { secretPage } from "./secret.js";
+
+const SESSION_RETRY_MS = 1000;
+const TOAST_MS = 2500;
+
+const [bar, main, toast] = ["bar", "main", "toast"].map((
+  id,
+) => /** @type {HTMLElement} */ (document.getElementById(id)));
+
+/** @type {Session | null} */
+let session = null;
+/** @type {Failure | undefined} */
+let sessionFailure;
+/**
+ * The feeds of the visible page. The first one determines the connection's state.
+ * @type {Map<string, Feed<never>>}
+ */
+let feeds = new Map();
+let overviewLink = href([]);
+/** The page that was shown last, and whether its row still has to receive the focus. */
+let shown = { link: "", returnTo: "" };
+/** A user who may not list all namespaces is taken to the kubeconfig's, once. */
+let mayNarrow = true;
+
+/**
+ * The title and content of the current page. It starts the feeds that the page needs and stops the others.
+ * @param {Session} session
+ * @returns {[string, Child]}
+ */
+function page(session) {
+  const earlier = feeds;
+  feeds = new Map();
+  /** @type {(path: string, subject?: Record<string, string>, selection?: Record<string, string>) => Feed<never>} */
+  const follow = (path, subject = {}, selection = {}) => {
+    const key = JSON.stringify([path, subject]);
+    const feed = earlier.get(key) ?? new Feed(path, render);
+    feeds.set(key, feed);
+    feed.select({ ...subject, ...selection });
+    return feed;
+  };
+  /** @type {() => [string, Child]} */
+  const choose = () => {
+    const { path, parameters } = currentRoute();
+    if (path.length === 0) {
+      const [namespace, search, verdict, page] = ["namespace", "search", "verdict", "page"]
+        .map((name) => parameters.get(name) ?? "");
+      const feed = follow("overview", { namespace }, { search, verdict, page });
+      overviewLink = changed({});
+      if (mayNarrow && !namespace && feed.failure?.cause === "forbidden") {
+        mayNarrow = false;
+        say("You may not list the Secrets of all namespaces.");
+        queueMicrotask(() => replace(changed({ namespace: session.namespace })));
+      }
+      return ["Secrets", overview(feed, { namespace, search, verdict, page }, session)];
+    }
+    if (path.length === 3 && path[0] === "secrets") {
+      const secret = { namespace: path[1], name: path[2] };
+      return [`${secret.namespace}/${secret.name}`, secretPage(follow("secret", secret), secret, session)];
+    }
+    if (path.length === 1 && path[0] === "keys") {
+      const keys = follow("keys");
+      return [
+        "Keys",
+        keysPage({ keys, peer: session.peer ? follow("peer") : null, audit: follow("audit") }, session),
+      ];
+    }
+    return [
+      "Not found",
+      notice("search", "There is no such page", h("a.button", { href: href([]) }, "Show all Secrets")),
+    ];
+  };
+  const result = choose();
+  for (const [key, feed] of earlier) if (!feeds.has(key)) feed.stop();
+  return result;
+}
+
+/** @returns {[string, string]} The tone and the word. */
+function connection() {
+  const [feed] = feeds.values();
+  const failure = session ? feed?.failure : sessionFailure;
+  if (failure?.cause === "disconnected" || failure?.cause === "unauthorized") {
+    return ["stale", "Disconnected"];
+  }
+  if (feed?.isLive) return ["current", "Live"];
+  return ["neutral", failure || (session && !feed) ? "Connected" : "Waiting"];
+}
+
+function header() {
+  const [section = "secrets"] = currentRoute().path;
+  const tab = (/** @type {string} */ name, /** @type {string} */ link) =>
+    h("a", { href: link, "aria-current": name.toLowerCase() === section && "page" }, name);
+  const [tone, state] = connection();
+  return [
+    h("a.brand", { href: href([]) }, h("img", { src: "/assets/icon.svg", alt: "" }), "Coffer"),
+    h("nav", { "aria-label": "Pages" }, tab("Secrets", overviewLink), tab("Keys", href(["keys"]))),
+    h("span.server.mono", {}, session?.server),
+    h("span.connection", { role: "status", "data-tone": tone }, state),
+    h(
+      "button",
+      { id: "theme", title: "Switch between light and dark", "aria-label": "Switch the theme" },
+      icon("theme"),
+    ),
+  ];
+}
+
+function render() {
+  const [title, content] = session ? page(session) : ["Connecting", sessionFailure && failed(sessionFailure)];
+  const link = href(currentRoute().path);
+  document.title = printable(`${title} · Coffer`);
+  patch(main, h("div.page", { "data-key": link }, content));
+  patch(bar, header());
+  drawEdges();
+  if (link !== shown.link) {
+    shown = { link, returnTo: shown.link };
+    scrollTo(0, 0);
+    main.focus({ preventScroll: true });
+  }
+  const rows = [...main.querySelectorAll(".listing a.name")];
+  if (rows.length > 0) {
+    const row = rows.find((row) => row.getAttribute("href") === shown.returnTo);
+    if (row instanceof HTMLElement && document.activeElement === main) row.focus();
+    shown.returnTo = "";
+  }
+}
+
+/** @param {string} link */
+function replace(link) {
+  history.replaceState(null, "", link);
+  render();
+}
+
+/** @param {string} link */
+function open(link) {
+  history.pushState(null, "", link);
+  render();
+}
+
+/** Removes the token from the address bar before anything else happens. */
+function onAddress() {
+  const token = currentRoute().parameters.get("token");
+  if (token) offerToken(token);
+  if (token === null) render();
+  else replace(changed({ token: "" }));
+}
+
+/** @param {string} message */
+function say(message) {
+  const line = h("span", {}, message);
+  toast.replaceChildren(line);
+  setTimeout(() => line.remove(), TOAST_MS);
+}
+
+/** @param {Element} code */
+async function copy(code) {
+  try {
+    await navigator.clipboard.writeText(code.textContent ?? "");
+    say("Copied");
+  } catch {
+    getSelection()?.selectAllChildren(code);
+    say("The browser denied the clipboard. The command is selected.");
+  }
+}
+
+main.addEventListener("click", ({ target }) => {
+  if (!(target instanceof Element)) return;
+  const code = target.closest(".copy")?.previousElementSibling;
+  if (code) copy(code);
+  const evidence = document.getElementById(
+    target.closest("[data-evidence]")?.getAttribute("data-evidence") ?? "",
+  );
+  evidence?.scrollIntoView({ block: "center" });
+  evidence?.focus({ preventScroll: true });
+  if (target.closest(".pager a[href]")) scrollTo(0, 0);
+});
+
+main.addEventListener("input", ({ target }) => {
+  if (!(target instanceof HTMLInputElement)) return;
+  if (target.id === "search") replace(changed({ search: target.value, page: "" }));
+  if (target.id === "namespace" && !target.value) replace(changed({ namespace: "", page: "" }));
+});
+
+main.addEventListener("change", ({ target }) => {
+  if (target instanceof HTMLInputElement && target.id === "namespace") {
+    // Removing a focused field also fires this event, in the middle of a render.
+    queueMicrotask(() =>
+      target.isConnected && replace(changed({ namespace: target.value.trim(), page: "" }))
+    );
+  }
+});
+
+main.addEventListener("submit", (event) => {
+  event.preventDefault();
+  const form = /** @type {HTMLFormElement} */ (event.target);
+  const [name, namespace = form.dataset.namespace ?? ""] = `${new FormData(form).get("secret")}`.trim().split(
+    "/",
+  ).reverse();
+  open(href(["secrets", namespace, name]));
+});
+
+addEventListener("hashchange", onAddress);
+addEventListener("resize", drawEdges);
+document.addEventListener("visibilitychange", render);
+listenToKeys({ toOverview: () => open(overviewLink) });
+
+onAddress();
+while (!session) {
+  const { body, failure } = await request("session", {});
+  [session, sessionFailure] = [body ?? null, failure];
+  render();
+  if (failure) await new Promise((resolve) => setTimeout(resolve, SESSION_RETRY_MS));
+}

@@ -1,0 +1,57 @@
+// @ts-check
+// The shortcuts. Everything that they reach is also reachable with Tab.
+
+/**
+ * @param {{ toOverview: () => void }} actions
+ */
+export function listenToKeys({ toOverview }) {
+  document.addEventListener("keydown", (event) => {
+    if (event.ctrlKey || event.metaKey || event.altKey || event.isComposing) return;
+    const { target } = event;
+    const action = target instanceof HTMLInputElement
+      ? inField(target, event.key)
+      : onPage(event.key, toOverview);
+    if (!action) return;
+    event.preventDefault();
+    action();
+  });
+}
+
+/**
+ * @param {HTMLInputElement} field
+ * @param {string} key
+ */
+function inField(field, key) {
+  if (field.id === "search" && (key === "ArrowDown" || key === "Enter")) return () => move(1);
+  // The browser clears a search field that has text.
+  return key === "Escape" && !field.value ? () => field.blur() : null;
+}
+
+/**
+ * @param {string} key
+ * @param {() => void} toOverview
+ */
+function onPage(key, toOverview) {
+  const search = document.getElementById("search");
+  // Elsewhere, the arrows keep scrolling the page.
+  const arrows = search || document.activeElement?.hasAttribute("data-stop");
+  if (key === "j" || (arrows && key === "ArrowDown")) return () => move(1);
+  if (key === "k" || (arrows && key === "ArrowUp")) return () => move(-1);
+  if (key === "[" || key === "]") {
+    return () => document.getElementById(key === "[" ? "previous" : "next")?.click();
+  }
+  if (key === "Escape") return search ? null : toOverview;
+  if (key !== "/") return null;
+  return () => {
+    if (!search) toOverview();
+    document.getElementById("search")?.focus();
+  };
+}
+
+/** @param {number} step */
+function move(step) {
+  const stops = [...document.querySelectorAll("[data-stop]")];
+  const stop = stops[stops.findIndex((stop) => stop === document.activeElement) + step];
+  if (stop instanceof HTMLElement) stop.focus();
+  else if (step < 0) document.getElementById("search")?.focus();
+}

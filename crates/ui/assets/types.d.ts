@@ -1,0 +1,174 @@
+// The parts of the server's responses that the pages use. docs/reference/trace.md and docs/keys.md describe them.
+
+export type Verdict = "current" | "unknown" | "stale";
+export type Tone = Verdict | "warning" | "neutral";
+export type Part = "store" | "sync" | "secret" | "atRest" | "workload" | "pod" | "elsewhere";
+export type Child = Node | string | number | false | null | undefined | Child[];
+
+export interface Session {
+  server: string;
+  peer: string | null;
+  namespace: string;
+  connectionFlags: string;
+  sourceSeconds: number | null;
+}
+
+export interface Failure {
+  cause: "disconnected" | "forbidden" | "absent" | "failed" | "unauthorized";
+  message: string;
+  hint: string;
+}
+
+export interface Search {
+  resource: string;
+  namespace: string;
+  result: "searched" | "notInstalled" | "forbidden" | "failed";
+  message: string;
+}
+
+export interface Row {
+  namespace: string;
+  name: string;
+  verdict: Verdict;
+  certain: boolean;
+  pods: number;
+  sync: string;
+  findings: string[];
+}
+
+export interface Listing {
+  verdict: Verdict;
+  summary: string;
+  notChecked: string[];
+  searched: Search[];
+  secrets: Row[];
+  namespaces: string[];
+  counts: Record<Verdict, number>;
+  total: number;
+  matching: number;
+  first: number;
+  page: number;
+  pages: number;
+}
+
+export interface Link {
+  part: Part;
+  object: string;
+  parent: string;
+  verdict: Verdict;
+  label: string;
+}
+
+export interface Finding {
+  severity: "problem" | "undetermined" | "warning";
+  part: Part;
+  message: string;
+  action: string;
+  fix: string;
+}
+
+export interface Source {
+  externalSecret: string;
+  store: string;
+  provider: string;
+  entries: { key: string; remote: string; version: string; current: string; gone: boolean; store: string }[];
+  reason: string;
+  message: string;
+  lastSync: string;
+  refreshInterval: string;
+  evidence: string;
+}
+
+export interface Consumer {
+  pod: string;
+  node: string;
+  kind: string;
+  place: string;
+  state: string;
+  workload: string;
+  keys: string[];
+  verdict: Verdict;
+  certain: boolean;
+  evidence: string;
+  message: string;
+}
+
+export interface Life {
+  namespace: string;
+  name: string;
+  verdict: Verdict;
+  summary: string;
+  owner: string;
+  secret: null | {
+    secretType: string;
+    resourceVersion: string;
+    keys: string[];
+    immutable: boolean;
+    changed: Record<string, string>;
+    certificateExpires: string;
+  };
+  source: Source | null;
+  otherSources: Source[];
+  atRest: { provider?: string; key?: string; why?: string };
+  consumers: Consumer[];
+  findings: Finding[];
+  notChecked: string[];
+  references: { object: string; namespace: string; usage: string; missing: string }[];
+  copies: { object: string; namespace: string; verdict: Verdict; message: string }[];
+  searched: Search[];
+}
+
+export interface Traced {
+  report: Life;
+  links: Link[];
+}
+
+export interface Assessment<Report> {
+  report: Report;
+  verdict: Verdict;
+  notes: string[];
+  fix: string;
+  states: string[];
+}
+
+export interface Condition {
+  type: string;
+  status: string;
+  reason: string;
+  message: string;
+}
+
+export interface Keys {
+  role: string | null;
+  strategy: string;
+  phase: string;
+  message: string;
+  targetRevision: number | null;
+  resources: string[];
+  lastRotation: string | null;
+  nextRotation: string | null;
+  observedAt: string | null;
+  deterministic: null | {
+    rootCheckValue: string;
+    activationPolicy: string;
+    approvalAt: string | null;
+    preparation: string | null;
+  };
+  nodes: { name: string; state: string; message: string }[];
+  keys: { name: string; keyCheckValue: string; writes: boolean; loaded: boolean; objects: number | null }[];
+  migration: { state: string; done: number; total: number };
+  conditions: Condition[];
+  history: { time: string; event: string; keys: string; detail: string }[];
+}
+
+export interface Audit {
+  copies: {
+    resource: string;
+    provider: string;
+    key: string;
+    keyId?: string;
+    live: number;
+    oldRevisions: number | null;
+  }[];
+  findings: { problem: string; resource: string; name: string; reason: string }[];
+}

@@ -1,0 +1,177 @@
+//! Keeps the latest reports, and limits how often they are read, however many pages poll.
+//!
+//! A report is read only when a page requests it. The read continues in the background, so no request waits
+//! for a slow cluster.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use coffer_types::time::Clock;
+use parking_lot::Mutex;
+use serde_json::{Value as Json, json};
+use tokio::sync::{Semaphore, watch};
+use tokio_util::sync::CancellationToken;
+
+use crate::page::Listing;
+use crate::{Cause, Reports, Settings, Site, Unavailable};
+
+/// The reports that are kept or being read.
+const ENTRIES: usize = 16;
+/// The reads that run at once. Each occupies its place for at least [`TURN`].
+const CONCURRENT: usize = 4;
+const TURN: Duration = Duration::from_secs(1);
+/// The pause after a read is at least this multiple of its duration.
+const REST: u32 = 4;
+/// The time for which a request waits for the read that it has started.
+const WAIT: Duration = Duration::from_secs(1);
+/// A report is outdated when its successor is this much later than expected.
+const GRACE: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) enum Subject {
+    Overview { namespace: String },
+    Secret { namespace: String, name: String },
+    Keys(Site),
+    Audit,
+}
+
+pub(crate) enum Document {
+    Overview(Listing),
+    Whole(Json),
+}
+
+/// The state of one report. Times are monotonic.
+#[derive(Clone, Default)]
+pub(crate) struct Snapshot {
+    /// The last report. It outlives an outage, but not a denial.
+    pub(crate) document: Option<Arc<Document>>,
+    /// Differs for every document of this process.
+    pub(crate) version: u64,
+    /// The error of the last read.
+    pub(crate) failure: Option<Unavailable>,
+    read_at: Duration,
+    took: Duration,
+    due: Duration,
+    requested_at: Duration,
+    reading: bool,
+}
+
+impl Snapshot {
+    pub(crate) fn age(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.read_at)
+    }
+
+    /// Whether the document may no longer describe the cluster.
+    pub(crate) fn is_outdated(&self, now: Duration) -> bool {
+        let late = self.due.saturating_add(self.took * 2 + GRACE) < now;
+        self.document.is_some() && (self.failure.is_some() || late)
+    }
+}
+
+pub(crate) struct Cache {
+    reports: Arc<dyn Reports>,
+    clock: Arc<dyn Clock>,
+    refresh: Duration,
+    entries: Mutex<HashMap<Subject, watch::Sender<Snapshot>>>,
+    turns: Semaphore,
+    versions: AtomicU64,
+    stop: CancellationToken,
+}
+
+impl Cache {
+    pub(crate) fn new(settings: &Settings, stop: CancellationToken) -> Arc<Self> {
+        Arc::new(Self {
+            reports: settings.reports.clone(),
+            clock: settings.clock.clone(),
+            refresh: settings.refresh,
+            entries: Mutex::default(),
+            turns: Semaphore::new(CONCURRENT),
+            versions: AtomicU64::new(1),
+            stop,
+        })
+    }
+
+    /// Starts a read if one is due. Returns `None` if too many other reports are being read.
+    pub(crate) async fn get(self: &Arc<Self>, subject: Subject) -> Option<Snapshot> {
+        let (entry, starts) = self.claim(&subject)?;
+        let mut receiver = entry.subscribe();
+        if starts {
+            let update = self.clone().update(subject, entry.clone());
+            tokio::spawn(self.stop.clone().run_until_cancelled_owned(update));
+            tokio::select! {
+                _ = receiver.wait_for(|snapshot| !snapshot.reading) => {}
+                () = self.clock.sleep(WAIT) => {}
+            }
+        }
+        Some(receiver.borrow().clone())
+    }
+
+    /// Finds or adds the entry, and returns whether the caller has to start its read.
+    fn claim(&self, subject: &Subject) -> Option<(watch::Sender<Snapshot>, bool)> {
+        let (mut entries, now) = (self.entries.lock(), self.clock.monotonic());
+        if ENTRIES <= entries.len() && !entries.contains_key(subject) {
+            let idle = entries.iter().filter(|(_, entry)| !entry.borrow().reading);
+            let oldest = idle.min_by_key(|(_, entry)| entry.borrow().requested_at)?.0.clone();
+            entries.remove(&oldest);
+        }
+        let (entry, mut starts) = (entries.entry(subject.clone()).or_default(), false);
+        entry.send_modify(|snapshot| {
+            starts = !snapshot.reading && snapshot.due <= now;
+            snapshot.reading |= starts;
+            snapshot.requested_at = now;
+        });
+        Some((entry.clone(), starts))
+    }
+
+    async fn update(self: Arc<Self>, subject: Subject, entry: watch::Sender<Snapshot>) {
+        let _turn = self.turns.acquire().await;
+        let started = self.clock.monotonic();
+        let pause = self.refresh.saturating_mul(match subject {
+            Subject::Secret { .. } | Subject::Keys(_) => 1,
+            Subject::Overview { .. } => 2,
+            Subject::Audit => 10,
+        });
+        let result = read(&*self.reports, &subject).await;
+        let now = self.clock.monotonic();
+        let took = now.saturating_sub(started);
+        entry.send_modify(|snapshot| {
+            snapshot.reading = false;
+            match result {
+                Ok(document) => {
+                    (snapshot.document, snapshot.failure) = (Some(Arc::new(document)), None);
+                    snapshot.version = self.versions.fetch_add(1, Ordering::Relaxed);
+                    (snapshot.read_at, snapshot.took) = (now, took);
+                    snapshot.due = now.saturating_add(pause.max(took * REST));
+                }
+                Err(failure) => {
+                    // The duration of a timeout is no reason to delay the recovery.
+                    let pause = match failure.cause {
+                        Cause::Disconnected => self.refresh,
+                        _ => pause.max(took * REST),
+                    };
+                    if matches!(failure.cause, Cause::Forbidden | Cause::Absent) {
+                        snapshot.document = None;
+                    }
+                    (snapshot.failure, snapshot.due) = (Some(failure), now.saturating_add(pause));
+                }
+            }
+        });
+        self.clock.sleep(TURN.saturating_sub(took)).await;
+    }
+}
+
+async fn read(reports: &dyn Reports, subject: &Subject) -> Result<Document, Unavailable> {
+    Ok(match subject {
+        Subject::Overview { namespace } => {
+            Document::Overview(Listing::new(reports.overview(namespace).await?))
+        }
+        Subject::Secret { namespace, name } => {
+            let life = reports.secret(namespace, name).await?;
+            Document::Whole(json!({"links": life.links(), "report": life}))
+        }
+        Subject::Keys(site) => Document::Whole(json!(reports.keys(*site).await?)),
+        Subject::Audit => Document::Whole(json!(reports.audit().await?)),
+    })
+}

@@ -1,0 +1,86 @@
+//! The reports that the console displays, and the reasons why one can be unavailable.
+
+use async_trait::async_trait;
+use coffer_trace::{Life, Overview, Verdict};
+use serde::Serialize;
+
+/// Runs the read-only commands whose reports the console displays.
+#[async_trait]
+pub trait Reports: Send + Sync {
+    /// `coffer trace --all`, or `-A` if `namespace` is empty.
+    async fn overview(&self, namespace: &str) -> Result<Overview, Unavailable>;
+
+    /// `coffer trace secret/NAME`.
+    async fn secret(&self, namespace: &str, name: &str) -> Result<Life, Unavailable>;
+
+    /// `coffer keys status`.
+    async fn keys(&self, site: Site) -> Result<Assessment, Unavailable>;
+
+    /// `coffer audit`.
+    async fn audit(&self) -> Result<Assessment, Unavailable>;
+}
+
+/// One of the two clusters of a disaster-recovery pair.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Site {
+    /// The cluster of all other reports.
+    Local,
+    /// The other one.
+    Peer,
+}
+
+/// A command's `-o json` output, with the conclusions that its exit code and text add.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Assessment {
+    /// The JSON output.
+    pub report: serde_json::Value,
+    /// The meaning of the exit code.
+    pub verdict: Verdict,
+    /// The closing lines of the text output.
+    pub notes: Vec<String>,
+    /// The command that those lines suggest, or "".
+    pub fix: String,
+    /// For an audit, the state of each item of `report.copies`.
+    pub states: Vec<String>,
+}
+
+/// The reason why there is no report.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Unavailable {
+    /// The kind of failure.
+    pub cause: Cause,
+    /// The error.
+    pub message: String,
+    /// The suggested action, or "".
+    pub hint: String,
+}
+
+/// The kind of an [`Unavailable`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Cause {
+    /// The server does not respond, or no longer accepts the credentials.
+    Disconnected,
+    /// The user lacks a permission.
+    Forbidden,
+    /// The cluster does not have the namespace or the feature.
+    Absent,
+    /// Any other error.
+    Failed,
+}
+
+/// The facts that do not change while the console runs.
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Session {
+    /// The API server's URL.
+    pub server: String,
+    /// The URL of the other site's API server, if one was specified.
+    pub peer: Option<String>,
+    /// The namespace of the kubeconfig's context, for users who may not list all.
+    pub namespace: String,
+    /// The flags that commands need to reach the cluster, quoted for a shell, each after a space.
+    pub connection_flags: String,
+    /// The seconds for which a comparison with an external store is reused; `None` if no store is read.
+    pub source_seconds: Option<u64>,
+}

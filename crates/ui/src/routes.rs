@@ -1,0 +1,121 @@
+//! Maps requests to files and reports.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use coffer_runtime::serve::{Handler, Reply, reply, status_reply};
+use coffer_trace::Verdict;
+use http::{Request, StatusCode};
+use serde_json::{Value as Json, json};
+use tokio_util::sync::CancellationToken;
+
+use crate::cache::{Cache, Document, Subject};
+use crate::guard::{Guard, confine};
+use crate::page::Selection;
+use crate::{Settings, Site, assets};
+
+/// The longest parameter, in bytes. Kubernetes names have at most 253.
+const PARAMETER_LIMIT: usize = 1024;
+
+pub(crate) struct Routes {
+    guard: Guard,
+    cache: Arc<Cache>,
+    settings: Settings,
+}
+
+#[async_trait]
+impl Handler for Routes {
+    async fn handle(&self, request: Request<Bytes>) -> Reply {
+        confine(self.route(&request).await.unwrap_or_else(status_reply))
+    }
+}
+
+impl Routes {
+    pub(crate) fn new(guard: Guard, settings: Settings, stop: CancellationToken) -> Self {
+        Self { guard, cache: Cache::new(&settings, stop), settings }
+    }
+
+    async fn route(&self, request: &Request<Bytes>) -> Result<Reply, StatusCode> {
+        self.guard.admit(request)?;
+        let Some(path) = request.uri().path().strip_prefix("/api/") else {
+            return assets::find(request.uri().path()).ok_or(StatusCode::NOT_FOUND);
+        };
+        self.guard.authenticate(request.headers())?;
+        let query = Query::parse(request.uri().query().unwrap_or_default())?;
+        let body = match path {
+            "session" => json!(self.settings.session),
+            path => self.report(subject(path, &query)?, &query).await?,
+        };
+        Ok(reply(StatusCode::OK, "application/json", body.to_string()))
+    }
+
+    /// `data` is null if there is no report, or if the parameter `have` is its version.
+    async fn report(&self, subject: Subject, query: &Query<'_>) -> Result<Json, StatusCode> {
+        let selection = query.selection()?;
+        let snapshot = self.cache.get(subject).await.ok_or(StatusCode::TOO_MANY_REQUESTS)?;
+        let (now, document) = (self.settings.clock.monotonic(), snapshot.document.as_deref());
+        let wanted = document.filter(|_| query.get("have") != snapshot.version.to_string());
+        let data = wanted.map(|document| match document {
+            Document::Overview(listing) => listing.page(&selection),
+            Document::Whole(json) => json.clone(),
+        });
+        Ok(json!({
+            "data": data,
+            "version": document.map(|_| snapshot.version),
+            "age": document.map(|_| snapshot.age(now).as_secs()),
+            "outdated": snapshot.is_outdated(now),
+            "failure": snapshot.failure,
+        }))
+    }
+}
+
+fn subject(path: &str, query: &Query<'_>) -> Result<Subject, StatusCode> {
+    Ok(match path {
+        "overview" if query.get("namespace").is_empty() => Subject::Overview { namespace: String::new() },
+        "overview" => Subject::Overview { namespace: query.name("namespace")? },
+        "secret" => Subject::Secret { namespace: query.name("namespace")?, name: query.name("name")? },
+        "keys" => Subject::Keys(Site::Local),
+        "peer" => Subject::Keys(Site::Peer),
+        "audit" => Subject::Audit,
+        _ => return Err(StatusCode::NOT_FOUND),
+    })
+}
+
+struct Query<'a>(HashMap<Cow<'a, str>, Cow<'a, str>>);
+
+impl<'a> Query<'a> {
+    fn parse(text: &'a str) -> Result<Self, StatusCode> {
+        let query = Self(form_urlencoded::parse(text.as_bytes()).collect());
+        let fits = query.0.values().all(|value| value.len() <= PARAMETER_LIMIT);
+        fits.then_some(query).ok_or(StatusCode::BAD_REQUEST)
+    }
+
+    fn get(&self, parameter: &str) -> &str {
+        self.0.get(parameter).map_or("", |value| value)
+    }
+
+    /// A name that `coffer trace` would accept.
+    fn name(&self, parameter: &str) -> Result<String, StatusCode> {
+        let name = self.get(parameter);
+        let parsed = coffer_trace::target::parse(&[format!("secret/{name}")]);
+        parsed.map(|_| name.to_owned()).map_err(|_| StatusCode::BAD_REQUEST)
+    }
+
+    fn selection(&self) -> Result<Selection<'_>, StatusCode> {
+        let verdict = match self.get("verdict") {
+            "" => None,
+            "stale" => Some(Verdict::Stale),
+            "unknown" => Some(Verdict::Unknown),
+            "current" => Some(Verdict::Current),
+            _ => return Err(StatusCode::BAD_REQUEST),
+        };
+        let page = match self.get("page") {
+            "" => 1,
+            number => number.parse().map_err(|_| StatusCode::BAD_REQUEST)?,
+        };
+        Ok(Selection { search: self.get("search"), verdict, page })
+    }
+}

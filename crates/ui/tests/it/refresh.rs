@@ -1,0 +1,73 @@
+//! How often the cluster is read, and what is shown when that fails.
+
+use serde_json::json;
+
+use super::*;
+
+const DB: &str = "/api/secret?namespace=a&name=db";
+
+impl Running {
+    /// Lets `pause` pass, and returns whether there is a report, whether it is outdated, and the failure's cause.
+    async fn after(&self, pause: Duration) -> Value {
+        self.clock.advance(pause);
+        let response = self.json(DB).await;
+        json!([response["data"].is_object(), response["outdated"], response["failure"]["cause"]])
+    }
+
+    /// Requests a report whose read hangs, and lets the request's wait expire.
+    async fn abandon(&self, path: &str) {
+        let request = self.get(path);
+        tokio::pin!(request);
+        loop {
+            tokio::select! {
+                response = &mut request => return assert_eq!(response.status, 200),
+                () = tokio::task::yield_now() => self.clock.advance(Duration::from_millis(100)),
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn polling_does_not_read_the_cluster_more_often() {
+    let console = Running::start(Vec::new()).await;
+    let version = console.json(DB).await["version"].clone();
+    for _ in 0..20 {
+        console.clock.advance(Duration::from_millis(100));
+        let unchanged = console.json(&format!("{DB}&have={version}")).await;
+        assert_eq!((&unchanged["version"], &unchanged["data"]), (&version, &Value::Null));
+    }
+    assert_eq!(console.reads(), 1);
+    console.clock.advance(100 * REFRESH);
+    assert_eq!(console.json(&format!("{DB}&have={version}")).await["data"]["report"]["name"], "db");
+    assert_eq!(console.reads(), 2);
+}
+
+#[tokio::test]
+async fn a_report_outlives_an_outage_as_outdated_but_not_a_denial() {
+    let console = Running::start(Vec::new()).await;
+    for (failure, expected) in [
+        (Some(Cause::Disconnected), json!([false, false, "disconnected"])),
+        (None, json!([true, false, null])),
+        (Some(Cause::Disconnected), json!([true, true, "disconnected"])),
+        (None, json!([true, false, null])),
+        (Some(Cause::Forbidden), json!([false, false, "forbidden"])),
+    ] {
+        *console.cluster.failure.lock() = failure;
+        assert_eq!(console.after(REFRESH).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_that_hangs_outdates_its_report_and_gets_few_requests() {
+    let console = Running::start(Vec::new()).await;
+    console.json(DB).await;
+    let _closed = console.cluster.gate.write().await;
+    console.clock.advance(REFRESH);
+    console.abandon(DB).await;
+    assert_eq!(console.after(10 * REFRESH).await, json!([true, true, null]));
+    for number in 1..16 {
+        console.abandon(&format!("{DB}{number}")).await;
+    }
+    assert_eq!(console.get(&format!("{DB}16")).await.status, 429);
+    assert_eq!(console.reads(), 1 + 4);
+}

@@ -1,0 +1,70 @@
+"""Tests `coffer ui` in headless Chromium. crates/coffer/tests/peers/console.rs starts the servers and runs this.
+
+COFFER_SHOTS=DIRECTORY saves screenshots. COFFER_CONSOLE_SECRETS=N measures an overview of N Secrets instead.
+COFFER_BINARY selects another build.
+"""
+
+import argparse
+import os
+from pathlib import Path
+
+import pages
+import rotation
+import scale
+from playwright.sync_api import expect, sync_playwright
+from stage import TIMEOUT_SECONDS, Stage
+
+OFFLINE = ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--no-proxy-server"]
+
+
+def scenarios(stage: Stage) -> None:
+    flags = stage.flags
+    arguments = "ui --refresh=1s --source-refresh=1s --kubelet-sync-period=1s"
+    with (
+        stage.coffer("operator --install-crds --live-addr=0 --metrics-addr=0 -n shop", stage.admin) as operator,
+        stage.coffer(f"{arguments} --etcd-servers={flags.etcd} --config={flags.encryption}", stage.admin) as console,
+    ):
+        operator.printed("until Ctrl-C")
+        pages.install(stage)
+        rotation.install(stage)
+        pages.the_link_is_required(stage, console)
+        pages.the_overview_works_by_keyboard(stage)
+        rotation.follow(stage)
+        pages.themes_and_narrow_windows_work(stage)
+        pages.cluster_text_stays_text(stage)
+        pages.etcd_is_audited(stage)
+    pages.one_namespace_is_enough(stage)
+    pages.outages_are_marked_and_end(stage)
+    pages.the_demo_prints_its_link_and_rotates_its_key(stage)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    for name in ["coffer", "chromium", "pki", "encryption"]:
+        parser.add_argument(f"--{name}", type=Path, required=True)
+    for name in ["server", "etcd", "openbao"]:
+        parser.add_argument(f"--{name}", required=True)
+    flags = parser.parse_args()
+    flags.coffer = Path(os.environ.get("COFFER_BINARY") or flags.coffer)
+    expect.set_options(timeout=TIMEOUT_SECONDS * 1000)
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path=flags.chromium, args=OFFLINE)
+        context = browser.new_context(
+            viewport={"width": 1280, "height": 860}, permissions=["clipboard-read", "clipboard-write"]
+        )
+        context.set_default_timeout(TIMEOUT_SECONDS * 1000)
+        stage = Stage(flags, context.new_page())
+        stage.cluster.create("", "nodes", "worker-1")
+        try:
+            if size := int(os.environ.get("COFFER_CONSOLE_SECRETS", "0")):
+                scale.measure(stage, size)
+            else:
+                scenarios(stage)
+        except Exception as error:
+            error.add_note(f"{stage.page.url}\n{stage.page.locator('body').inner_text()}\n{stage.errors}")
+            raise
+        stage.verify()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,196 @@
+"""The overview, the keys, text from the cluster, and the states without a report."""
+
+import json
+import re
+from pathlib import Path
+
+from cluster import Cable, owned_by, variable
+from playwright.sync_api import expect
+from stage import CANARY, Program, Stage
+
+MARKUP = '<img id="injected" src="/x" onerror="alert(1)"><script>alert(1)</script>'
+LONG_AGO = "2020-01-01T00:00:00Z"
+
+
+def install(stage: Stage) -> None:
+    cluster = stage.cluster
+    for namespace in ["billing", "platform"]:
+        cluster.create("", "namespaces", namespace)
+    for number in range(60):
+        cluster.create("platform", "secrets", f"service-{number:02}", stringData={"password": CANARY})
+    cluster.pod("platform", "gateway", variable("service-42"), started=LONG_AGO)
+    cluster.pod("billing", "invoices", variable("smtp"))
+
+    cluster.create("", "nodes", "lost")
+    cluster.status("", "nodes/lost", {"conditions": [{"type": "Ready", "status": "Unknown", "message": MARKUP}]})
+    applied = json.dumps({"kind": "Secret", "stringData": {"password": f"{CANARY}-old"}})
+    metadata = {"annotations": {"kubectl.kubernetes.io/last-applied-configuration": applied, "note": CANARY}}
+    cluster.create("billing", "secrets", "ledger", metadata, type=MARKUP, stringData={"password": CANARY})
+    cluster.pod("billing", "ledger-0", variable("ledger"), owned_by("StatefulSet", MARKUP), LONG_AGO)
+    cluster.create("billing", "pods", "ledger-1", spec=variable("ledger") | {"nodeName": "lost"})
+    data = [{"secretKey": "password", "remoteRef": {"key": MARKUP}}]
+    cluster.create("billing", "externalsecrets", "ledger", spec={"secretStoreRef": {"name": "gone"}, "data": data})
+    failed = {"type": "Ready", "status": "False", "message": f"{MARKUP}\u202e; see: rm -rf x"}
+    cluster.status("billing", "externalsecrets/ledger", {"conditions": [failed]})
+
+    rule = {"apiGroups": [""], "resources": ["secrets", "pods"], "verbs": ["get", "list"]}
+    cluster.create("platform", "roles", "read", rules=[rule])
+    subjects = [{"kind": "User", "name": "developer"}]
+    cluster.create("platform", "rolebindings", "read", roleRef={"kind": "Role", "name": "read"}, subjects=subjects)
+
+
+def the_link_is_required(stage: Stage, console: Program) -> None:
+    stage.page.goto(console.link().split("#")[0])
+    stage.shows("This page needs its link")
+    stage.shot("no-token")
+    stage.page.goto(console.link())
+    stage.shows("All namespaces")
+    assert "token" not in stage.page.url and not stage.page.context.cookies()
+    stage.go("/keys?token=of-an-earlier-run")
+    stage.page.reload()
+    stage.go("/")
+    stage.shows("All namespaces")
+
+
+def the_overview_works_by_keyboard(stage: Stage) -> None:
+    page = stage.page
+    names, keys = page.locator(".listing .name"), page.keyboard
+    expect(names).to_have_count(50)
+    assert set(names.all_inner_texts()[:3]) == {"billing/ledger", "billing/smtp", "platform/service-42"}
+    stage.shot("overview")
+    keys.press("]")
+    stage.shows("51–64 of 64 Secrets")
+    keys.press("/")
+    keys.type("service-4")
+    expect(names).to_have_count(10)
+    for key in ["ArrowDown", "j", "j", "k"]:
+        keys.press(key)
+    expect(names.nth(1)).to_have_text("platform/service-40")
+    # A live update adds a row above the focused one.
+    stage.cluster.pod("platform", "absent", variable("service-4x"))
+    expect(names).to_have_count(11)
+    expect(names.nth(2)).to_be_focused()
+    keys.press("Enter")
+    expect(page.locator("h1")).to_have_text("platform / service-40")
+    keys.press("Escape")
+    expect(names.nth(2)).to_be_focused()
+    page.reload()
+    expect(page.locator("#search")).to_have_value("service-4")
+
+    page.locator("#search").fill("nothing")
+    stage.shows("No Secret matches")
+    page.get_by_text("Clear the filters").click()
+    page.locator(".tile", has_text="stale").click()
+    expect(names).to_have_count(4)
+    for namespace, text in [("billing", "1–2 of 2"), ("misspelt", "not found"), ("default", "has no Secrets")]:
+        page.locator("#namespace").fill(namespace)
+        keys.press("Enter")
+        stage.shows(text)
+    stage.shot("empty")
+
+
+def themes_and_narrow_windows_work(stage: Stage) -> None:
+    page = stage.page
+    stage.go("/secrets/shop/db")
+    page.locator("#theme").click()
+    page.reload()
+    expect(page.locator("html")).to_have_css("color-scheme", "dark")
+    page.locator("#theme").click()
+    expect(page.locator("html")).to_have_css("color-scheme", "light dark")
+    page.set_viewport_size({"width": 360, "height": 800})
+    stage.shows("pods up to date")
+    assert page.evaluate("document.documentElement.scrollWidth") <= 360
+    page.set_viewport_size({"width": 1280, "height": 860})
+
+
+def cluster_text_stays_text(stage: Stage) -> None:
+    page = stage.page
+    stage.go("/secrets/billing/ledger")
+    for place in ["#findings", "#source", "#secret", "#consumers"]:
+        expect(page.locator(place)).to_contain_text(MARKUP)
+    expect(page.locator("#copies")).to_contain_text("last-applied")
+    expect(page.locator("main img, main script")).to_have_count(0)
+    assert "\u202e" not in page.content()
+    assert not any("rm -rf" in command for command in page.locator(".command").all_inner_texts())
+    stage.shot("markup")
+    stage.go("/secrets/billing/smtp")
+    expect(stage.badge("secret Secret/smtp")).to_have_text("missing")
+    stage.shot("missing")
+    stage.go("/secrets/billing/a%3Bb")
+    stage.shows("invalid name")
+
+
+def etcd_is_audited(stage: Stage) -> None:
+    stage.go("/keys")
+    stage.shows("key rotation is not set up")
+    expect(stage.page.locator("#audit tr", has_text="key_3")).to_contain_text("good")
+    stage.shot("keys-etcd")
+
+
+def one_namespace_is_enough(stage: Stage) -> None:
+    page = stage.page
+    with stage.coffer("ui --refresh=1s", stage.cluster.kubeconfig("developer", "platform")) as console:
+        page.goto(console.link())
+        expect(page.locator("#namespace")).to_have_value("platform")
+        expect(page.locator(".listing .name")).to_have_count(50)
+        stage.go("/?namespace=shop")
+        stage.shows('cannot list resource "secrets"')
+        expect(page.locator(".notice h3")).to_have_text("Forbidden")
+        stage.shot("forbidden")
+        page.get_by_placeholder("NAMESPACE/NAME").fill("platform/service-42")
+        page.keyboard.press("Enter")
+        expect(stage.badge("pod gateway")).to_contain_text("stale")
+        expect(stage.badge("atRest ")).to_have_text("not checked")
+        stage.shows("ExternalSecrets cannot be listed")
+        stage.go("/keys")
+        expect(page.locator(".notice h3")).to_have_text(["Forbidden"] * 2)
+
+
+def outages_are_marked_and_end(stage: Stage) -> None:
+    page, cable = stage.page, Cable(stage.cluster.url)
+
+    def is_live(live: bool) -> None:
+        expect(page.locator(".connection")).to_have_text("Live" if live else "Disconnected")
+        expect(page.locator("[data-frozen] .diagram")).to_have_count(0 if live else 1)
+        expect(page.locator(".heading .badge")).to_have_count(1 if live else 0)
+
+    with stage.coffer("ui --refresh=1s", stage.cluster.kubeconfig("admin", url=cable.url)) as console:
+        page.goto(console.link().replace("#/", "#/keys"))
+        stage.shows("it has no storage audit endpoint")
+        expect(page.locator(".notice h3")).to_have_text(["Not available"] * 2)
+        stage.shot("keys-unavailable")
+        stage.go("/secrets/shop/db")
+        is_live(True)
+        cable.cut = True
+        is_live(False)
+        stage.shows("This is the last known state")
+        stage.shot("disconnected")
+        cable.cut = False
+        is_live(True)
+        page.context.set_offline(True)
+        is_live(False)
+        page.context.set_offline(False)
+        is_live(True)
+    is_live(False)
+    stage.shows("The console's server does not respond")
+
+
+def the_demo_prints_its_link_and_rotates_its_key(stage: Stage) -> None:
+    page = stage.page
+    with stage.coffer("demo", stage.admin) as demo:
+        page.goto(demo.link())
+        expect(stage.badge("pod web")).to_have_text("stale")
+        stage.shot("demo")
+        stage.shell(stage.copy("kubectl replace"))
+        expect(page.locator(".heading .badge")).to_have_text("current")
+        page.get_by_role("link", name="Keys").click()
+        stage.shell(stage.copy("coffer keys rotate"))
+        expect(page.locator("#objects tr", has_text="key_1")).to_contain_text(re.compile(r"write[1-9]"))
+        expect(page.locator("#local h2")).to_contain_text("This site: Active")
+        expect(page.locator("#peer h2")).to_contain_text("not paired")
+        expect(page.locator("#audit")).to_contain_text("aesgcm")
+        stage.shot("keys")
+        other = Path(demo.printed(r"(?<=KUBECONFIG=)\S+"))
+        with stage.coffer(f"ui --peer-kubeconfig={other}", stage.admin) as console:
+            page.goto(console.link().replace("#/", "#/keys"))
+            expect(page.locator("#peer h2")).to_contain_text("Other site: Active")

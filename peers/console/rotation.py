@@ -1,0 +1,89 @@
+"""A password is rotated in OpenBao, and reaches every pod through the commands that the console offers."""
+
+import json
+import re
+import urllib.request
+
+from cluster import next_second, variable, volume
+from playwright.sync_api import expect
+from stage import CANARY, Stage
+
+PODS = {
+    "checkout-6d5f7c9b8-h2kqx": "checkout-84b9d6f57-m7wzt",
+    "checkout-6d5f7c9b8-p9vld": "checkout-84b9d6f57-c4xrn",
+    "checkout-6d5f7c9b8-t5bns": "checkout-84b9d6f57-z8gjw",
+    "orders-5c8d47b96-f6lqm": "orders-79f4c85d6-b2vhk",
+    "orders-5c8d47b96-w3djr": "orders-79f4c85d6-s5npc",
+}
+
+
+def write_password(stage: Stage, version: int) -> None:
+    body = json.dumps({"data": {"user": f"{CANARY}-user", "password": f"{CANARY}-{version}"}}).encode()
+    request = urllib.request.Request(f"{stage.flags.openbao}/v1/secret/data/shop/db", body, {"X-Vault-Token": "root"})
+    urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request).close()
+
+
+def install(stage: Stage) -> None:
+    cluster = stage.cluster
+    write_password(stage, 1)
+    cluster.create("", "namespaces", "shop")
+    cluster.create("shop", "secrets", "vault-token", stringData={"token": "root"})
+    auth = {"tokenSecretRef": {"name": "vault-token", "key": "token"}}
+    vault = {"server": stage.flags.openbao, "path": "secret", "version": "v2", "auth": auth}
+    cluster.create("shop", "secretstores", "production", spec={"provider": {"vault": vault}})
+    data = [{"secretKey": key, "remoteRef": {"key": "shop/db", "property": key}} for key in ["user", "password"]]
+    spec = {"refreshInterval": "1h", "secretStoreRef": {"name": "production"}, "data": data}
+    cluster.create("shop", "externalsecrets", "db", spec=spec)
+    stage.shell("kubectl wait -n shop --for=condition=Ready externalsecret/db --timeout=2m")
+    next_second()
+    for name, template in [("checkout", variable("db")), ("orders", variable("db")), ("reports", volume("db"))]:
+        cluster.deployment("shop", name, template)
+    for name in [*PODS, "reports-7b6c9d5f4-k8tzv"]:
+        cluster.replica("shop", name)
+    next_second()
+
+
+def follow(stage: Stage) -> None:
+    page, cluster = stage.page, stage.cluster
+    verdict = page.locator(".heading .badge")
+    stage.go("/secrets/shop/db")
+    expect(verdict).to_have_text("current")
+    expect(stage.badge("atRest ")).to_have_text("encrypted")
+    # Store, ExternalSecret, three workloads and six pods.
+    expect(page.locator(".edges g")).to_have_count(11)
+    page.keyboard.press("j")
+    focused = page.locator('button[data-key="store SecretStore/production"]')
+
+    write_password(stage, 2)
+    expect(stage.badge("sync ExternalSecret/db")).to_have_text("not refreshed")
+    expect(verdict).to_have_text("stale or broken")
+    expect(page.locator("#source")).to_contain_text("the Secret differs from the store in key password")
+    expect(focused).to_be_focused()
+    stage.shot("store-ahead")
+
+    stage.shell(stage.copy("force-sync"))
+    expect(stage.badge("sync ExternalSecret/db")).to_have_text("synced")
+    for name in PODS:
+        expect(stage.badge(f"pod {name}")).to_have_text("stale")
+    expect(stage.badge("workload Deployment/reports")).to_have_text("presumed current")
+    report = json.loads(stage.shell("coffer trace -n shop secret/db --kubelet-sync-period=1s -o json; test $? = 1"))
+    fixes = [finding["fix"] for finding in report["findings"]]
+    assert fixes == [f"kubectl rollout restart -n shop deployment/{name}" for name in ["checkout", "orders"]], fixes
+    expect(page.locator("#findings code")).to_have_text(fixes)
+
+    next_second()
+    replacements = list(PODS.items())
+    stage.shell(stage.copy("deployment/checkout"))
+    for old, new in replacements[:2]:
+        cluster.replace("shop", old, new)
+    stage.shows("3 of 6 pods up to date")
+    expect(verdict).to_have_text("stale or broken")
+    stage.shot("rotation", until="#findings")
+
+    stage.shell(stage.copy("deployment/orders"))
+    for old, new in replacements[2:]:
+        cluster.replace("shop", old, new)
+    expect(verdict).to_have_text("current")
+    expect(page.locator(".pod .badge")).to_have_text([re.compile("current$")] * 6)
+    expect(page.locator("#findings")).to_have_count(0)
+    stage.shot("current")

@@ -27,7 +27,9 @@ def install(stage: Stage) -> None:
     metadata = {"annotations": {"kubectl.kubernetes.io/last-applied-configuration": applied, "note": CANARY}}
     cluster.create("billing", "secrets", "ledger", metadata, type=MARKUP, stringData={"password": CANARY})
     cluster.pod("billing", "ledger-0", variable("ledger"), owned_by("StatefulSet", MARKUP), LONG_AGO)
-    cluster.create("billing", "pods", "ledger-1", spec=variable("ledger") | {"nodeName": "lost"})
+    pod = cluster.create("billing", "pods", "ledger-1", spec=variable("ledger") | {"nodeName": "lost"})["metadata"]
+    event = {"reason": "FailedMount", "message": f"{MARKUP} {CANARY}", "lastTimestamp": pod["creationTimestamp"]}
+    cluster.create("billing", "events", "mount", involvedObject={"namespace": "billing", "uid": pod["uid"]}, **event)
     data = [{"secretKey": "password", "remoteRef": {"key": MARKUP}}]
     cluster.create("billing", "externalsecrets", "ledger", spec={"secretStoreRef": {"name": "gone"}, "data": data})
     failed = {"type": "Ready", "status": "False", "message": f"{MARKUP}\u202e; see: rm -rf x"}

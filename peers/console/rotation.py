@@ -78,6 +78,8 @@ def follow(stage: Stage) -> None:
         cluster.replace("shop", old, new)
     stage.shows("3 of 6 pods up to date")
     expect(verdict).to_have_text("stale or broken")
+    colours = page.locator(".pod .badge").evaluate_all("all => all.map(badge => getComputedStyle(badge).color)")
+    assert len(set(colours)) == 2, colours
     stage.shot("rotation", until="#findings")
 
     stage.shell(stage.copy("deployment/orders"))

@@ -57,12 +57,6 @@ export function keysPage({ keys, peer, audit }, session) {
     h("p", {}, "On ", mono("coffer up"), ", start the first rotation:"),
     command(`coffer keys rotate --wait${flags}`),
   ];
-  const etcd = [
-    h("p", {}, "To audit kube-apiserver's store, start the console with access to its etcd:"),
-    command(
-      `coffer ui${flags} --etcd-servers URL --etcd-cafile FILE --etcd-certfile FILE --etcd-keyfile FILE`,
-    ),
-  ];
   const local = (/** @type {Assessment<Keys>} */ status) =>
     site("local", "This site", status, session.server);
   // The other site matters most while this one is down, so it is not inside this one's report.
@@ -75,18 +69,7 @@ export function keysPage({ keys, peer, audit }, session) {
       !peer && h("div.pair", {}, local(status), counterpart(status.report)),
     ], { absent, forbidden: h("p", {}, "You need the permission to get the EtcdEncryptionConfig default.") }),
     peer && h("div.pair", {}, keys.data && h("div", {}, report(keys, local)), h("div", {}, other)),
-    card(
-      "audit",
-      [
-        "Audit of the store",
-        audit.isLive && audit.data &&
-        [badge(audit.data.verdict, AUDIT[audit.data.verdict]), muted(time(audit.readAt))],
-      ],
-      report(audit, audited, {
-        absent: etcd,
-        forbidden: [h("p", {}, "On Coffer's API server, you need to get /coffer/v1/audit."), etcd],
-      }),
-    ),
+    auditCard(audit, keys, flags),
   ];
 }
 
@@ -140,7 +123,7 @@ function objects({ keys }) {
   const rows = keys.map((key) => [
     [h("strong", {}, key.name), h("div.muted.mono", { title: "Check value" }, key.keyCheckValue)],
     key.writes ? h("span.phase", {}, "write") : key.loaded ? "read" : "changing",
-    key.objects === null ? badge("unknown", "unknown") : h(
+    key.objects === null ? badge("unknown", "not counted") : h(
       "span.progress",
       {},
       bar([[key.writes ? "accent" : "neutral", key.objects]], total),
@@ -230,6 +213,37 @@ function counterpart({ role, conditions }) {
   );
 }
 
+/**
+ * @param {Feed<Assessment<Audit>>} audit
+ * @param {KeysFeed} keys
+ * @param {string} flags
+ */
+function auditCard(audit, keys, flags) {
+  const etcd = [
+    h("p", {}, "To audit kube-apiserver's store, start the console with access to its etcd:"),
+    command(
+      `coffer ui${flags} --etcd-servers URL --etcd-cafile FILE --etcd-certfile FILE --etcd-keyfile FILE`,
+    ),
+  ];
+  const forbidden = [h("p", {}, "On Coffer's API server, you need to get /coffer/v1/audit."), etcd];
+  // Audits are rare, so the keys notice an outage first.
+  const outage = keys.failure?.cause === "disconnected" && audit.readAt < keys.failingSince;
+  const { data, readAt } = audit;
+  const shown = outage && data ? { data, readAt, failure: keys.failure, isLive: false } : audit;
+  const managed = keys.data?.report.phase === "Migrating";
+  return card(
+    "audit",
+    [
+      "Audit of the store",
+      shown.isLive && data && [badge(data.verdict, AUDIT[data.verdict]), muted(time(readAt))],
+    ],
+    report(shown, (result) => audited(managed ? { ...result, fix: "" } : result), {
+      absent: etcd,
+      forbidden,
+    }),
+  );
+}
+
 /** @param {Assessment<Audit>} audit */
 function audited({ report: { copies, findings }, notes, fix, states }) {
   const groups = Map.groupBy(
@@ -256,7 +270,7 @@ function audited({ report: { copies, findings }, notes, fix, states }) {
     main.length > 0 && list(main),
     problems.length > 0 && [
       table(["Problem", "Resource", "Object", "Reason"], problems),
-      h("p.muted", {}, "coffer audit -o json lists all problems."),
+      h("p.muted", {}, "At most 50 problems are shown; ", mono("coffer audit -o json"), " lists all."),
     ],
     plain.length > 0 &&
     h(

@@ -175,7 +175,7 @@ export function failed({ cause, message, hint }, advice) {
 /**
  * A report, or the reason for its absence. Data that is not live is marked as such.
  * @template Data
- * @param {Feed<Data>} feed
+ * @param {Pick<Feed<Data>, "data" | "failure" | "isLive" | "readAt">} feed
  * @param {(data: Data) => Child} render
  * @param {Partial<Record<Failure["cause"], Child>>} [advice]
  */

@@ -90,6 +90,7 @@ Long suites:
                          requests and results; needs user namespaces, unshare and ip
   conformance witnesses [NAME ...]
                          Test providers against third-party servers, and their mocks with vendors' SDKs
+  conformance features   Check that each provider and generator compiles alone, without warnings
   conformance switch     Switch between the External Secrets Operator and Coffer three times; needs unshare and ip
   conformance crds PATH  Compare the CRDs with upstream's, given as the output of `kubectl get crd -o json`
   conformance cel [--seconds N]
@@ -183,6 +184,7 @@ fn main() -> ExitCode {
         ["conformance", "templates"] => templates::conformance(),
         ["conformance", "providers", names @ ..] => conformance::providers(names),
         ["conformance", "witnesses", names @ ..] => conformance::witnesses(names),
+        ["conformance", "features"] => conformance::features(),
         ["conformance", "switch"] => conformance::switch(),
         ["conformance", "crds", path] => crds::compare(path),
         ["conformance", "cel"] => conformance::cel(60),

@@ -234,8 +234,28 @@ def the_plain_manifests_install_too() -> None:
     await_gone("pods -n coffer")
 
 
-def a_release_of_eso_is_upgraded_in_place() -> None:
+def the_api_server_accepts_every_option() -> None:
+    values = [
+        "--values=crates/coffer/tests/peers/chart/everything.yaml",
+        "--set=serviceMonitor.renderMode=skipIfMissing",
+    ]
+    manifests = run("helm", "template", "coffer", CHART, "-n=coffer", *values)
+    # Pod Security warns about a workload's template.
+    kubectl("label namespace coffer pod-security.kubernetes.io/warn=restricted")
+    kubectl("apply --server-side --force-conflicts --dry-run=server --warnings-as-errors -f -", manifests)
+
+
+def crds_from_kubectl_are_adopted_and_kept() -> None:
     run("deploy/remove-finalizers.sh")
+    kubectl("delete -f deploy/crds --timeout=5m")
+    kubectl("create -f deploy/crds")
+    values = {"createOperator": False, "webhook": {"create": False}}
+    helm(f"install adopted {CHART} --take-ownership", values)
+    nothing_is_deleted_by(f"upgrade adopted {CHART}", values | {"installCRDs": False})
+    helm("uninstall adopted")
+
+
+def a_release_of_eso_is_upgraded_in_place() -> None:
     kubectl("delete -f deploy/crds --timeout=5m")
     # ESO's published chart has its CRDs as templates, without a policy that keeps them. Its pods never start here.
     peers = Path(shutil.which("helm") or "").parent
@@ -297,6 +317,8 @@ def main() -> None:
             uninstall_deletes_no_secret,
             a_scoped_release_needs_only_its_namespace,
             the_plain_manifests_install_too,
+            the_api_server_accepts_every_option,
+            crds_from_kubectl_are_adopted_and_kept,
             a_release_of_eso_is_upgraded_in_place,
         ]:
             started = time.monotonic()

@@ -13,7 +13,7 @@ use crate::digest;
 use crate::manager::Objects;
 use crate::manager::table::Kind;
 use crate::references::pull_secrets;
-use crate::report::{ANNOTATION, Consumer, ConsumerKind, ConsumerState, Report};
+use crate::report::{ANNOTATION, CONDITION, Consumer, ConsumerKind, ConsumerState, Report};
 use crate::volume::payload::Payload;
 
 /// What a container would get from one Secret if it started now.
@@ -42,8 +42,11 @@ impl FixedUses {
 
     /// The versions in the pod's last report.
     pub(super) fn of(pod: &Pod) -> Self {
-        let report: Option<Report> =
-            pod.annotations().get(ANNOTATION).and_then(|text| serde_json::from_str(text).ok());
+        // A pod that is made from another's manifest has its annotations, but not its status.
+        let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        let reported = conditions.any(|condition| condition.type_ == CONDITION);
+        let text = pod.annotations().get(ANNOTATION).filter(|_| reported);
+        let report: Option<Report> = text.and_then(|text| serde_json::from_str(text).ok());
         let consumers = report.unwrap_or_default().consumers.into_iter();
         let held = consumers.filter(|one| !one.kind.follows_changes() && one.state != ConsumerState::Missing);
         Self(held.map(|one| (identity(&one), Held { version: one.resource_version, digest: None })).collect())
@@ -331,6 +334,10 @@ mod tests {
         let mut after = before.clone();
         let report = serde_json::to_string(&Report { consumers }).expect("a report");
         after.metadata.annotations = Some(BTreeMap::from([(ANNOTATION.to_owned(), report)]));
+        let uses = sub_path_uses(&after, &made("2", Some(&[("k", "two")])), &mut FixedUses::of(&after));
+        assert_eq!(show(&uses), ["c v k \"2\" Current"], "a copy of the manifest holds nothing yet");
+        let status = json!({"conditions": [{"type": CONDITION, "status": "True"}]});
+        after.status = serde_json::from_value(status).expect("a status");
         for (version, content, expected) in [
             ("1", "one", "c v k \"1\" Current"),
             ("2", "one", "c v k \"1\" Stale"),

@@ -1,24 +1,44 @@
 #!/bin/sh
+# Usage: remove-finalizers.sh [--uninstall] [KUBECTL FLAGS, such as --context]
+#
 # Removes the finalizers that Coffer and ESO 2.9 set but ESO 0.16 never removes. Stop Coffer first.
-# Arguments such as --context are passed to kubectl. See docs/migration.md.
+# With --uninstall, also releases PushSecrets and GeneratorStates. See docs/migration.md and docs/helm.md.
 set -eu
+
+uninstall=false
+for argument; do
+    shift
+    if [ "$argument" = --uninstall ]; then uninstall=true; else set -- "$@" "$argument"; fi
+done
 
 template='{{range $object := .items}}{{range $index, $finalizer := .metadata.finalizers -}}
 {{$index}} {{$finalizer}} {{$object.metadata.name}} {{or $object.metadata.namespace "default"}}
 {{end}}{{end}}'
 
 group=external-secrets.io
-for resource in externalsecrets.$group clusterexternalsecrets.$group secretstores.$group \
-    clustersecretstores.$group namespaces; do
+kinds="externalsecrets.$group clusterexternalsecrets.$group secretstores.$group clustersecretstores.$group"
+if $uninstall; then
+    kinds="pushsecrets.$group generatorstates.generators.$group $kinds"
+fi
+# shellcheck disable=SC2086
+installed=$(kubectl "$@" get customresourcedefinitions $kinds --ignore-not-found -o name)
+
+for resource in $installed namespaces; do
+    resource=${resource#*/}
     finalizers=$(kubectl "$@" get "$resource" --all-namespaces -o go-template="$template")
     # Highest index first, so that the remaining indexes stay valid.
     printf '%s\n' "$finalizers" | sort -rn | while read -r index finalizer name namespace; do
         case $finalizer in
-        externalsecrets.external-secrets.io/* | secretstore.externalsecrets.io/finalizer)
-            path="\"path\": \"/metadata/finalizers/$index\""
-            kubectl "$@" patch "$resource" "$name" --namespace "$namespace" --type json \
-                --patch "[{\"op\": \"test\", $path, \"value\": \"$finalizer\"}, {\"op\": \"remove\", $path}]"
-            ;;
+        externalsecrets.external-secrets.io/* | secretstore.externalsecrets.io/finalizer) ;;
+        pushsecret.externalsecrets.io/finalizer | generatorstate.externalsecrets.io/finalizer) $uninstall || continue ;;
+        *) continue ;;
         esac
+        path="\"path\": \"/metadata/finalizers/$index\""
+        kubectl "$@" patch "$resource" "$name" --namespace "$namespace" --type json \
+            --patch "[{\"op\": \"test\", $path, \"value\": \"$finalizer\"}, {\"op\": \"remove\", $path}]"
     done
 done
+
+if $uninstall; then
+    echo "Pushed values and generated credentials stay in their stores. Delete them there if you no longer need them."
+fi

@@ -52,6 +52,21 @@ kind: ExternalSecret
 metadata: {name: fake}
 spec: {refreshInterval: 5s, secretStoreRef: {name: fake}, data: [{secretKey: k, remoteRef: {key: k}}]}
 """
+PUSH = """
+apiVersion: v1
+kind: Secret
+metadata: {name: source}
+stringData: {k: kept}
+---
+apiVersion: external-secrets.io/v1alpha1
+kind: PushSecret
+metadata: {name: push}
+spec:
+  deletionPolicy: Delete
+  secretStoreRefs: [{kind: ClusterSecretStore, name: bao}]
+  selector: {secret: {name: source}}
+  data: [{match: {secretKey: k, remoteRef: {remoteKey: left, property: k}}}]
+"""
 BAD = "{apiVersion: external-secrets.io/v1, kind: ExternalSecret, metadata: {name: bad}, spec: {}}"
 OPTIONS: dict[str, Any] = {
     "replicaCount": 2,
@@ -205,10 +220,20 @@ def the_replicator_copies_from_another_etcd() -> None:
 
 
 def uninstall_deletes_no_secret() -> None:
+    kubectl("create namespace pusher")
+    apply("pusher", PUSH)
+    until(lambda: bao("secret/data/left")["data"]["data"] == {"k": "kept"}, PATIENCE)
+    until(lambda: get("pushsecret push -n pusher")["metadata"].get("finalizers"))
     nothing_is_deleted_by("uninstall coffer -n coffer")
     await_gone("pods -n coffer")
     assert not kubectl("get validatingwebhookconfigurations -o name")
     await_value("shop", "db", "url", "postgres://app:two@db")
+
+
+def the_script_releases_a_namespace_with_a_push_secret() -> None:
+    assert "pushsecret.external-secrets.io/push patched" in run("deploy/remove-finalizers.sh", "--uninstall")
+    kubectl(f"delete namespace pusher --timeout={PATIENCE}s")
+    assert bao("secret/data/left")["data"]["data"] == {"k": "kept"}
 
 
 def a_scoped_release_needs_only_its_namespace() -> None:
@@ -315,6 +340,7 @@ def main() -> None:
             the_key_manager_and_agent_encrypt_secrets,
             the_replicator_copies_from_another_etcd,
             uninstall_deletes_no_secret,
+            the_script_releases_a_namespace_with_a_push_secret,
             a_scoped_release_needs_only_its_namespace,
             the_plain_manifests_install_too,
             the_api_server_accepts_every_option,

@@ -163,9 +163,9 @@ podDisruptionBudget: &podDisruptionBudget
   enabled: false
   minAvailable: 1
 networkPolicy: &networkPolicy
-  # Without `ingress`, the container's ports are open. All egress that is not listed is denied, to the API server too.
+  # Without `ingress`, the container's ports are open. `egress` is required, except for the webhook: list DNS, the API
+  # server and the stores, or set it to [] if another policy allows them.
   enabled: false
-  egress: []
 resources: {}
 # Flags without their dashes, such as {restart-delay: 30s, refuse-foreign-keys: true}.
 extraArgs: {}
@@ -377,7 +377,7 @@ serviceMonitor:
   # Required with metrics.listen.secure.
   tlsConfig: {}
 
-# The alerts in files/alerts.yaml, for the components that are installed.
+# The alerts in files/alerts.yaml, for the components that are installed. They need serviceMonitor.enabled.
 prometheusRule:
   enabled: false
   namespace: ""

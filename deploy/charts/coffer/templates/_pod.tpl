@@ -41,8 +41,9 @@ spec: {{- toYaml $pod | nindent 2 }}
 {{- if hasSuffix "external-secrets/external-secrets" $repository -}}
 {{- fail (print $repository " is the image of the External Secrets Operator: name Coffer's image in image.repository, and remove the other repositories and tags") -}}
 {{- end -}}
+{{- $tag := $image.tag | default .root.Chart.AppVersion -}}
 name: coffer
-image: {{ print $repository ":" ($image.tag | default .root.Chart.AppVersion) (empty $image.digest | ternary "" (print "@" $image.digest)) | quote }}
+image: {{ print $repository ":" (kindIs "string" $tag | ternary $tag (toJson $tag)) (empty $image.digest | ternary "" (print "@" $image.digest)) | quote }}
 imagePullPolicy: {{ $image.pullPolicy }}
 args:
 {{- range .command }}

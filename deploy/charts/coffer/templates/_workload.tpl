@@ -34,6 +34,9 @@ spec:
     matchLabels: {{- include "coffer.selector" . | nindent 6 }}
 {{- end }}
 {{- if $v.networkPolicy.enabled }}
+{{- if not (or .offline (hasKey $v.networkPolicy "egress")) -}}
+{{- fail (print "networkPolicy.enabled cuts " (include "coffer.name" (list . "")) " off from the API server: list its destinations in networkPolicy.egress, or set that to [] if another policy allows them") -}}
+{{- end -}}
 {{- $ports := list -}}
 {{- range (include "coffer.container" . | fromYaml).ports }}{{ $ports = append $ports (dict "protocol" "TCP" "port" .containerPort) }}{{ end }}
 ---
@@ -125,6 +128,9 @@ spec:
 {{- $job := include "coffer.name" (list . "-metrics") -}}
 {{- range (.root.Files.Get "files/alerts.yaml" | replace (print `"` $group `-metrics"`) (quote $job) | fromYaml).groups -}}
 {{- if eq .name $group }}
+{{- if not (or $monitored $metrics.service.enabled) -}}
+{{- fail (print "prometheusRule.enabled needs serviceMonitor.enabled, or its alerts would report the job " $job " as down; if you scrape it yourself, set that component's metrics.service.enabled") -}}
+{{- end }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule

@@ -1,3 +1,4 @@
+{{- include "coffer.resolveNulls" . -}}
 {{- define "coffer.certControllerRules" -}}
 namespace:
   - {apiGroups: [""], resources: [secrets], verbs: [list, watch]}

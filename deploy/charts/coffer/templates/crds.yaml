@@ -1,3 +1,4 @@
+{{- include "coffer.resolveNulls" . -}}
 {{- /*
 Deleting a CRD deletes its objects, and with them the Secrets that they own. So the CRDs are templates, which Helm
 upgrades, with a policy that makes it keep them.

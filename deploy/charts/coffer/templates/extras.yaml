@@ -1,3 +1,4 @@
+{{- include "coffer.resolveNulls" . -}}
 {{- with .Values.grafanaDashboard -}}
 {{- if .enabled -}}
 {{- $labels := merge (dict .sidecarLabel .sidecarLabelValue) (.extraLabels | default dict) }}

@@ -1,3 +1,4 @@
+{{- include "coffer.resolveNulls" . -}}
 {{- with .Values.keyManager -}}
 {{- if .create -}}
 {{- $c := dict "root" $ "values" . "suffix" "-key-manager" "command" (list "keys" "run") "flags" (dict "etcd-prefix" .etcdPrefix) -}}

@@ -1,3 +1,4 @@
+{{- include "coffer.resolveNulls" . -}}
 {{- $v := .Values -}}
 {{- $c := dict "root" . "values" (omit $v) "suffix" "" "command" (list "operator") -}}
 {{- $scope := $v.scopedNamespace | default ($v.scopedRBAC | ternary .Release.Namespace "") -}}

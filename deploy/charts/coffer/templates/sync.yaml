@@ -1,3 +1,4 @@
+{{- include "coffer.resolveNulls" . -}}
 {{- $v := .Values.sync -}}
 {{- if $v.create -}}
 {{- if not (and $v.source.servers $v.target.servers) }}{{ fail "sync.source.servers and sync.target.servers are required" }}{{ end -}}

@@ -1,3 +1,4 @@
+{{- include "coffer.resolveNulls" . -}}
 {{- /* Roles for the cluster's users, with the same resources as in ESO's chart. */ -}}
 {{- $v := .Values -}}
 {{- if $v.rbac.create -}}

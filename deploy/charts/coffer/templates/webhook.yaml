@@ -1,3 +1,4 @@
+{{- include "coffer.resolveNulls" . -}}
 {{- $v := .Values.webhook -}}
 {{- if $v.create -}}
 {{- $c := dict "root" . "values" $v "suffix" "-webhook" "command" (list "webhook") "offline" (not $v.metrics.listen.auth.enabled) -}}

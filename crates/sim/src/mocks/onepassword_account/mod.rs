@@ -56,9 +56,8 @@ impl Account {
 
     /// The same token with another SRP secret of 32 bytes.
     pub fn token_with_secret(host: &str, secret: &[u8]) -> String {
-        let secret: String = secret.iter().map(|byte| format!("{byte:02x}")).collect();
         let content = json!({
-            "signInAddress": host, "email": USER.email, "srpX": secret, "deviceUuid": "a".repeat(26),
+            "signInAddress": host, "email": USER.email, "srpX": hex(secret), "deviceUuid": "a".repeat(26),
             "muk": UNLOCK_KEY.jwk(), "secretKey": "A3-AAAAAA-AAAAAA-AAAAA-AAAAA-AAAAA-AAAAA",
             "userAuth": user_auth(), "throttleSecret": {"seed": "22".repeat(32), "uuid": "A".repeat(26)},
         });
@@ -98,7 +97,7 @@ impl Account {
     fn exchange(&mut self, id: &str, body: &Value) -> Option<Value> {
         let session = self.sessions.get_mut(id)?;
         let exchange = session.exchange.insert(Exchange::new(&USER, body["userA"].as_str()?, id)?);
-        Some(json!({"userB": exchange.public}))
+        Some(json!({"userB": hex(&exchange.public)}))
     }
 
     fn confirm(&mut self, id: &str, body: &Value) -> Option<Value> {
@@ -233,6 +232,10 @@ fn keyset() -> Value {
         "uuid": KEYSET_KEY.id, "encryptedBy": UNLOCK_KEY.id, "sn": 1, "encSymKey": sealed,
         "encPriKey": KEYSET_KEY.seal(&private), "pubKey": public,
     })
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// 16 bytes in base 32, so the last digit has unused bits, which the core requires to be zero.

@@ -35,8 +35,8 @@ pub(super) struct User<'a> {
 
 /// The result of one exchange.
 pub(super) struct Exchange {
-    /// The server's public value, in hexadecimal.
-    pub(super) public: String,
+    /// The server's public value.
+    pub(super) public: Vec<u8>,
     pub(super) key: Vec<u8>,
     pub(super) client_proof: Vec<u8>,
     pub(super) server_proof: Vec<u8>,
@@ -61,7 +61,7 @@ impl Exchange {
         let a = a.to_bytes_be();
         let client_proof = hash(&[&Vec::from_iter(group), &identity, user.salt, &a, &b.to_bytes_be(), &key]);
         let server_proof = hash(&[&a, &client_proof, &key]);
-        Some(Self { public: b.to_str_radix(16), key, client_proof, server_proof })
+        Some(Self { public: b.to_bytes_be(), key, client_proof, server_proof })
     }
 }
 

@@ -30,9 +30,21 @@ pub(crate) fn man(words: &[String]) -> Result<Exit, Failure> {
         })?;
     }
     let mut page = Vec::new();
-    clap_mangen::Man::new(command)
+    clap_mangen::Man::new(command.clone())
+        // Without the quotes, the source would take the place of the empty date.
+        .date(r#""""#)
+        .source(concat!("coffer ", env!("CARGO_PKG_VERSION")))
         .render(&mut page)
         .map_err(|error| Failure::problem(format!("cannot generate the manual page: {error}")))?;
-    put(&String::from_utf8_lossy(&page))?;
+    let mut page = String::from_utf8_lossy(&page).replace("\n.SH EXTRA\n", "\n.SH NOTES\n");
+    // clap_mangen omits the values in the synopsis, which is where each flag first appears.
+    for argument in command.get_arguments().filter(|argument| argument.get_action().takes_values()) {
+        if let (Some(long), Some([value, ..])) = (argument.get_long(), argument.get_value_names()) {
+            let flag = format!(r"\fB--{long}\fR").replace('-', r"\-");
+            let separator = if argument.is_require_equals_set() { '=' } else { ' ' };
+            page = page.replacen(&flag, &format!(r"{flag}{separator}\fI{value}\fR"), 1);
+        }
+    }
+    put(&page)?;
     Ok(Exit::Done)
 }

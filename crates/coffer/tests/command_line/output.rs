@@ -80,6 +80,11 @@ fn the_manual_page_and_the_completions_are_made() {
         let plain = page.stdout.replace('\\', "");
         assert!(plain.contains(title) && plain.contains(&format!("--{flag}")), "{words}: {plain}");
     }
+    let page = run(coffer(fixture.path()).args(["man", "store", "check"])).stdout;
+    let title = concat!(r#".TH coffer-store-check 1 "" "coffer "#, env!("CARGO_PKG_VERSION"), "\"");
+    for part in [title, r"[\fB\-\-kubeconfig\fR \fIFILE\fR]", r"credentials\fR]", ".SH NOTES"] {
+        assert!(page.contains(part), "{part}: {page}");
+    }
     for (shell, sign) in
         [("bash", "complete -F _coffer"), ("zsh", "#compdef coffer"), ("fish", "complete -c coffer")]
     {

@@ -210,8 +210,7 @@ fn unreachable(host: &str, failure: &HttpsError) -> Step {
 fn rejected(attempt: &Attempt<'_>, error: &ProviderError, response: Response) -> Step {
     let (cause, status) = (error.to_string(), response.status);
     let failed = |fix: &str| step(StepName::Login, Status::Failed, &cause, fix);
-    let wrong_credentials =
-        || failed("renew the credentials, and check the role or policy that the store names");
+    let wrong_credentials = || failed(&login_fix(attempt));
     if response.wants_tls {
         let cause = "the server expects TLS, and the address starts with http://";
         return step(StepName::Tls, Status::Failed, cause, "change the address to https://");
@@ -255,6 +254,26 @@ fn rejected(attempt: &Attempt<'_>, error: &ProviderError, response: Response) ->
         _ => failed(
             "check that the address leads to the right service, and the store's paths and login settings",
         ),
+    }
+}
+
+/// The advice for rejected credentials. A ServiceAccount's token is new, so renewing it cannot help.
+fn login_fix(attempt: &Attempt<'_>) -> String {
+    let account = attempt.events.iter().find_map(|event| match event {
+        Event::Lookup { object, .. } if object.starts_with("ServiceAccount ") => Some(object),
+        _ => None,
+    });
+    match account {
+        Some(account) if attempt.provider == "vault" => format!(
+            "check that the role is bound to {account} and its audience; a Kubernetes login also needs \
+             system:auth-delegator for the server's token reviewer or, without one, for this account"
+        ),
+        Some(account) => {
+            format!(
+                "check that the server trusts this cluster's tokens, and allows {account} and its audience"
+            )
+        }
+        None => "renew the credentials, and check the role or policy that the store names".to_owned(),
     }
 }
 

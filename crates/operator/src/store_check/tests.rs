@@ -221,6 +221,21 @@ fn a_passbolt_login_passes_although_the_probe_is_not_a_valid_key() {
     assert_eq!(judge::steps(&attempt).last().map(|step| step.status), Some(Status::Passed));
 }
 
+#[test]
+fn the_advice_for_a_rejected_service_account_names_it() {
+    let result = Some(Ok(observe::Response { status: 403, wants_tls: false }));
+    let events = [
+        observe::Event::Lookup { object: "ServiceAccount ns/app".to_owned(), result: Some(Ok(())) },
+        observe::Event::Request { https: true, host: "store.example.com".to_owned(), result },
+    ];
+    for (provider, text) in [("vault", "system:auth-delegator"), ("conjur", "trusts this cluster")] {
+        let ending = Ending::Error(ProviderError::Auth("permission denied".to_owned()));
+        let steps = judge::steps(&Attempt { provider, events: &events, ending, ambient_credentials: false });
+        let fix = &steps.last().unwrap().fix;
+        assert!(fix.contains("ServiceAccount ns/app") && fix.contains(text), "{fix}");
+    }
+}
+
 #[tokio::test]
 async fn the_advice_for_an_api_server_is_about_resources_and_permissions() {
     let (server, auth) =

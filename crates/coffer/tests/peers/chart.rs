@@ -110,6 +110,12 @@ fn bad_values_are_rejected_with_their_name() {
         ("metrics.listen.auth.enabled=true", "needs metrics.listen.secure"),
         ("notifications.enabled=true", "notifications.tokenSecretName is required"),
         ("serviceMonitor.enabled=true,serviceMonitor.renderMode=failIfMissing", "does not serve monitoring"),
+        (
+            "prometheusRule.enabled=true,serviceMonitor.renderMode=alwaysRender",
+            "needs serviceMonitor.enabled",
+        ),
+        ("networkPolicy.enabled=true", "list its destinations in networkPolicy.egress"),
+        ("resources.limit.memory=1Gi", "Additional property limit is not allowed"),
         ("keyAgent.create=true", "keyAgent.config is required"),
         ("keyAgent.create=true,keyAgent.config=/encryption.yaml", "keyAgent.config: Does not match"),
         ("sync.create=true", "sync.source.servers and sync.target.servers are required"),
@@ -165,11 +171,33 @@ fn a_blank_value_equals_an_empty_one() {
 }
 
 #[test]
+fn null_is_accepted_for_each_of_esos_values() {
+    /// Replaces each value at `depth` with null.
+    fn nulls(values: &Value, depth: usize) -> Option<Value> {
+        let Some(depth) = depth.checked_sub(1) else { return Some(Value::Null) };
+        let members = values.as_object()?.iter().filter(|(name, _)| *name != "create");
+        Some(members.filter_map(|(name, value)| Some((name.clone(), nulls(value, depth)?))).collect())
+    }
+    let eso = std::fs::read_to_string(program("external-secrets-chart").join("values.yaml")).expect("a file");
+    let (eso, file) = (documents(&eso).remove(0), tempfile::NamedTempFile::new().expect("a file"));
+    for depth in 1..=4 {
+        std::fs::write(&file, nulls(&eso, depth).expect("an object").to_string()).expect("written");
+        let objects = render(&format!("--values={}", file.path().display()));
+        let webhook = find(&objects, "Deployment", "coffer-webhook");
+        assert_eq!([&webhook["spec"]["replicas"], &webhook["spec"]["revisionHistoryLimit"]], [1, 10]);
+        assert!(arguments(webhook).contains(&"--port=10250"), "{webhook}");
+        assert_eq!(webhook["spec"]["template"]["spec"]["automountServiceAccountToken"], false);
+    }
+}
+
+#[test]
 fn values_reach_the_pod() {
     const ARGUMENTS: &str = "/containers/0/args";
     for (values, name, pointer, expected) in [
         ("image.repository=r,image.tag=t", "coffer-webhook", "/containers/0/image", json!("r:t")),
         ("image.tag=t,webhook.image.tag=u", "coffer-webhook", "/containers/0/image", json!("coffer:u")),
+        ("image.tag=20261225", "coffer", "/containers/0/image", json!("coffer:20261225")),
+        ("securityContext.runAsUser=null", "coffer", "/containers/0/securityContext/runAsUser", Value::Null),
         ("global.nodeSelector.a=b", "coffer-webhook", "/nodeSelector", json!({"a": "b"})),
         ("global.nodeSelector.a=b,nodeSelector.c=d", "coffer", "/nodeSelector", json!({"c": "d"})),
         ("hostUsers=false", "coffer", "/hostUsers", json!(false)),
@@ -237,6 +265,36 @@ spec: {secretStoreRef: {name: s}, data: [{secretKey: k, remoteRef: {key: k}}]}";
         let get = ["get", "externalsecret/e", "-n=coffer", "-o=jsonpath={.status.conditions[0].status}"];
         Process::start("operator", &mut command, directory.path()).wait_until(|| kubectl.ok(&get) == "True");
     }
+}
+
+#[test]
+fn the_script_releases_push_secrets_only_for_an_uninstall() {
+    const PUSH: &str = "apiVersion: external-secrets.io/v1alpha1\nkind: PushSecret
+metadata: {name: p, namespace: default, finalizers: [pushsecret.externalsecrets.io/finalizer, example.com/own]}
+spec: {secretStoreRefs: [{name: s}], selector: {secret: {name: s}}}";
+    let (etcd, directory) = (Etcd::start(), tempfile::tempdir().expect("a directory"));
+    let pki = Pki::create(&directory.path().join("pki"));
+    let server = Coffer::apiserver(quiet, &etcd, &pki, &ApiserverOptions::default());
+    let kubectl = server.kubectl();
+    let crd = pages::path("deploy/crds/external-secrets.io_pushsecrets.yaml");
+    kubectl.ok(&["create", "--validate=false", "-f", &crd.to_string_lossy()]);
+    let create = ["create", "--validate=false", "-f-"];
+    until("the CRD", || (kubectl.run_with_input(&create, PUSH).code == 0).then_some(()));
+
+    let path = format!("{}:/usr/bin:/bin", program("kubectl").parent().expect("a directory").display());
+    let script = |flags: &[&str]| {
+        let mut command = Command::new(pages::path("deploy/remove-finalizers.sh"));
+        command.env("PATH", &path).env("HOME", directory.path()).env("KUBECONFIG", server.kubeconfig());
+        run(command.args(flags))
+    };
+    let finalizers =
+        || kubectl.ok(&["get", "pushsecret/p", "-n=default", "-o=jsonpath={.metadata.finalizers[*]}"]);
+    succeeds(script(&[]));
+    let denied = script(&["--as=nobody", "--uninstall"]);
+    assert!(denied.code == 1 && denied.stderr.contains("forbidden"), "{}", denied.stderr);
+    assert_eq!(finalizers(), "pushsecret.externalsecrets.io/finalizer example.com/own");
+    assert!(succeeds(script(&["--uninstall"])).contains("stay in their stores"));
+    assert_eq!(finalizers(), "example.com/own");
 }
 
 #[test]

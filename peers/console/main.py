@@ -36,6 +36,8 @@ def scenarios(stage: Stage) -> None:
     pages.one_namespace_is_enough(stage)
     pages.outages_are_marked_and_end(stage)
     pages.the_demo_prints_its_link_and_rotates_its_key(stage)
+    for source in ["lastApplied", "shop/db#password", "oldRevisions"]:
+        assert any(source in body for body in stage.bodies), f"no response with {source} was searched for values"
 
 
 def main() -> None:

@@ -78,6 +78,8 @@ def the_overview_works_by_keyboard(stage: Stage) -> None:
     expect(names.nth(2)).to_be_focused()
     page.reload()
     expect(page.locator("#search")).to_have_value("service-4")
+    keys.press("Escape")
+    expect(names).to_have_count(50)
 
     page.locator("#search").fill("nothing")
     stage.shows("No Secret matches")
@@ -118,6 +120,8 @@ def cluster_text_stays_text(stage: Stage) -> None:
     stage.go("/secrets/billing/smtp")
     expect(stage.badge("secret Secret/smtp")).to_have_text("missing")
     stage.shot("missing")
+    stage.go("/secrets/billing/misspelt")
+    stage.shows("This Secret does not exist")
     stage.go("/secrets/billing/a%3Bb")
     stage.shows("invalid name")
 
@@ -184,13 +188,13 @@ def the_demo_prints_its_link_and_rotates_its_key(stage: Stage) -> None:
         expect(stage.badge("pod web")).to_have_text("stale")
         stage.shot("demo")
         stage.shell(stage.copy("kubectl replace"))
-        expect(page.locator(".heading .badge")).to_have_text("current")
+        expect(stage.badge("pod web")).to_have_text("current")
         page.get_by_role("link", name="Keys").click()
         stage.shell(stage.copy("coffer keys rotate"))
         expect(page.locator("#objects tr", has_text="key_1")).to_contain_text(re.compile(r"write[1-9]"))
         expect(page.locator("#local h2")).to_contain_text("This site: Active")
         expect(page.locator("#peer h2")).to_contain_text("not paired")
-        expect(page.locator("#audit")).to_contain_text("aesgcm")
+        expect(page.locator("#audit tr", has_text="key_1").first).to_contain_text("good")
         stage.shot("keys")
         other = Path(demo.printed(r"(?<=KUBECONFIG=)\S+"))
         with stage.coffer(f"ui --peer-kubeconfig={other}", stage.admin) as console:

@@ -58,6 +58,7 @@ def follow(stage: Stage) -> None:
     expect(stage.badge("sync ExternalSecret/db")).to_have_text("not refreshed")
     expect(verdict).to_have_text("stale or broken")
     expect(page.locator("#source")).to_contain_text("the Secret differs from the store in key password")
+    expect(page.locator(".pod .badge")).to_have_text(["awaits the sync"] * 6)
     expect(focused).to_be_focused()
     stage.shot("store-ahead")
 
@@ -77,6 +78,7 @@ def follow(stage: Stage) -> None:
     for old, new in replacements[:2]:
         cluster.replace("shop", old, new)
     stage.shows("3 of 6 pods up to date")
+    stage.shows("a rollout is replacing it")
     expect(verdict).to_have_text("stale or broken")
     colours = page.locator(".pod .badge").evaluate_all("all => all.map(badge => getComputedStyle(badge).color)")
     assert len(set(colours)) == 2, colours
@@ -88,4 +90,5 @@ def follow(stage: Stage) -> None:
     expect(verdict).to_have_text("current")
     expect(page.locator(".pod .badge")).to_have_text([re.compile("current$")] * 6)
     expect(page.locator("#findings")).to_have_count(0)
+    assert stage.shell(stage.copy("coffer trace").replace("--verify", "--kubelet-sync-period=1s")).count("key_3") == 1
     stage.shot("current")

@@ -65,7 +65,7 @@ class Stage:
     def verify(self) -> None:
         """No script has failed or violated the policy, and no response has contained a value."""
         assert not self.errors, self.errors
-        assert any('"links"' in body for body in self.bodies), "no report was recorded"
+        assert any('"verdict"' in body for body in self.bodies), "no report was recorded"
         for form in canary_forms():
             assert not any(form in body for body in self.bodies), "a response contains a Secret value"
 

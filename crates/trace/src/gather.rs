@@ -14,7 +14,9 @@ use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::Evaluator;
 use crate::judge::Judge;
 use crate::secret::{Secret, Timeline};
-use crate::{AtRest, Consumer, Evidence, Life, Options, ValueCopy, Verdict, copies, restart, source};
+use crate::{
+    AtRest, Consumer, Evidence, Life, Options, RecentReads, ValueCopy, Verdict, copies, restart, source,
+};
 
 /// The number of other Secrets with the same remote key that are compared, unless copies are followed.
 const MAX_SIBLINGS: usize = 20;
@@ -58,7 +60,8 @@ pub fn trace_each<'a>(
     Box::pin(async move {
         let mut subjects = Vec::new();
         for name in names {
-            subjects.push(Subject::read(client, ObjectKey::new(namespace, name)).await?);
+            let key = ObjectKey::new(namespace, name);
+            subjects.push(Subject::read_again(client, key, options.recent_reads.as_deref()).await?);
         }
         let mut inventory = Inventory::read(client, &*options.clock, namespace, &kinds::all()).await;
         let mut lives = Vec::new();
@@ -81,12 +84,20 @@ pub(crate) struct Subject {
 
 impl Subject {
     pub(crate) async fn read(client: &Client, key: ObjectKey) -> Result<Self, Error> {
+        Self::read_again(client, key, None).await
+    }
+
+    async fn read_again(
+        client: &Client,
+        key: ObjectKey,
+        recent: Option<&RecentReads>,
+    ) -> Result<Self, Error> {
         let (secret, unreadable) = match Secret::get(client, &key).await {
             Err(Error::Api(status)) if status.code == 500 => (None, true),
             other => (other?, false),
         };
         let timeline = match &secret {
-            Some(secret) => Some(Timeline::new(secret, &secret.history(client).await)),
+            Some(secret) => Some(Timeline::new(secret, &secret.history(client, recent).await)),
             None => None,
         };
         Ok(Self { key, secret, timeline, unreadable })
@@ -200,7 +211,7 @@ impl Tracer<'_> {
 
     async fn trace_sibling(&self, key: &ObjectKey) -> Result<Life, Error> {
         let Self { client, options, .. } = *self;
-        let subject = Subject::read(client, key.clone()).await?;
+        let subject = Subject::read_again(client, key.clone(), options.recent_reads.as_deref()).await?;
         let mut local = Inventory::default();
         if options.follow_copies {
             let resources = [kinds::WORKLOADS, kinds::HEALTH].concat();
@@ -240,12 +251,12 @@ async fn at_rest(client: &Client, key: &ObjectKey) -> AtRest {
             readable: copy.readable,
             only_in_memory: copy.only_in_memory,
         },
-        Err(Error::Api(status)) if status.code == 403 => {
-            AtRest::Unknown { why: "you may not get /coffer/v1/at-rest".to_owned() }
-        }
-        Err(Error::Api(status)) if status.code == 404 => AtRest::Unknown {
-            why: "this API server does not report it; add --etcd-servers or --snapshot".to_owned(),
+        Err(Error::Api(status)) if status.code == 403 => AtRest::Unknown {
+            why: "you may not get /coffer/v1/at-rest; on kube-apiserver, add --etcd-servers".to_owned(),
         },
+        Err(Error::Api(status)) if status.code == 404 => {
+            AtRest::Unknown { why: "this API server does not report it; add --etcd-servers".to_owned() }
+        }
         Err(error) => AtRest::Unknown { why: ApiError::from(error).message },
     }
 }

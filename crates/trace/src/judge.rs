@@ -245,7 +245,7 @@ impl Judge<'_> {
         for Search { resource, message, .. } in failed {
             found.add(Undetermined, format!("the list of {resource} failed: {message}"));
         }
-        let fixes: BTreeMap<_, _> = life.workloads.iter().map(|it| (&it.name, it.fix.as_str())).collect();
+        let workloads: BTreeMap<_, _> = life.workloads.iter().map(|it| (&it.name, it)).collect();
         for group in life.consumer_groups() {
             let Consumer { workload, kind, place, message, pod, .. } = group[0];
             let usage = format!("{kind} {place}");
@@ -266,15 +266,20 @@ impl Judge<'_> {
                 State::Stale => {
                     let holds = if group[0].certain { "holds" } else { "may hold" };
                     let stale = format!("{who} {holds} an older value");
-                    match fixes.get(workload).filter(|fix| group[0].needs_restart && !fix.is_empty()) {
-                        Some(fix) => found.with_fix(Problem, stale, ": restart it: ", fix),
+                    match workloads.get(workload).filter(|_| group[0].needs_restart) {
+                        Some(it) if !it.fix.is_empty() => {
+                            found.with_fix(Problem, stale, ": restart it: ", &it.fix)
+                        }
+                        Some(it) if it.restarting => {
+                            found.add(Problem, format!("{stale}: {message}; a rollout is replacing it"));
+                        }
                         None if !group[0].needs_restart && group[0].evidence == Evidence::Exec => {
                             found.add(
                                 Problem,
                                 format!("{stale}: {message}; wait for the kubelet's next sync"),
                             );
                         }
-                        None => found.add(Problem, format!("{stale}: {message}")),
+                        _ => found.add(Problem, format!("{stale}: {message}")),
                     }
                 }
             }

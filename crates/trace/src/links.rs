@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::{AtRest, Consumer, Life, Part, Severity, Source, State, Verdict};
+use crate::{AtRest, Consumer, Evidence, Life, Part, Severity, Source, State, Verdict};
 
 /// One object on a value's way.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -47,15 +47,33 @@ impl Life {
         for (part, name) in [(Part::Workload, workload as fn(&Consumer) -> (&str, &str)), (Part::Pod, pod)] {
             let mut worst = BTreeMap::new();
             for consumer in &self.consumers {
-                let known = worst.entry(name(consumer)).or_insert(consumer);
-                *known = std::cmp::max_by_key(*known, consumer, |it| rank(it));
+                let ranked = self.rank(consumer);
+                let known = worst.entry(name(consumer)).or_insert(ranked);
+                *known = ranked.max(*known);
             }
             let mut worst = Vec::from_iter(worst);
-            worst.sort_by_key(|(_, consumer)| std::cmp::Reverse(rank(consumer)));
-            let status = |consumer: &Consumer| (consumer.verdict, consumer.label());
-            links.extend(worst.iter().map(|((object, parent), it)| link(part, object, parent, status(it))));
+            worst.sort_by_key(|(_, ranked)| std::cmp::Reverse(*ranked));
+            links.extend(worst.into_iter().map(|((object, parent), (_, it))| link(part, object, parent, it)));
         }
         links
+    }
+
+    /// The state of a use, after its urgency. A use that matches a stale key of the Secret is stale too.
+    fn rank(&self, consumer: &Consumer) -> (u8, Status) {
+        let mut differing = self.sources().flat_map(|source| &source.differing_keys);
+        let holds_nothing = consumer.evidence == Evidence::Pod;
+        let urgency = match (consumer.verdict, consumer.certain) {
+            (Verdict::Current, _) if !holds_nothing && differing.any(|key| consumer.keys.contains(key)) => {
+                return (3, (Verdict::Stale, "awaits the sync"));
+            }
+            (Verdict::Current, true) => 0,
+            (Verdict::Current, false) => 1,
+            (Verdict::Unknown, _) => 2,
+            (Verdict::Stale, _) if consumer.state == State::Missing => 6,
+            (Verdict::Stale, false) => 4,
+            (Verdict::Stale, true) => 5,
+        };
+        (urgency, (consumer.verdict, consumer.label()))
     }
 
     fn has(&self, part: Part, severity: Severity) -> bool {
@@ -91,18 +109,12 @@ fn pod(consumer: &Consumer) -> (&str, &str) {
     (&consumer.pod, &consumer.workload)
 }
 
-/// Orders current, presumed current, unknown, possibly stale, stale and missing.
-fn rank(consumer: &Consumer) -> (Verdict, bool, bool) {
-    let is_current = consumer.verdict == Verdict::Current;
-    (consumer.verdict, consumer.certain != is_current, consumer.state == State::Missing)
-}
-
 fn store(source: &Source, name: &str) -> Status {
     let entries = || source.entries.iter().filter(|entry| entry.store == name);
     if entries().all(|entry| entry.generated) {
         (Verdict::Unknown, "not checked")
     } else if !source.not_asked.is_empty() {
-        (Verdict::Unknown, "not read")
+        (Verdict::Unknown, "no value read")
     } else if entries().any(|entry| entry.gone) {
         (Verdict::Stale, "value deleted")
     } else {
@@ -184,6 +196,6 @@ mod tests {
             ..Source::default()
         };
         let life = Life { secret: Some(SecretFacts::default()), source: Some(source), ..Life::default() };
-        assert_eq!(labels(&life)[..3], ["vault: not read", "es: not compared", "Secret/: unknown"]);
+        assert_eq!(labels(&life)[..3], ["vault: no value read", "es: not compared", "Secret/: unknown"]);
     }
 }

@@ -1,15 +1,18 @@
-//! Limits the reads of external stores by a caller that repeats its traces.
+//! Limits the reads of external stores and of unreadable history by a caller that repeats its traces.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_operator::compare::Comparison;
-use coffer_types::time::Clock;
+use coffer_types::time::{Clock, Timestamp};
 use parking_lot::Mutex;
 
-/// A comparison with the stores, or the reason why they could not be read.
-pub(crate) type Outcome = Arc<Result<Comparison, String>>;
+/// The start of a read, and the comparison with the stores or the reason why they could not be read.
+pub(crate) type Outcome = Arc<(Timestamp, Result<Comparison, String>)>;
+
+/// The unreadable versions that are remembered.
+const MAX_UNREADABLE: usize = 1024;
 
 /// Recent comparisons with external stores. They contain no values.
 ///
@@ -18,12 +21,27 @@ pub struct RecentReads {
     lifetime: Duration,
     /// Each with the monotonic time of its end.
     outcomes: Mutex<HashMap<String, (Duration, Outcome)>>,
+    /// The paths of earlier Secret versions that the server cannot decrypt, usually because their key was pruned.
+    /// It logs an error for each request.
+    unreadable: Mutex<HashSet<String>>,
 }
 
 impl RecentReads {
     /// Reuses each comparison for `lifetime`.
     pub fn new(lifetime: Duration) -> Self {
-        Self { lifetime, outcomes: Mutex::default() }
+        Self { lifetime, outcomes: Mutex::default(), unreadable: Mutex::default() }
+    }
+
+    pub(crate) fn is_unreadable(&self, path: &str) -> bool {
+        self.unreadable.lock().contains(path)
+    }
+
+    pub(crate) fn add_unreadable(&self, path: String) {
+        let mut paths = self.unreadable.lock();
+        if MAX_UNREADABLE <= paths.len() {
+            paths.clear();
+        }
+        paths.insert(path);
     }
 
     /// Runs `read`, unless there is a recent outcome for these `versions` of the compared objects.
@@ -61,9 +79,9 @@ mod tests {
             for versions in ["1", "1", "2", "2"] {
                 let read = async {
                     reads.set(reads.get() + 1);
-                    Arc::new(Err("sealed".to_owned()))
+                    Arc::new((clock.now(), Err("sealed".to_owned())))
                 };
-                assert!(recent.get(&clock, versions.to_owned(), read).await.is_err());
+                assert!(recent.get(&clock, versions.to_owned(), read).await.1.is_err());
             }
             assert_eq!(reads.get(), expected);
         }

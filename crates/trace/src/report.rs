@@ -150,6 +150,8 @@ pub struct Source {
     pub refresh_interval: String,
     /// Why the store's values were not read, or "".
     pub not_asked: String,
+    /// The time at which they were read, in RFC 3339, or "".
+    pub compared: String,
     /// Whether the periodic refresh is late.
     pub overdue: bool,
     /// Whether somebody changed the Secret's data after the operator wrote it.
@@ -348,6 +350,8 @@ pub struct Workload {
     pub verdict: Verdict,
     /// The command that replaces its stale pods, or "".
     pub fix: String,
+    /// Whether its stale pods are being replaced already.
+    pub restarting: bool,
 }
 
 /// An object other than a pod that names the Secret.

@@ -9,6 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{Client, Error};
 use serde::{Deserialize, Deserializer};
 
+use crate::RecentReads;
 use crate::cluster::list;
 use crate::{Evidence, SecretFacts, text};
 
@@ -40,7 +41,7 @@ impl Secret {
     }
 
     /// The preceding versions, newest first, as far as they are not compacted and the caller may list them.
-    pub(crate) async fn history(&self, client: &Client) -> Vec<Self> {
+    pub(crate) async fn history(&self, client: &Client, recent: Option<&RecentReads>) -> Vec<Self> {
         let key = self.key();
         let mut path = SECRETS.path(&key.namespace, "", "") + "?fieldSelector=metadata.name%3D";
         percent_encode(&key.name, &mut path);
@@ -48,8 +49,16 @@ impl Secret {
         while earlier.len() < MAX_HISTORY {
             let Ok(version @ 2..) = earlier.last().unwrap_or(self).version().parse::<u64>() else { break };
             let path = format!("{path}&resourceVersionMatch=Exact&resourceVersion={}", version - 1);
+            if recent.is_some_and(|recent| recent.is_unreadable(&path)) {
+                break;
+            }
             let mut found = None;
             let listed = list::each(client, &path, &mut |secret: Self| found = Some(secret)).await;
+            if let Some(recent) = recent
+                && matches!(&listed, Err(kube::Error::Api(status)) if status.code == 500)
+            {
+                recent.add_unreadable(path);
+            }
             let precedes = |old: &Self| {
                 old.metadata.uid == self.metadata.uid
                     && old.version().parse().is_ok_and(|old: u64| old < version)

@@ -128,8 +128,11 @@ pub(crate) async fn check(
             None => "not found".to_owned(),
         };
         match &*recent(client, options, external, secret.unwrap_or(&Secret::default())).await {
-            Ok(comparison) => apply(&mut source, comparison),
-            Err(why) => {
+            (time, Ok(comparison)) => {
+                source.compared = text::time(time.as_second());
+                apply(&mut source, comparison);
+            }
+            (_, Err(why)) => {
                 source.not_asked = why.split_whitespace().collect::<Vec<_>>().join(" ");
                 source.evidence = format!("the store was not read: {}", source.not_asked);
             }
@@ -142,7 +145,7 @@ pub(crate) async fn check(
 }
 
 async fn recent(client: &Client, options: &Options, external: &External, secret: &Secret) -> Outcome {
-    let read = async { Arc::new(query(client, options, external, secret).await) };
+    let read = async { Arc::new((options.clock.now(), query(client, options, external, secret).await)) };
     let Some(recent) = &options.recent_reads else { return read.await };
     let version = secret.metadata.resource_version.as_deref().unwrap_or_default();
     recent.get(&*options.clock, format!("{}/{version}", external.revision), read).await

@@ -14,7 +14,7 @@ pub fn printable(text: &str) -> String {
 }
 
 /// One shell word.
-pub(crate) fn quote(word: &str) -> String {
+pub fn quote(word: &str) -> String {
     // Quoting fails only for NUL, which is not printable.
     shlex::try_quote(&printable(word)).unwrap_or_default().into_owned()
 }

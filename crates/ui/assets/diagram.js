@@ -17,7 +17,10 @@ export function diagram({ report, links }) {
   const sources = report.source ? [report.source, ...report.otherSources] : [];
   const stores = of("store").map((link) => {
     const provider = sources.find((source) => source.store === link.object)?.provider;
-    return node(link, "source", provider, { "data-to": id("sync", link.parent) });
+    const read = time(sources.find((source) => source.externalSecret === link.parent)?.compared);
+    return node(link, "source", [provider, read && h("div", {}, "read ", read)], {
+      "data-to": id("sync", link.parent),
+    });
   });
   const syncs = of("sync").map((link) => {
     const synced = time(sources.find((source) => source.externalSecret === link.object)?.lastSync);

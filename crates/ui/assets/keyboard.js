@@ -40,12 +40,19 @@ function onPage(key, toOverview) {
   if (key === "[" || key === "]") {
     return () => document.getElementById(key === "[" ? "previous" : "next")?.click();
   }
-  if (key === "Escape") return search ? null : toOverview;
+  if (key === "Escape") return search instanceof HTMLInputElement ? () => clear(search) : toOverview;
   if (key !== "/") return null;
   return () => {
     if (!search) toOverview();
     document.getElementById("search")?.focus();
   };
+}
+
+/** @param {HTMLInputElement} field */
+function clear(field) {
+  if (!field.value) return;
+  field.value = "";
+  field.dispatchEvent(new Event("input", { bubbles: true }));
 }
 
 /** @param {number} step */

@@ -57,19 +57,21 @@ export function keysPage({ keys, peer, audit }, session) {
     h("p", {}, "On ", mono("coffer up"), ", start the first rotation:"),
     command(`coffer keys rotate --wait${flags}`),
   ];
+  const auditLeads = audit.data !== null && keys.data === null && keys.failure !== null;
   const local = (/** @type {Assessment<Keys>} */ status) =>
     site("local", "This site", status, session.server);
   // The other site matters most while this one is down, so it is not inside this one's report.
   const other = peer && report(peer, (status) => site("peer", "Other site", status, session.peer ?? ""));
   return [
     h("div.heading", {}, h("h1", {}, "Encryption keys"), verdict && badge(verdict, HEALTH[verdict])),
+    auditLeads && auditCard(audit, keys, session),
     report(keys, (status) => [
       rotation(status, flags),
       h("div.pair", {}, objects(status.report), history(status.report)),
       !peer && h("div.pair", {}, local(status), counterpart(status.report)),
     ], { absent, forbidden: h("p", {}, "You need the permission to get the EtcdEncryptionConfig default.") }),
     peer && h("div.pair", {}, keys.data && h("div", {}, report(keys, local)), h("div", {}, other)),
-    auditCard(audit, keys, flags),
+    !auditLeads && auditCard(audit, keys, session),
   ];
 }
 
@@ -141,7 +143,7 @@ function history({ history }) {
   const rows = history.slice(-HISTORY).reverse().map((entry) => [
     muted(time(entry.time)),
     [entry.event, " ", muted(entry.detail)],
-    mono(entry.keys),
+    entry.keys && mono(entry.keys),
   ]);
   const content = rows.length
     ? table(["When", "Event", "Keys"], rows)
@@ -216,9 +218,10 @@ function counterpart({ role, conditions }) {
 /**
  * @param {Feed<Assessment<Audit>>} audit
  * @param {KeysFeed} keys
- * @param {string} flags
+ * @param {Session} session
  */
-function auditCard(audit, keys, flags) {
+function auditCard(audit, keys, { connectionFlags: flags, storeFlags }) {
+  const listAll = `coffer audit${storeFlags || ` --api-server${flags}`} -o json`;
   const etcd = [
     h("p", {}, "To audit kube-apiserver's store, start the console with access to its etcd:"),
     command(
@@ -237,15 +240,18 @@ function auditCard(audit, keys, flags) {
       "Audit of the store",
       shown.isLive && data && [badge(data.verdict, AUDIT[data.verdict]), muted(time(readAt))],
     ],
-    report(shown, (result) => audited(managed ? { ...result, fix: "" } : result), {
+    report(shown, (result) => audited(managed ? { ...result, fix: "" } : result, listAll), {
       absent: etcd,
       forbidden,
     }),
   );
 }
 
-/** @param {Assessment<Audit>} audit */
-function audited({ report: { copies, findings }, notes, fix, states }) {
+/**
+ * @param {Assessment<Audit>} audit
+ * @param {string} listAll
+ */
+function audited({ report: { copies, findings }, notes, fix, states }, listAll) {
   const groups = Map.groupBy(
     copies.map((group, index) => ({ ...group, state: states[index] })),
     (group) => group.provider === "identity" && group.resource !== "secrets",
@@ -270,7 +276,8 @@ function audited({ report: { copies, findings }, notes, fix, states }) {
     main.length > 0 && list(main),
     problems.length > 0 && [
       table(["Problem", "Resource", "Object", "Reason"], problems),
-      h("p.muted", {}, "At most 50 problems are shown; ", mono("coffer audit -o json"), " lists all."),
+      h("p", {}, "At most 50 problems are shown. To list all:"),
+      command(listAll),
     ],
     plain.length > 0 &&
     h(

@@ -99,7 +99,16 @@ function alternatives({ namespace }, session) {
  */
 function content(listing, filters) {
   const failedLists = listing.searched.some((search) => search.result === "failed");
+  const hidden = new Set(listing.searched.filter((it) => it.result === "forbidden").map((it) => it.resource));
   return [
+    hidden.size > 0 &&
+    h(
+      "p.muted",
+      {},
+      `You may not list ${
+        count(hidden.size, "kind")
+      } of objects, or not everywhere, so references can be missed.`,
+    ),
     failedLists && h("div.banner", {}, icon("warning"), h("div", {}, listing.summary)),
     listing.total > 0 && tiles(listing.counts, filters.verdict),
     listing.matching > 0 ? rows(listing) : empty(listing, filters),
@@ -157,9 +166,12 @@ function rows({ secrets, matching, first, page, pages }) {
 function cells(row) {
   const link = { href: href(["secrets", row.namespace, row.name]), "data-stop": true };
   return [
-    verdictBadge(row),
+    row.verdict === "stale" && !row.exists ? badge(row.verdict, "missing") : verdictBadge(row),
     h("a.name", link, muted(`${row.namespace}/`), row.name),
-    row.findings.join("; "),
+    row.findings.map((finding, index) => [
+      index > 0 && "; ",
+      finding.startsWith("the certificate expires") ? badge("warning", finding) : finding,
+    ]),
     row.sync === "synced" ? muted(row.sync) : row.sync && badge("stale", row.sync),
     number(row.pods),
   ];

@@ -218,7 +218,14 @@ export function coverage({ notChecked, searched }) {
   return h(
     "div.coverage",
     {},
-    notChecked.length > 0 && h("p", {}, h("strong", {}, "Not checked: "), notChecked.join(", "), "."),
-    h("details", {}, h("summary", {}, "Searched resources"), lists),
+    notChecked.length > 8
+      ? h(
+        "details",
+        {},
+        h("summary", {}, `Not checked: ${notChecked.length} parts`),
+        h("p", {}, notChecked.join(", ")),
+      )
+      : notChecked.length > 0 && h("p", {}, h("strong", {}, "Not checked: "), notChecked.join(", "), "."),
+    h("details.searched", {}, h("summary", {}, "Searched resources"), lists),
   );
 }

@@ -16,6 +16,7 @@ import {
   icon,
   mono,
   muted,
+  notice,
   number,
   report,
   table,
@@ -35,6 +36,9 @@ const SEVERITIES = {
 };
 
 /** @type {Record<string, string>} */
+const PLACES = { environment: "container ", file: "volume " };
+
+/** @type {Record<string, string>} */
 const EVIDENCE = {
   nodeReport: "node report",
   operatorRecord: "operator record",
@@ -50,35 +54,65 @@ const EVIDENCE = {
  * @returns {Child}
  */
 export function secretPage(feed, { namespace, name }, session) {
-  const verdict = feed.isLive && feed.data?.report.verdict;
+  const life = feed.isLive && feed.data && !isUnheardOf(feed.data) && feed.data.report;
+  const overview = href([], { namespace });
+  const absent = notice(
+    "search",
+    "This Secret does not exist",
+    h("p", {}, "No pod or other object was found that names it."),
+    h("a.button", { href: overview }, `Show the Secrets of ${namespace}`),
+  );
+  // The server has validated both names, so they need no quotes.
+  const trace = `coffer trace${session.connectionFlags} -n ${namespace} secret/${name}${session.storeFlags}`;
   return [
     h(
       "div.heading",
       {},
-      h("h1", {}, h("a.muted", { href: href([], { namespace }) }, namespace), muted(" / "), name),
-      verdict && badge(verdict, verdict === "stale" ? "stale or broken" : verdict),
-      feed.isLive && muted(feed.data?.report.summary),
+      h("h1", {}, h("a.muted", { href: overview }, namespace), muted(" / "), name),
+      life &&
+        [
+          badge(life.verdict, life.verdict === "stale" ? "stale or broken" : life.verdict),
+          muted(headline(life)),
+        ],
     ),
-    report(feed, (traced) => [
-      card("path", ["From the store to the pods", progress(traced.links)], diagram(traced)),
-      findings(traced.report.findings),
-      consumers(traced.report),
-      h("div.pair", {}, sources(traced.report, session), stored(traced.report)),
-      elsewhere(traced.report),
-      card(
-        "terminal",
-        "In a terminal",
-        h("p", {}, "Before you revoke the old value, read the values in the containers:"),
-        // The server has validated both names, so they need no quotes.
-        command(`coffer trace${session.connectionFlags} -n ${namespace} secret/${name} --verify --wait`),
-      ),
-      coverage(traced.report),
-    ]),
+    report(feed, (traced) =>
+      isUnheardOf(traced) ? absent : [
+        card("path", ["From the store to the pods", progress(traced.links)], diagram(traced)),
+        findings(traced.report.findings),
+        consumers(traced.report),
+        h("div.pair", {}, sources(traced.report, session), stored(traced.report)),
+        elsewhere(traced.report),
+        traced.report.secret && card(
+          "terminal",
+          "In a terminal",
+          h("p", {}, "Before you revoke the old value, read the values in the containers:"),
+          command(`${trace} --verify --wait`),
+        ),
+        coverage(traced.report),
+      ]),
   ];
 }
 
 /**
- * The pods by verdict. They are compared with the Secret, which may itself be behind its store.
+ * Whether the absence of the Secret is all that there is to report, as after a typo.
+ * @param {Traced} traced
+ */
+function isUnheardOf({ report: { source, consumers, references, findings }, links }) {
+  const missing = links.some((link) => link.part === "secret" && link.label === "missing");
+  return missing && !source && consumers.length + references.length === 0 && findings.length === 1;
+}
+
+/**
+ * The summary, with a long list of unchecked parts reduced to their number.
+ * @param {Life} life
+ */
+function headline({ summary, notChecked }) {
+  if (notChecked.length <= 3) return summary;
+  return `${summary.split(" Not checked:")[0]} Not checked: ${notChecked.length} parts, listed below.`;
+}
+
+/**
+ * The pods by verdict.
  * @param {Link[]} links
  */
 function progress(links) {
@@ -88,7 +122,7 @@ function progress(links) {
   return pods.length > 0 && h(
     "span.progress",
     {},
-    `${number(current)} of ${count(pods.length, "pod")} up to date with the Secret`,
+    `${number(current)} of ${count(pods.length, "pod")} up to date`,
     bar([["current", current], ["unknown", unknown], ["stale", stale]], pods.length),
   );
 }
@@ -99,9 +133,8 @@ function omitted(all) {
     h("p.muted", {}, `${number(all.length - ROWS)} more are listed by coffer trace.`);
 }
 
-/** @param {Finding[]} all */
+/** @param {Finding[]} all From the source to the consumers, so a cause precedes its effects. */
 function findings(all) {
-  const ordered = Object.keys(SEVERITIES).flatMap((severity) => all.filter((it) => it.severity === severity));
   const item = (/** @type {Finding} */ { severity, message, action, fix }) => {
     const [tone, label] = SEVERITIES[severity];
     return h(
@@ -113,7 +146,7 @@ function findings(all) {
     );
   };
   return all.length > 0 &&
-    card("findings", "Findings", h("ul.findings", {}, ordered.slice(0, ROWS).map(item)), omitted(all));
+    card("findings", "Findings", h("ul.findings", {}, all.slice(0, ROWS).map(item)), omitted(all));
 }
 
 /** @param {Life} life */
@@ -129,11 +162,20 @@ function consumers(life) {
       use.workload,
       h("div.muted.mono", {}, use.pod, others.length > 0 && ` and ${number(others.length)} more`),
     ],
-    [`${use.kind} ${use.place}`, h("div.muted.mono", {}, use.keys.join(", "))],
+    [
+      use.kind,
+      use.place && muted(" · ", PLACES[use.kind], use.place),
+      h("div.muted.mono", {}, use.keys.join(", ")),
+    ],
     [use.message, h("div.muted", {}, EVIDENCE[use.evidence] ?? use.evidence)],
   ]);
   return rows.length > 0 &&
-    card("consumers", "Consumers", table(["Verdict", "Pods", "Use", "Evidence"], rows), omitted(groups));
+    card(
+      "consumers",
+      ["Consumers", muted("compared with the Secret")],
+      table(["Verdict", "Pods", "Use", "Evidence"], rows),
+      omitted(groups),
+    );
 }
 
 /**
@@ -163,7 +205,7 @@ function sourceFacts(source) {
   ]);
   return [
     facts([
-      ["Evidence", source.evidence],
+      ["Evidence", [source.evidence, source.compared && muted(" · ", time(source.compared))]],
       ["Written by", source.externalSecret],
       ["Store", source.store && [source.store, " ", muted(source.provider)]],
       ["Condition", [source.reason, source.message && muted(` · ${source.message}`)]],
@@ -172,7 +214,7 @@ function sourceFacts(source) {
         source.refreshInterval && muted(` · every ${source.refreshInterval}`),
       ]],
     ]),
-    entries.length > 0 && table(["Key", "Remote value", "#Synced version", "#In the store"], entries),
+    entries.length > 0 && table(["Key", "Remote key", "#Synced version", "#In the store"], entries),
     omitted(source.entries),
   ];
 }

@@ -10,6 +10,7 @@ export interface Session {
   peer: string | null;
   namespace: string;
   connectionFlags: string;
+  storeFlags: string;
   sourceSeconds: number | null;
 }
 
@@ -31,6 +32,7 @@ export interface Row {
   name: string;
   verdict: Verdict;
   certain: boolean;
+  exists: boolean;
   pods: number;
   sync: string;
   findings: string[];
@@ -75,6 +77,7 @@ export interface Source {
   reason: string;
   message: string;
   lastSync: string;
+  compared: string;
   refreshInterval: string;
   evidence: string;
 }

@@ -54,6 +54,9 @@ pub(crate) struct Snapshot {
     read_at: Duration,
     took: Duration,
     due: Duration,
+    /// Replaces `due` while the document is `superseded` by a change that another report shows.
+    rested: Duration,
+    superseded: bool,
     requested_at: Duration,
     reading: bool,
 }
@@ -61,6 +64,12 @@ pub(crate) struct Snapshot {
 impl Snapshot {
     pub(crate) fn age(&self, now: Duration) -> Duration {
         now.saturating_sub(self.read_at)
+    }
+
+    /// The phase and the write key of a report on keys.
+    fn key_state(&self) -> Option<[Json; 2]> {
+        let Document::Whole(json) = self.document.as_deref()? else { return None };
+        Some(["phase", "revision"].map(|field| json["report"][field].clone()))
     }
 
     /// Whether the document may no longer describe the cluster.
@@ -118,7 +127,9 @@ impl Cache {
         }
         let (entry, mut starts) = (entries.entry(subject.clone()).or_default(), false);
         entry.send_modify(|snapshot| {
-            starts = !snapshot.reading && snapshot.due <= now;
+            starts =
+                !snapshot.reading && (snapshot.due <= now || (snapshot.superseded && snapshot.rested <= now));
+            snapshot.superseded &= !starts;
             snapshot.reading |= starts;
             snapshot.requested_at = now;
         });
@@ -136,28 +147,35 @@ impl Cache {
         let result = read(&*self.reports, &subject).await;
         let now = self.clock.monotonic();
         let took = now.saturating_sub(started);
+        let rest = self.refresh.max(took * REST);
+        let before = entry.borrow().key_state();
         entry.send_modify(|snapshot| {
             snapshot.reading = false;
+            (snapshot.rested, snapshot.due) = (now.saturating_add(rest), now.saturating_add(pause.max(rest)));
             match result {
                 Ok(document) => {
                     (snapshot.document, snapshot.failure) = (Some(Arc::new(document)), None);
                     snapshot.version = self.versions.fetch_add(1, Ordering::Relaxed);
                     (snapshot.read_at, snapshot.took) = (now, took);
-                    snapshot.due = now.saturating_add(pause.max(took * REST));
                 }
                 Err(failure) => {
-                    // The duration of a timeout is no reason to delay the recovery.
-                    let pause = match failure.cause {
-                        Cause::Disconnected => self.refresh,
-                        _ => pause.max(took * REST),
-                    };
-                    if matches!(failure.cause, Cause::Forbidden | Cause::Absent) {
-                        snapshot.document = None;
+                    match failure.cause {
+                        // The duration of a timeout is no reason to delay the recovery.
+                        Cause::Disconnected => snapshot.due = now.saturating_add(self.refresh),
+                        Cause::Forbidden | Cause::Absent => snapshot.document = None,
+                        Cause::Failed => {}
                     }
-                    (snapshot.failure, snapshot.due) = (Some(failure), now.saturating_add(pause));
+                    snapshot.failure = Some(failure);
                 }
             }
         });
+        let after = entry.borrow().key_state();
+        if subject == Subject::Keys(Site::Local)
+            && before != after
+            && let Some(audit) = self.entries.lock().get(&Subject::Audit)
+        {
+            audit.send_modify(|snapshot| snapshot.superseded = true);
+        }
         self.clock.sleep(TURN.saturating_sub(took)).await;
     }
 }

@@ -81,6 +81,8 @@ pub struct Session {
     pub namespace: String,
     /// The flags that commands need to reach the cluster, quoted for a shell, each after a space.
     pub connection_flags: String,
+    /// The flags that name etcd and its encryption configuration, in the same form.
+    pub store_flags: String,
     /// The seconds for which a comparison with an external store is reused; `None` if no store is read.
     pub source_seconds: Option<u64>,
 }

@@ -22,7 +22,7 @@ pub(crate) struct Ui {
     pub(crate) refresh: Duration,
 
     /// Pause between two reads of an external store while the Secret and its ExternalSecret are unchanged
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = interval)]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = interval)]
     pub(crate) source_refresh: Duration,
 
     #[command(flatten)]

@@ -1,11 +1,12 @@
 //! `coffer ui`: serves the console, and runs the commands whose reports it displays.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use clap::Parser as _;
 use coffer_runtime::random::SystemRandom;
+use coffer_trace::text::quote;
 use coffer_trace::{Life, Options, Overview, RecentReads, Verdict, gather};
 use coffer_types::random::Random;
 use coffer_ui::{Assessment, Cause, Console, Reports, Session, Settings, Site, Unavailable};
@@ -75,6 +76,7 @@ async fn open(global: &Global, flags: &Ui) -> Result<Console, Failure> {
         peer: peer.as_ref().map(|peer| peer.url.clone()),
         namespace: server.client.default_namespace().to_owned(),
         connection_flags: options.quoted_connection_flags(),
+        store_flags: store_flags(flags),
         source_seconds: options.source.as_ref().map(|_| flags.source_refresh.as_secs()),
     };
     let api_server = flags.etcd.etcd_servers.is_empty();
@@ -85,6 +87,31 @@ async fn open(global: &Global, flags: &Ui) -> Result<Console, Failure> {
     let settings = Settings { reports, session, refresh: flags.refresh, clock };
     let listener = bind(flags.listen, "--listen").await?;
     Console::new(listener, settings, &*random).map_err(Failure::problem)
+}
+
+fn store_flags(Ui { etcd, config, .. }: &Ui) -> String {
+    if etcd.etcd_servers.is_empty() {
+        return String::new();
+    }
+    let path = |file: &Option<PathBuf>| file.as_ref().map(|file| file.display().to_string());
+    let flags = [
+        (
+            "etcd-servers",
+            Some(Vec::from_iter(etcd.etcd_servers.iter().map(|url| without_user(url))).join(",")),
+        ),
+        ("etcd-prefix", Some(etcd.etcd_prefix.clone()).filter(|prefix| prefix != "/registry")),
+        ("etcd-cafile", path(&etcd.etcd_cafile)),
+        ("etcd-certfile", path(&etcd.etcd_certfile)),
+        ("etcd-keyfile", path(&etcd.etcd_keyfile)),
+        ("config", path(config)),
+    ];
+    flags.into_iter().filter_map(|(flag, value)| Some(format!(" --{flag} {}", quote(&value?)))).collect()
+}
+
+/// The page receives these URLs, so they lose any user and password.
+fn without_user(url: &str) -> String {
+    let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + 3));
+    format!("{scheme}{}", rest.rsplit('@').next().unwrap_or_default())
 }
 
 struct Commands {

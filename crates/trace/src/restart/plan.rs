@@ -13,11 +13,15 @@ use crate::{Consumer, Life, Options, Reference, State, Verdict, Workload};
 /// Groups the consumers of `life` by workload.
 pub(crate) fn workloads(inventory: &Inventory, options: &Options, life: &Life) -> Vec<Workload> {
     let planner = Planner::new(inventory, options, &life.namespace, &life.references);
-    let workloads = by_workload(&life.consumers).into_iter().map(|(name, consumers)| Workload {
-        name: name.to_owned(),
-        pods: pod_names(&consumers).into_iter().map(str::to_owned).collect(),
-        verdict: consumers.iter().map(|consumer| consumer.verdict).max().unwrap_or_default(),
-        fix: planner.step(name, &consumers).fix,
+    let workloads = by_workload(&life.consumers).into_iter().map(|(name, consumers)| {
+        let Step { action, fix, .. } = planner.step(name, &consumers);
+        Workload {
+            name: name.to_owned(),
+            pods: pod_names(&consumers).into_iter().map(str::to_owned).collect(),
+            verdict: consumers.iter().map(|consumer| consumer.verdict).max().unwrap_or_default(),
+            fix,
+            restarting: action == Action::InProgress,
+        }
     });
     workloads.collect()
 }

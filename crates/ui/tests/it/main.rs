@@ -27,6 +27,8 @@ const REFRESH: Duration = Duration::from_secs(3);
 struct Cluster {
     rows: Vec<Row>,
     reads: AtomicUsize,
+    /// Of the write key.
+    revision: AtomicUsize,
     failure: Mutex<Option<Cause>>,
     /// Reads hang while it is locked for writing.
     gate: RwLock<()>,
@@ -54,7 +56,8 @@ impl Reports for Cluster {
     }
 
     async fn keys(&self, _: Site) -> Result<Assessment, Unavailable> {
-        self.read(Assessment::default()).await
+        let report = serde_json::json!({"revision": self.revision.load(Ordering::SeqCst)});
+        self.read(Assessment { report, ..Assessment::default() }).await
     }
 
     async fn audit(&self) -> Result<Assessment, Unavailable> {

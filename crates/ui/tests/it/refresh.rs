@@ -71,3 +71,17 @@ async fn a_cluster_that_hangs_outdates_its_report_and_gets_few_requests() {
     assert_eq!(console.get(&format!("{DB}16")).await.status, 429);
     assert_eq!(console.reads(), 1 + 4);
 }
+
+#[tokio::test]
+async fn the_audit_is_repeated_early_when_the_write_key_changes() {
+    let console = Running::start(Vec::new()).await;
+    let mut last = Value::Null;
+    for (revision, repeated) in [(1, true), (1, false), (2, true), (2, false)] {
+        console.cluster.revision.store(revision, Ordering::SeqCst);
+        console.json("/api/keys").await;
+        let version = console.json("/api/audit").await["version"].clone();
+        assert_eq!(version != last, repeated, "revision {revision}");
+        last = version;
+        console.clock.advance(REFRESH);
+    }
+}

@@ -16,6 +16,8 @@ const WAITING: Selection = &[
     // Webhooks time out and are retried, and so is a failed issuer.
     ("coffer/peers", "access::authorizers::webhooks_have_"),
     ("coffer/peers", "access::reload::issuers_change_"),
+    // The page polls, and waits for outages to end.
+    ("coffer/peers", "console::"),
 ];
 
 /// Long variants of tests that the gate has. Only `cargo xtask conformance differential` runs them.

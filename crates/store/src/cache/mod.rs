@@ -467,4 +467,23 @@ mod tests {
             assert_eq!(seen(watch), None);
         }
     }
+
+    #[tokio::test]
+    async fn a_bookmark_is_never_behind_a_change_that_was_sent() {
+        let cache = cache().await;
+        cache.take_in(arrived(&cache, 5));
+        let start = Start {
+            scope: Scope::All,
+            predicate: Arc::new(Plainly),
+            initial: false,
+            initial_end: false,
+            after: 1,
+            bookmarks: true,
+            timeout: Some(BOOKMARK_BEFORE_END + std::time::Duration::from_millis(50)),
+        };
+        let mut watch = Watch::open(&cache, start).expect("a watch");
+        assert_eq!(seen(&mut watch), Some((EventType::Added, 5)));
+        let next = futures::StreamExt::next(&mut watch).await.expect("an event").expect("no error");
+        assert_eq!((next.event_type, next.revision), (EventType::Bookmark, 5));
+    }
 }

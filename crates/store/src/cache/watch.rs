@@ -53,6 +53,8 @@ pub(crate) struct Watch {
     start: Revision,
     /// Sequence of the last change that was looked at.
     position: u64,
+    /// Revision of the last change that was sent.
+    sent: Revision,
     batch: VecDeque<Arc<Change>>,
     /// When the batch was taken.
     taken: Duration,
@@ -108,6 +110,7 @@ impl Watch {
             initial_end: start.initial_end,
             start: revision,
             position,
+            sent: 0,
             batch: VecDeque::new(),
             taken: Duration::ZERO,
             bookmarks: None,
@@ -256,7 +259,8 @@ impl Watch {
                 // Not everything up to `dispatched` has been sent: the bookmark stays due.
                 return Poll::Ready(None);
             }
-            watchers.dispatched
+            // The history has whole transactions before they are dispatched, and the watch may have read them.
+            watchers.dispatched.max(self.sent)
         };
         self.set_bookmark_timer();
         // Never below where the client already is; then there is only the next one to wait for.
@@ -294,7 +298,7 @@ impl Stream for Watch {
                 if let Some(seen) = watch.look_at(&change) {
                     let took = watch.taken.saturating_sub(change.recorded);
                     watch.cache.objects.counts.dispatch.observe_time(took);
-                    watch.ended = seen.is_err();
+                    (watch.sent, watch.ended) = (change.revision, seen.is_err());
                     return Poll::Ready(Some(seen));
                 }
             }

@@ -154,7 +154,7 @@ impl Writer {
         count: u32,
         time: &str,
     ) -> Result<(), crate::api::ApiError> {
-        let name = format!("{}.{nanos:x}", note.about.name);
+        let name = self.memory.name(note, nanos);
         let key = ObjectKey::new(namespace(&note.about), &name);
         let body = event(note, &key, count, time);
         self.api.create::<serde::de::IgnoredAny>(&EVENTS, &key, "", &body, "").await?;
@@ -213,6 +213,8 @@ enum Decision {
 struct Memory {
     events: HashMap<(String, String, String, Severity), Made>,
     objects: HashMap<(String, &'static str), (f64, Duration)>,
+    /// The time in the latest name.
+    named: i128,
 }
 
 #[derive(Debug)]
@@ -223,6 +225,12 @@ struct Made {
 }
 
 impl Memory {
+    /// client-go's form of name. The time never repeats, or the second event of one instant would be rejected.
+    fn name(&mut self, note: &Note, nanos: i128) -> String {
+        self.named = nanos.max(self.named + 1);
+        format!("{}.{:x}", note.about.name, self.named)
+    }
+
     fn decide(&mut self, note: &Note, now: Duration) -> Decision {
         if REMEMBERED < self.objects.len() {
             self.objects.clear();
@@ -284,6 +292,13 @@ mod tests {
         assert_eq!(memory.decide(&note("a", "y"), at(600)), Decision::Create, "another message");
         assert_eq!(memory.decide(&note("b", "x"), at(600)), Decision::Create, "another object");
         assert_eq!(memory.decide(&note("a", "x"), at(1199)), Decision::Create, "too long ago");
+    }
+
+    #[test]
+    fn events_of_one_instant_have_different_names() {
+        let mut memory = Memory::default();
+        let names = [0x10, 0x10, 0x20].map(|nanos| memory.name(&note("a", "x"), nanos));
+        assert_eq!(names, ["a.10", "a.11", "a.20"]);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use crate::cluster::{Inventory, kinds, list};
 use crate::consumers::Evaluator;
 use crate::judge::Judge;
-use crate::secret::{Secret, Timeline};
+use crate::secret::{Secret, Timeline, is_unreadable};
 use crate::{
     AtRest, Consumer, Evidence, Life, Options, RecentReads, ValueCopy, Verdict, copies, restart, source,
 };
@@ -93,7 +93,7 @@ impl Subject {
         recent: Option<&RecentReads>,
     ) -> Result<Self, Error> {
         let (secret, unreadable) = match Secret::get(client, &key).await {
-            Err(Error::Api(status)) if status.code == 500 => (None, true),
+            Err(error) if is_unreadable(&error) => (None, true),
             other => (other?, false),
         };
         let timeline = match &secret {

@@ -32,6 +32,11 @@ fn values<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SecretMap, D::Er
     Ok(data.into_iter().flatten().map(|(key, value)| (key, value.unwrap_or_default().0.into())).collect())
 }
 
+/// Whether the server found a stored value that it cannot read. An outage of etcd is also a 500, without these reasons.
+pub(crate) fn is_unreadable(error: &Error) -> bool {
+    matches!(error, Error::Api(status) if matches!(status.reason.as_str(), "InternalError" | "StorageReadError"))
+}
+
 impl Secret {
     pub(crate) async fn get(client: &Client, key: &ObjectKey) -> Result<Option<Self>, Error> {
         match list::get(client, &SECRETS.path(&key.namespace, &key.name, "")).await {
@@ -55,7 +60,7 @@ impl Secret {
             let mut found = None;
             let listed = list::each(client, &path, &mut |secret: Self| found = Some(secret)).await;
             if let Some(recent) = recent
-                && matches!(&listed, Err(kube::Error::Api(status)) if status.code == 500)
+                && listed.as_ref().is_err_and(is_unreadable)
             {
                 recent.add_unreadable(path);
             }
@@ -232,4 +237,22 @@ pub(crate) fn missing(secret: Option<&Timeline>, required: &[String]) -> Option<
     let absent: Vec<&str> =
         required.iter().map(String::as_str).filter(|key| !secret.keys.contains(*key)).collect();
     (!absent.is_empty()).then(|| text::keys(&absent))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outage_of_etcd_is_not_an_unreadable_secret() {
+        for (message, reason, expected) in [
+            ("Internal error occurred: no matching prefix found", "InternalError", true),
+            ("failed to read one or more secrets from the storage", "StorageReadError", true),
+            ("etcdserver: request timed out", "", false),
+            ("The get operation against secrets could not be completed", "ServerTimeout", false),
+        ] {
+            let error = Error::Api(kube::core::Status::failure(message, reason).with_code(500).boxed());
+            assert_eq!(is_unreadable(&error), expected, "{message}");
+        }
+    }
 }

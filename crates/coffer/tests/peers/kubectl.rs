@@ -270,7 +270,10 @@ impl Shell<'_> {
         };
         let read =
             |name: &str| String::from_utf8_lossy(&std::fs::read(file(name)).expect("a file")).into_owned();
-        (read(".stdout"), read(".stderr"), status.code().unwrap_or(-1))
+        // When `--timeout=1s` cancels kubectl's own watch, it sometimes logs that before it exits.
+        let errors = read(".stderr");
+        let errors = errors.split_inclusive('\n').filter(|line| !line.contains(r#"err="very short watch: "#));
+        (read(".stdout"), errors.collect(), status.code().unwrap_or(-1))
     }
 }
 

@@ -105,6 +105,8 @@ fn container(directory: &Path) -> anyhow::Result<()> {
 
 /// Installs the last commit. The dependencies are shared with `cargo build --release`.
 fn git_install(prefix: &Path) -> anyhow::Result<()> {
+    // Cargo never checks a git source for changes, and would take Coffer's crates from an earlier build.
+    run(cargo().args(["clean", "--release", "--workspace"]))?;
     let commit = stdout(Command::new("git").args(["rev-parse", "HEAD"]))?;
     run(cargo()
         .args(["install", "--locked", "--git", &format!("file://{}", root().display()), "coffer"])

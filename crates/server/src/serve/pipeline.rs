@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::options::Options;
-use super::warnings;
+use super::{deadline, warnings};
 use crate::audit_log::{AuditLog, Entry, Received};
 use crate::authz::{self, Selectors, impersonation};
 use crate::body::{self, Body};
@@ -266,12 +266,12 @@ impl Pipeline {
             record.warnings.append(&mut call.warnings);
             answer
         };
-        match deadline {
+        let run = std::pin::pin!(run);
+        match must_end.zip(deadline) {
             None => run.await,
-            Some((limit, text)) => tokio::select! {
-                answer = run => answer,
-                () = self.server.clock.sleep(limit) => Err(timed_out(text)),
-            },
+            Some((end, (_, text))) => {
+                deadline::until(&*self.server.clock, end, run).await.unwrap_or_else(|| Err(timed_out(text)))
+            }
         }
     }
 

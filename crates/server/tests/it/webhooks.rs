@@ -137,6 +137,7 @@ async fn a_webhook_that_hangs_takes_no_longer_than_it_may() {
     assert_eq!(client.post(VALIDATING, &configuration("long", &hook, "/hang", more)).await.code, 201);
     let late = client.post(&format!("{MAPS}?timeout=1s"), &map("late")).await;
     assert_eq!((late.code, late.json()["reason"].as_str()), (504, Some("Timeout")), "{}", late.text);
+    assert_eq!(client.send("GET", &format!("{MAPS}/late"), &[], b"").await.code, 404);
 }
 
 #[tokio::test]

@@ -158,8 +158,7 @@ impl Tracer<'_> {
     /// The source, and the consumers and references that `local` has.
     async fn delivery(&self, subject: &Subject, local: &Inventory) -> Life {
         let (key, secret, timeline) = (&subject.key, subject.secret.as_ref(), subject.timeline.as_ref());
-        let mut sources =
-            source::check(self.client, self.options, self.inventory, key, secret).await.into_iter();
+        let mut sources = source::check(self.client, self.options, self.inventory, subject).await.into_iter();
         let mut life = Life {
             namespace: key.namespace.clone(),
             name: key.name.clone(),
@@ -171,7 +170,11 @@ impl Tracer<'_> {
             searched: local.searched.clone(),
             ..Life::default()
         };
-        let evaluator = Evaluator::new(local, self.options, key, timeline);
+        let mut evaluator = Evaluator::new(local, self.options, key, timeline);
+        if subject.unreadable {
+            evaluator.unreadable = true;
+            life.references.iter_mut().for_each(|reference| reference.missing.clear());
+        }
         life.consumers = evaluator.all(self.client, secret).await;
         let mut uses = evaluator.uses.iter().zip(&life.consumers);
         if uses.any(|((_, usage), it)| {

@@ -184,7 +184,9 @@ impl Judge<'_> {
     fn secret(&self, life: &Life, found: &mut Findings) {
         let key = &self.subject.key;
         let problem = match &life.secret {
-            None if self.subject.unreadable => Some(format!("secret {key} is stored but cannot be read")),
+            None if self.subject.unreadable => Some(format!(
+                "secret {key} is stored, but the API server cannot decrypt or decode it; coffer audit shows the cause"
+            )),
             None if life.source.is_none() && life.consumers.is_empty() && life.references.is_empty() => {
                 Some(format!("secret {key} does not exist; use -n to select another namespace"))
             }

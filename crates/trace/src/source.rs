@@ -14,6 +14,7 @@ use serde_json::{Value as Json, json};
 
 use crate::cluster::Inventory;
 use crate::cluster::object::{Object, filled, items, members, string};
+use crate::gather::Subject;
 use crate::recent::Outcome;
 use crate::secret::Secret;
 use crate::{Entry, Options, Search, Source, Verdict, text};
@@ -109,14 +110,14 @@ impl External {
     }
 }
 
-/// Reports on each ExternalSecret that writes the Secret `key`, its owner first.
+/// Reports on each ExternalSecret that writes the Secret, its owner first.
 pub(crate) async fn check(
     client: &Client,
     options: &Options,
     inventory: &Inventory,
-    key: &ObjectKey,
-    secret: Option<&Secret>,
+    subject: &Subject,
 ) -> Vec<Source> {
+    let (key, secret) = (&subject.key, subject.secret.as_ref());
     let hides_stores = |search: &Search| search.resource.ends_with("secretstores") && search.is_incomplete();
     let mut sources = Vec::new();
     for external in inventory.writers(key) {
@@ -127,7 +128,11 @@ pub(crate) async fn check(
             None if inventory.searched.iter().any(hides_stores) => "not visible".to_owned(),
             None => "not found".to_owned(),
         };
-        match &*recent(client, options, external, secret.unwrap_or(&Secret::default())).await {
+        let outcome = match subject.unreadable {
+            true => Arc::new((options.clock.now(), Err("the Secret is unreadable".to_owned()))),
+            false => recent(client, options, external, secret.unwrap_or(&Secret::default())).await,
+        };
+        match &*outcome {
             (time, Ok(comparison)) => {
                 source.compared = text::time(time.as_second());
                 apply(&mut source, comparison);

@@ -70,6 +70,8 @@ pub(crate) struct Evaluator<'a> {
     inventory: &'a Inventory,
     options: &'a Options,
     secret: Option<&'a Timeline>,
+    /// Whether `secret` is `None` although the Secret exists.
+    pub(crate) unreadable: bool,
     /// The keys that the Secret has or had.
     keys: Vec<&'a str>,
     pub(crate) uses: Vec<(&'a Pod, &'a Use)>,
@@ -91,6 +93,7 @@ impl<'a> Evaluator<'a> {
             inventory,
             options,
             secret,
+            unreadable: false,
             keys: secret.into_iter().flat_map(|secret| secret.periods.keys()).map(String::as_str).collect(),
             frozen: pods
                 .iter()
@@ -186,13 +189,21 @@ impl<'a> Evaluator<'a> {
         if pod.finished {
             return Finding::holds_nothing("the pod has finished");
         }
-        if let Some(missing) = usage.required().and_then(|keys| secret::missing(self.secret, &keys)) {
+        let fault = match self.unreadable {
+            // `optional` covers only a Secret that does not exist.
+            true => Some("the Secret is unreadable".to_owned()),
+            false => usage
+                .required()
+                .and_then(|keys| secret::missing(self.secret, &keys))
+                .map(|missing| format!("missing {missing}")),
+        };
+        if let Some(fault) = fault {
             let effect = match usage.kind {
                 Kind::PullCredential => "pulling a private image would fail",
                 Kind::SubPath => "a restart would fail or lose the file",
                 _ => "a start or restart would fail",
             };
-            return Finding::certain(State::Missing, Evidence::Pod, format!("missing {missing}: {effect}"));
+            return Finding::certain(State::Missing, Evidence::Pod, format!("{fault}: {effect}"));
         }
         if pod.node.is_empty() && pod.containers.is_empty() {
             return Finding::holds_nothing("the pod is not scheduled yet");

@@ -55,6 +55,8 @@ fn trace_and_restart_give_true_verdicts_on_kube_apiserver() {
         ["restart db stale", "references db current"].iter().all(|row| all.iter().any(|it| it == row)),
         "{all:?}"
     );
+    // Last, because it makes lists of Secrets fail.
+    sources::an_undecryptable_secret_is_not_reported_as_missing(&Namespace { name: "record", ..shared });
 }
 
 #[derive(Clone)]

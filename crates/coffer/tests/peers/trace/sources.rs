@@ -147,3 +147,17 @@ pub(super) fn waiting_covers_secrets_with_the_same_remote_key(ns: &Namespace<'_>
     ns.kubectl("delete pod web --force");
     assert_eq!(until("the end of the wait", || waiting.ended()), 0, "{}", waiting.log());
 }
+
+/// Needs the ExternalSecret `db` and its Secret.
+pub(super) fn an_undecryptable_secret_is_not_reported_as_missing(ns: &Namespace<'_>) {
+    ns.deployment("locked-out", json!({}), &variable(&["db"], "a"));
+    ns.etcd.put(&format!("/registry/secrets/{}/db", ns.name), b"k8s:enc:aesgcm:v1:lost:0123456789");
+    let parts = [
+        "the API server cannot decrypt or decode it; coffer audit",
+        "the store was not read: the Secret is unreadable",
+        "the Secret is unreadable: a start or restart would fail",
+        "Searched\n  pods",
+    ];
+    let report = ns.expect("trace db", 1, &parts);
+    assert!(!report.contains("missing the Secret") && !report.contains("lacks"), "{report}");
+}

@@ -9,7 +9,8 @@ use std::process::Command;
 use anyhow::Context as _;
 use serde_json::Value;
 
-use crate::peers::{cache, cargo, root, run, stdout};
+use crate::clippy::linting_cargo;
+use crate::peers::{cache, root, run, stdout};
 
 /// A compiled test target.
 pub(crate) struct Binary {
@@ -22,7 +23,7 @@ pub(crate) struct Binary {
 /// Builds the workspace's test binaries, with more arguments for cargo.
 pub(crate) fn build(arguments: &[&str]) -> anyhow::Result<Vec<Binary>> {
     let messages = stdout(
-        cargo()
+        linting_cargo()
             .args(["test", "--workspace", "--no-run", "--message-format=json-render-diagnostics"])
             .args(arguments),
     )?;

@@ -5,6 +5,7 @@ mod bench;
 mod binaries;
 mod chart;
 mod citations;
+mod clippy;
 mod cluster;
 mod conformance;
 mod control_plane;

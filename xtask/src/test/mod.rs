@@ -3,35 +3,37 @@
 mod plan;
 mod runner;
 
-use std::process::Command;
 use std::sync::Mutex;
 use std::time::Instant;
 
 use self::plan::Tier;
+use crate::clippy::linting_cargo;
 use crate::peers::{cargo, install, run};
-use crate::{arrows, citations, deny, generate, lint};
+use crate::{arrows, citations, clippy, deny, generate, lint};
 
 /// The checks and tests that need no peer.
 pub(crate) fn quick() -> anyhow::Result<()> {
     let stages = Stages::start();
     source_checks(&stages)?;
     tests(&stages, Tier::Quick, &[])?;
-    stages.run("doc tests", || run(cargo().args(["test", "--workspace", "--doc"])))
+    stages.run("doc tests", || run(linting_cargo().args(["test", "--workspace", "--doc"])))
 }
 
 /// Everything that must pass before a change lands. A peer that cannot be installed is a failure.
 pub(crate) fn all() -> anyhow::Result<()> {
     let stages = Stages::start();
     source_checks(&stages)?;
-    stages.run("peers", || install(&[]))?;
-    stages.run("dependencies", deny::check)?;
-    stages.run("Python, Go, JavaScript", lint::check)?;
-    stages.run("generated files", generate::check)?;
-    let jobs = stages.run("compile tests", || plan::jobs(Tier::Gate, &[]))?;
+    let jobs = std::thread::scope(|scope| {
+        let jobs = scope.spawn(|| stages.run("compile and lint", || plan::jobs(Tier::Gate, &[])));
+        let checks = checks_with_peers(&stages);
+        checks.and(jobs.join().expect("the build does not panic"))
+    })?;
     std::thread::scope(|scope| {
         let tests = scope.spawn(|| stages.run("tests", || runner::run(jobs)));
-        let clippy = stages.run("clippy (during tests)", clippy);
-        let docs = stages.run("doc tests (during tests)", || in_idle_time("test", &["--doc"]));
+        let clippy = stages.run("  other targets, lints", clippy::check);
+        let docs = stages.run("  doc tests", || {
+            run(linting_cargo().args(["test", "--workspace", "--all-features", "--doc"]))
+        });
         tests.join().expect("the runner does not panic").and(clippy).and(docs)
     })
 }
@@ -59,22 +61,14 @@ fn tests(stages: &Stages, tier: Tier, filters: &[&str]) -> anyhow::Result<()> {
     stages.run("tests", || runner::run(jobs))
 }
 
-fn clippy() -> anyhow::Result<()> {
-    in_idle_time("clippy", &["--all-targets", "--", "-D", "warnings"])?;
-    // Not among all targets: only `cargo xtask conformance` runs them.
-    let targets = ["--test=conformance", "--test=providers", "--test=witnesses"];
-    in_idle_time("clippy", &[&targets[..], &["--", "-D", "warnings"]].concat())
+fn checks_with_peers(stages: &Stages) -> anyhow::Result<()> {
+    stages.run("  peers", || install(&[]))?;
+    stages.run("  dependencies", deny::check)?;
+    stages.run("  Python, Go, JavaScript", lint::check)?;
+    stages.run("  generated files", generate::check)
 }
 
-/// Runs cargo on the workspace at a lower priority, so that it fills the time in which tests wait.
-fn in_idle_time(verb: &str, arguments: &[&str]) -> anyhow::Result<()> {
-    run(Command::new("nice")
-        .arg(cargo().get_program())
-        .args([verb, "--workspace", "--all-features"])
-        .args(arguments))
-}
-
-/// Times the stages of a run, and prints the table when dropped.
+/// Times the stages of a run, and prints the table when dropped. Indented stages run during the next one.
 struct Stages {
     started: Instant,
     rows: Mutex<String>,

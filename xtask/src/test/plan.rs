@@ -16,6 +16,9 @@ const WAITING: Selection = &[
     // Webhooks time out and are retried, and so is a failed issuer.
     ("coffer/peers", "access::authorizers::webhooks_have_"),
     ("coffer/peers", "access::reload::issuers_change_"),
+    // Clients retry until their deadline while etcd or the plugin's backend is down.
+    ("coffer/peers", "canary::faults::a_lost_etcd_"),
+    ("coffer/peers", "kms::field_case_k43_"),
     // The page polls, and waits for outages to end.
     ("coffer/peers", "console::"),
 ];

@@ -263,22 +263,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_that_is_built_in_is_listed_with_its_witness() {
-        let lists =
-            [(stores(), 43, registry::stores().len()), (generators(), 17, registry::generators().len())];
-        for (entries, upstream, built) in lists {
-            assert_eq!(entries.len(), upstream);
-            assert!(entries.is_sorted_by_key(|entry| entry.name.to_lowercase()));
-            let available: Vec<_> =
-                entries.iter().filter(|entry| entry.status == Status::Available).collect();
-            assert_eq!(available.len(), built);
-            for entry in available {
-                assert!(!entry.operations.is_empty(), "{}", entry.name);
-            }
-        }
-    }
-
-    #[test]
     fn every_store_names_a_feature_that_exists() {
         for (key, ..) in STORES {
             assert!(

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use coffer_providers::registry;
+use coffer_providers::{catalog, registry};
 
 /// Adds the keys that are named in `Subject::key` by the modules of `file` that run the suite.
 fn add_subjects(file: &Path, keys: &mut BTreeSet<String>) {
@@ -30,4 +30,23 @@ fn every_store_runs_the_suite() {
     }
     let keys = registry::stores().into_iter().map(|entry| entry.provider.key());
     assert_eq!(Vec::from_iter(keys.filter(|key| !tested.contains(*key))), [""; 0], "these have no subject");
+}
+
+// Not a unit test: the registry would compile every provider into that binary too.
+#[test]
+fn everything_that_is_built_in_is_listed_with_its_witness() {
+    let lists = [
+        (catalog::stores(), 43, registry::stores().len()),
+        (catalog::generators(), 17, registry::generators().len()),
+    ];
+    for (entries, upstream, built) in lists {
+        assert_eq!(entries.len(), upstream);
+        assert!(entries.is_sorted_by_key(|entry| entry.name.to_lowercase()));
+        let available: Vec<_> =
+            entries.iter().filter(|entry| entry.status == catalog::Status::Available).collect();
+        assert_eq!(available.len(), built);
+        for entry in available {
+            assert!(!entry.operations.is_empty(), "{}", entry.name);
+        }
+    }
 }

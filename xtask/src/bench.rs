@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
+use crate::clippy::linting_cargo;
 use crate::control_plane::{BINARY, coffer};
 use crate::dist;
 use crate::peers::{cache, cargo, install, run};
@@ -98,7 +99,7 @@ pub(crate) fn binary() -> anyhow::Result<PathBuf> {
 
 /// Runs a benchmark that only starts and observes processes, and so needs no optimized build itself.
 fn measure_process(name: &str, arguments: &[&str]) -> anyhow::Result<()> {
-    run(cargo()
+    run(linting_cargo()
         .args(["test", "--workspace", "--all-features", "--bench", name, "--", name])
         .args(arguments)
         .env(BINARY, binary()?)
@@ -149,7 +150,7 @@ pub(crate) fn demo() -> anyhow::Result<()> {
         if line.contains("s after the start") {
             first_file = Some(started.elapsed());
         }
-        steps_held |= line.contains("Every step held.");
+        steps_held |= line.contains("All steps succeeded.");
         // The kernel keeps the maximum; after the last line the process may be gone.
         highest = high_water(&status).max(highest);
     }

@@ -44,7 +44,7 @@ pub(crate) use self::storage::*;
 pub(crate) use self::trace::*;
 pub(crate) use self::up::*;
 
-/// Carries a Kubernetes Secret through its whole life, from the external store to the process.
+/// Sync, trace and encrypt Kubernetes Secrets, from the external store to the process that reads them.
 #[derive(Debug, Parser)]
 #[command(name = "coffer", bin_name = "coffer", version, max_term_width = 100)]
 #[command(after_help = "Start with: coffer demo\n\n\
@@ -120,7 +120,7 @@ pub(crate) enum Command {
     Up(Up),
     /// Run the API server, with kube-apiserver's flags
     Apiserver(Box<Apiserver>),
-    /// Run the operator alone, on any Kubernetes API server; flags as External Secrets Operator's
+    /// Run the operator on any Kubernetes cluster; accepts the External Secrets Operator's flags
     Operator(operator::Operator),
     /// Run the admission webhook that validates ExternalSecrets and stores
     Webhook(operator::Webhook),

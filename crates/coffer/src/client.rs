@@ -55,8 +55,12 @@ pub(crate) fn configuration(global: &Global) -> Result<Config, Failure> {
 
 fn unusable(error: &ConfigError) -> Failure {
     const LOCAL: &str = "coffer-data/kubeconfig";
+    const NO_CONTEXT: [&str; 2] = ["it has no context", "it has no current context"];
     let failure = Failure::unreachable(error);
-    if Path::new(LOCAL).exists() {
+    if matches!(error, ConfigError::Invalid { reason, .. } if NO_CONTEXT.iter().any(|it| reason.starts_with(it)))
+    {
+        failure.next("select one with --context; to list them, run: kubectl config get-contexts")
+    } else if Path::new(LOCAL).exists() {
         failure.next(format!("to use the server of coffer up, add: --kubeconfig {LOCAL}"))
     } else {
         failure.next("select a file with --kubeconfig, or start a server with: coffer up")
@@ -69,6 +73,9 @@ pub(crate) const CHECK_SERVER: &str =
 /// The hint for a 401.
 pub(crate) const CHECK_CREDENTIALS: &str =
     "renew the credentials, or select others with --kubeconfig or --context";
+/// The hint for a 403.
+pub(crate) const CHECK_PERMISSIONS: &str =
+    "ask an administrator for this permission, or select another user with --context";
 
 /// Reports that the server at `url` is unreachable or rejected a request. No body is shown.
 pub(crate) fn unreachable(url: &str, error: &kube::Error) -> Failure {
@@ -79,8 +86,7 @@ pub(crate) fn unreachable(url: &str, error: &kube::Error) -> Failure {
                 Failure::unreachable(format!("{url} rejected the request: {reason}")).status(reason.code);
             match status.code {
                 401 => failure.next(CHECK_CREDENTIALS),
-                403 => failure
-                    .next("ask an administrator for this permission, or select another user with --context"),
+                403 => failure.next(CHECK_PERMISSIONS),
                 _ => failure,
             }
         }

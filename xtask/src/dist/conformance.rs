@@ -140,7 +140,7 @@ fn user(prefix: &Path, program: impl AsRef<OsStr>) -> Command {
 }
 
 /// What the demo prints last.
-const HELD: &str = "Every step held.";
+const HELD: &str = "All steps succeeded.";
 
 fn demo(coffer: &mut Command) -> anyhow::Result<()> {
     expect(coffer.args(["demo", "--once"]), HELD)

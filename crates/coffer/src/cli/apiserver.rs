@@ -110,7 +110,7 @@ pub(crate) struct Apiserver {
     #[arg(long, value_name = "TYPE", default_value = "lease")]
     pub(crate) endpoint_reconciler_type: String,
 
-    /// Issuer of service account tokens; the first issues, all are accepted
+    /// Issuer of service account tokens; new tokens use the first, and all are accepted
     #[arg(long, value_name = "URL", required = true)]
     pub(crate) service_account_issuer: Vec<String>,
 

@@ -55,7 +55,7 @@ pub(crate) struct Audit {
 
     /// EncryptionConfiguration whose keys are used to decrypt every value. Repeat it for API servers
     /// that share the store
-    #[arg(long, value_name = "FILE", conflicts_with = "api_server")]
+    #[arg(long, alias = "encryption-provider-config", value_name = "FILE", conflicts_with = "api_server")]
     pub(crate) config: Vec<PathBuf>,
 
     /// Do not check the hash at the end of the snapshot
@@ -79,7 +79,7 @@ pub(crate) struct Inspect {
     pub(crate) file: Option<PathBuf>,
 
     /// EncryptionConfiguration whose keys are used to decrypt the value
-    #[arg(long, value_name = "FILE", conflicts_with = "api_server")]
+    #[arg(long, alias = "encryption-provider-config", value_name = "FILE", conflicts_with = "api_server")]
     pub(crate) config: Option<PathBuf>,
 
     /// Print the object itself, secret values included

@@ -141,7 +141,7 @@ pub(crate) struct ServiceAccounts {
     #[arg(long, value_name = "URL", value_parser = https_url)]
     pub(crate) service_account_jwks_uri: Option<String>,
 
-    /// Invalidate auto-generated token Secrets that were unused for this long, and delete them after as long again; 0 disables it
+    /// Invalidate auto-generated token Secrets that were unused for this long, and delete them after the same period; 0 disables it
     #[arg(long, value_name = "DURATION", default_value = "8760h", value_parser = go_duration)]
     pub(crate) legacy_service_account_token_clean_up_period: Duration,
 }

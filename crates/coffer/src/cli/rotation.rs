@@ -154,7 +154,7 @@ pub(crate) struct Change {
 /// `coffer keys rotate`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Rotate {
-    /// Use a new key without waiting for approval or for an unfinished rotation
+    /// Use a new key without waiting for approval or for an unfinished migration
     #[arg(long)]
     pub(crate) emergency: bool,
 

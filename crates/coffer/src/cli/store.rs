@@ -16,7 +16,7 @@ pub(crate) enum StoreCommand {
     Exit codes: 0 the store works, 1 a step failed, 3 the store cannot be read, 4 a step is unknown."
 )]
 pub(crate) struct Check {
-    /// The store, such as vault, secretstore/vault or css/vault. Without a kind, a SecretStore goes first
+    /// The store, such as vault, secretstore/vault or css/vault. Without a kind, a SecretStore takes precedence
     #[arg(value_name = "[KIND/]NAME", required = true, num_args = 1..=2)]
     pub(crate) store: Vec<String>,
 

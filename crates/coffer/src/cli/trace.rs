@@ -44,7 +44,13 @@ pub(crate) struct Trace {
     pub(crate) store: StoreFlags,
 
     /// EncryptionConfiguration whose keys are used to decrypt the stored copy
-    #[arg(long, value_name = "FILE", requires = "store", conflicts_with = "api_server")]
+    #[arg(
+        long,
+        alias = "encryption-provider-config",
+        value_name = "FILE",
+        requires = "store",
+        conflicts_with = "api_server"
+    )]
     pub(crate) config: Option<PathBuf>,
 }
 

@@ -43,7 +43,7 @@ pub(crate) struct Ui {
     pub(crate) etcd: EtcdFlags,
 
     /// EncryptionConfiguration whose keys are used to decrypt the stored copies
-    #[arg(long, value_name = "FILE", requires = "etcd_servers")]
+    #[arg(long, alias = "encryption-provider-config", value_name = "FILE", requires = "etcd_servers")]
     pub(crate) config: Option<PathBuf>,
 }
 

@@ -111,6 +111,20 @@ fn counted<'a>(names: impl Iterator<Item = &'a str>) -> Vec<(&'a str, usize)> {
     counts
 }
 
+/// Upstream's messages when aescbc, aesgcm and secretbox fail with the key that the prefix names.
+const CIPHER_ERRORS: [&str; 3] =
+    ["invalid padding", "message authentication failed", "output array was not large enough"];
+
+fn tally(wrong: u64, old: u64, live: u64) -> String {
+    let problems = if wrong == 1 { "has a problem" } else { "have problems" };
+    let stale = if old == 1 { "is not under the write key" } else { "are not under the write key" };
+    match (wrong, old) {
+        (_, 0) => format!("{wrong} of {live} copies {problems}"),
+        (0, _) => format!("{old} of {live} copies {stale}"),
+        _ => format!("{wrong} of {live} copies {problems}, and {old} {stale}"),
+    }
+}
+
 fn verdict(report: &Report, configuration: Option<Exit>, paint: Paint) -> String {
     let mut out = String::new();
     let live: u64 = report.copies.iter().map(|copies| copies.live).sum();
@@ -138,16 +152,25 @@ fn verdict(report: &Report, configuration: Option<Exit>, paint: Paint) -> String
         ),
         (true, false) => writeln!(
             out,
-            "No Secret is plaintext, of {live} copies (revision {}). To check that your keys decrypt them, add --config FILE.",
+            "No Secret is plaintext among {live} stored objects (revision {}). To check that your keys decrypt them, add --config FILE.",
             report.revision
         ),
         (false, _) => writeln!(
             out,
-            "{}: {wrong} of {live} copies have problems, {old} are not under the write key (revision {}).",
+            "{}: {} (revision {}).",
             paint.red("Not clean"),
+            tally(wrong, old, live),
             report.revision
         ),
     };
+    let wrong_key = |reason: &str| CIPHER_ERRORS.iter().any(|error| reason.contains(error));
+    if report.findings.iter().any(|found| found.problem == Problem::Undecryptable && wrong_key(&found.reason))
+    {
+        let _ = writeln!(
+            out,
+            "A key has the right name but does not decrypt: its value differs, or the data was damaged or moved."
+        );
+    }
     if let Some(command) = migration(report) {
         let _ = writeln!(out, "{MIGRATE}{command}");
     }

@@ -123,6 +123,18 @@ fn a_stock_servers_copies_are_told_live_and_from_a_snapshot() {
     assert!(nothing.code == 3 && nothing.stderr.contains("nothing is stored under /regsitry"), "{nothing:?}");
 
     inspected(&etcd, snapshot, second);
+
+    let summary = |config: &str| {
+        run(quiet().args(["audit", "--snapshot", snapshot, "--encryption-provider-config", config])).stdout
+    };
+    let (right, hint) = (summary(second), "A key has the right name but does not decrypt");
+    assert!(
+        right.contains("have problems, and 3 are not under the write key") && !right.contains(hint),
+        "{right}"
+    );
+    let swapped = file("swapped.yaml", &config(&format!("{}{}{identity}", gcm("two", ONE), gcm("one", TWO))));
+    let wrong = summary(swapped.to_str().expect("text"));
+    assert!(wrong.contains("copies have problems (revision") && wrong.contains(hint), "{wrong}");
     let key = "/registry/secrets/default/life-2-a";
     let raw = directory.path().join("raw");
     std::fs::write(&raw, etcd.ctl(&["get", "--print-value-only", key])).expect("written");

@@ -52,6 +52,28 @@ fn the_readme_example_syncs_a_secret_on_kube_apiserver() {
         }
     }
     assert!(compared > 0, "the example shows no output");
+
+    let section = README.split_once("## Check a rotation").expect("the section").1;
+    let commands = section.split("```").nth(1).expect("a code block").lines().skip(1).collect::<Vec<_>>();
+    let [trace, audit] = commands[..] else { panic!("{commands:?}") };
+    assert_eq!(run(&mut shell(trace)).code, 0, "{trace}");
+    etcd.ctl(&["snapshot", "save", home.join("etcd.db").to_str().expect("text")]);
+    let config = "{apiVersion: apiserver.config.k8s.io/v1, kind: EncryptionConfiguration, \
+        resources: [{resources: [secrets], providers: [{identity: {}}]}]}";
+    std::fs::write(home.join("encryption.yaml"), format!("---\n{config}")).expect("written");
+    let audit = run(&mut shell(audit));
+    assert!(audit.code == 1 && audit.stdout.contains("coffer keys migrate secrets\n"), "{audit:?}");
+    let migrate = run(&mut shell("coffer keys migrate"));
+    assert!(migrate.code == 0 && migrate.stderr.contains("only Secrets were processed"), "{migrate:?}");
+    server.pki().certificate("nobody", "nobody", &[], &[]);
+    let nobody = server.pki().kubeconfig("nobody", server.url());
+    for (line, hint) in [
+        ("coffer keys migrate", "needs list and patch"),
+        ("coffer operator --install-crds --metrics-addr=0 --live-addr=0", "ask an administrator"),
+    ] {
+        let denied = run(shell(line).env("KUBECONFIG", &nobody));
+        assert!(denied.code != 0 && denied.stderr.contains(hint), "{denied:?}");
+    }
 }
 
 #[test]
@@ -113,16 +135,22 @@ fn the_metrics_reference_is_current() {
     coffer.kubectl().apply(readme_block("yaml"));
     coffer.kubectl().ok(&["wait", "--for=condition=Ready", "externalsecret/app", "--timeout=2m"]);
     coffer.end();
+    let home = tempfile::tempdir().expect("a directory");
+    let mut command = loud();
+    command.args(["webhook", "--bind-address=127.0.0.1", "--port=0", "--metrics-addr=0", "--healthz-addr=0"]);
+    let webhook = Process::start("webhook", command.arg("--cert-dir").arg(home.path()), home.path());
+    until("the webhook", || webhook.log().contains("the webhook listens").then_some(()));
     let line = r#"registered a metric name="(\w+)" kind=(\w+).* labels="(.*)" help="(.*)""#;
     let rows: BTreeSet<String> = Regex::new(line)
         .expect("a pattern")
-        .captures_iter(&coffer.log())
+        .captures_iter(&(coffer.log() + &webhook.log()))
         .map(|found| {
             format!("| `{}` | {} | {} | {} |\n", &found[1], found[2].to_lowercase(), &found[3], &found[4])
         })
         .collect();
     let mut page = "# Metrics\n\nGenerated from the metrics that the components register.\n\
-        The API server serves `/metrics` on its HTTPS port, and the operator on `--metrics-addr`.\n\
+        The API server serves `/metrics` on its HTTPS port. The operator's and the webhook's metrics, such as\n\
+        `controller_runtime_*`, `externalsecret_*` and `workqueue_*`, are on `--metrics-addr` of their own commands.\n\
         Names without the prefix `coffer_` are upstream's. A metric with labels appears after its first use.\n\
         The [key manager](../keys.md) and the [replicator](../sync.md) list theirs on their own pages.\n\n\
         | Name | Type | Labels | Description |\n|---|---|---|---|\n"

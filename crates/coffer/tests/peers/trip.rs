@@ -252,7 +252,7 @@ fn the_demo_holds_every_step() {
         let data = directory.path().join(format!("data-{}", flags.len()));
         let output = run(loud().args(["demo", "--once", "--data-dir"]).arg(&data).args(flags));
         assert_eq!(output.code, 0, "{flags:?}: {}{}", output.stdout, output.stderr);
-        assert!(output.stdout.contains("Every step held."), "{}", output.stdout);
+        assert!(output.stdout.contains("All steps succeeded."), "{}", output.stdout);
         mark.assert_absent("the demo's output", &output.stdout);
         mark.assert_absent("the demo's log", &output.stderr);
         mark.assert_in_no_file(&data);

@@ -154,7 +154,9 @@ async fn story(
     remote.write(client, "correct-horse-2").await?;
     wait_for_content(&file, "correct-horse-2", clock).await?;
     let seconds = (clock.monotonic() - rotated).as_secs_f64();
-    show.line(&format!("the file flipped {seconds:.1} s later; the ExternalSecret refreshes every second"))?;
+    show.line(&format!(
+        "the file was updated {seconds:.1} s later; the ExternalSecret refreshes every second"
+    ))?;
 
     show.step("Who has the new value, and who still has the old one?")?;
     wait_for_stale_environment(client, clock).await?;
@@ -168,7 +170,7 @@ async fn story(
         return Err(Failure::problem("the API server and the file have different values"));
     }
     show.line("")?;
-    show.line("Every step held.")
+    show.line("All steps succeeded.")
 }
 
 /// Where the credential lives outside the cluster.

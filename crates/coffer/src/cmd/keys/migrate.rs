@@ -13,7 +13,10 @@ use crate::exit::{Exit, Failure};
 use crate::print::progress::Progress as Bar;
 use crate::print::{self, columns, escaped};
 use crate::signals::Signals;
-use crate::{client, put};
+use crate::{client, put, say};
+
+const PERMISSIONS: &str =
+    "migration needs list and patch on each resource in all namespaces; select another user with --context";
 
 /// Rewrites, and prints what became of it; 1 when an object could not be rewritten.
 pub(super) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failure> {
@@ -47,20 +50,40 @@ pub(super) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failur
     };
     drop(bar);
     put(&shown(&progress, global)?)?;
+    let next = match &ended {
+        Some(Err(Stopped::List { error, .. } | Stopped::Forbidden { error, .. })) => match error.error.code {
+            401 => client::CHECK_CREDENTIALS.to_owned(),
+            403 => PERMISSIONS.to_owned(),
+            _ => go_on(flags),
+        },
+        _ => go_on(flags),
+    };
     match ended {
-        None => Err(Failure::problem("interrupted before completion").next(go_on(flags))),
+        None => Err(Failure::problem("interrupted before completion").next(next)),
         Some(Err(error @ Stopped::List { .. })) => {
-            Err(stored::sanitized(Failure::unreachable(error)).next(go_on(flags)))
+            Err(stored::sanitized(Failure::unreachable(error)).next(next))
         }
-        Some(Err(error)) => Err(stored::sanitized(Failure::problem(error)).next(go_on(flags))),
+        Some(Err(error)) => Err(stored::sanitized(Failure::problem(error)).next(next)),
         Some(Ok(())) => {
             if let Some(file) = flags.checkpoint.as_deref() {
                 remove(file)?;
             }
             loaded()?;
+            if drift.is_none() && !flags.dry_run {
+                say(&unverified(flags));
+            }
             Ok(if progress.failed() == 0 { Exit::Done } else { Exit::Problem })
         }
     }
+}
+
+/// What a finished run does not prove if the server does not report its encryption configuration.
+fn unverified(flags: &Migrate) -> String {
+    let scope = if flags.resources.is_empty() { ", and only Secrets were processed" } else { "" };
+    format!(
+        "coffer: the server does not report which keys it has loaded{scope}\n  \
+         before you remove a key, run: coffer audit --etcd-servers URL --config FILE"
+    )
 }
 
 fn go_on(flags: &Migrate) -> String {

@@ -29,7 +29,8 @@ pub(crate) async fn install(client: &Client, url: &str, clock: &dyn Clock, old: 
     let failed = |crd, error| match error {
         Error::Api(status) => {
             let name = field(crd, "/metadata/name");
-            Failure::problem(format!("cannot install the CRD {name}: {}", status.message))
+            let failure = Failure::problem(format!("cannot install the CRD {name}: {}", status.message));
+            if status.code == 403 { failure.next(client::CHECK_PERMISSIONS) } else { failure }
         }
         other => client::unreachable(url, &other),
     };

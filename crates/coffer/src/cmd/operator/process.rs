@@ -59,7 +59,7 @@ impl<'a> Process<'a> {
         probes: ListenAddress,
         flag: &str,
     ) -> Result<String, Failure> {
-        let (mut metrics, mut health) = ("no metrics".to_owned(), "no health".to_owned());
+        let (mut metrics, mut health) = ("no metrics".to_owned(), "no health probes".to_owned());
         if let Some(address) = self.flags.metrics_addr.0 {
             let tls = self
                 .flags

@@ -191,13 +191,13 @@ mod tests {
         let serves = Serves {
             server: "https://127.0.0.1:6443".to_owned(),
             namespace: "team".to_owned(),
-            endpoints: "no metrics, no health".to_owned(),
+            endpoints: "no metrics, no health probes".to_owned(),
             standby: true,
             cluster_stores: false,
         };
         assert_eq!(
             serves.text(),
-            "coffer: the operator stands by to serve namespace team of https://127.0.0.1:6443 until Ctrl-C; no metrics, no health"
+            "coffer: the operator stands by to serve namespace team of https://127.0.0.1:6443 until Ctrl-C; no metrics, no health probes"
         );
     }
 }

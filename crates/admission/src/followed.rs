@@ -122,6 +122,8 @@ impl<T: Send + Sync + 'static> Followed<T> {
     /// Returns once all is followed that is stored now. A client that has written a configuration is asked
     /// about in its next request.
     pub(super) async fn caught_up(&self) {
+        // A configuration that is known before the list and missing from it was deleted, even the newest.
+        let known = self.state.borrow().configurations.values().map(|own| own.version).max();
         let Ok(stored) = self.objects.list(&self.resource, "").await else { return };
         let stored: BTreeMap<String, (String, u64)> = stored
             .iter()
@@ -130,7 +132,7 @@ impl<T: Send + Sync + 'static> Followed<T> {
                 (one.name().to_owned(), (one.uid().to_owned(), version))
             })
             .collect();
-        let newest = stored.values().map(|(_, version)| *version).max().unwrap_or_default();
+        let newest = stored.values().map(|(_, version)| *version).chain(known).max().unwrap_or_default();
         let followed = |state: &State<T>| {
             let has = stored.iter().all(|(name, (_, version))| {
                 state.configurations.get(name).is_none_or(|own| *version <= own.version)
@@ -143,5 +145,30 @@ impl<T: Send + Sync + 'static> Followed<T> {
             state.known && has && all_there && gone
         };
         let _in_time = self.wait(CAUGHT_UP_WAIT, followed).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use coffer_auth::testing::MemoryObjects;
+    use coffer_runtime::clock::SystemClock;
+    use coffer_types::codec::yaml;
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn deleting_the_newest_configuration_waits_for_the_follower() {
+        let (objects, clock) = (MemoryObjects::with(&[]), Arc::new(SystemClock::new()));
+        let followed =
+            Followed::new(GroupResource::new("g", "hooks"), objects, clock, |_, _| vec![Arc::new(())]);
+        let hook = yaml::decode_untyped(b"metadata: {name: a, uid: u, resourceVersion: '7'}").unwrap().object;
+        followed.take(Change::Applied(Box::new(hook.clone())));
+        let mut caught_up = pin!(followed.caught_up());
+        assert_eq!(caught_up.as_mut().now_or_never(), None);
+        followed.take(Change::Deleted(Box::new(hook)));
+        assert_eq!(caught_up.now_or_never(), Some(()));
     }
 }

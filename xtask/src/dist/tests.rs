@@ -245,3 +245,18 @@ fn the_sbom_lists_the_crates_of_the_packaged_build_only() {
     assert!(notices.contains(&format!("\ntar {version}: MIT OR Apache-2.0\n")));
     assert!(notices.contains("Permission is hereby granted"));
 }
+
+#[test]
+fn the_packaged_binary_inherits_no_unoptimized_crate() {
+    let manifest = std::fs::read_to_string(crate::peers::root().join("Cargo.toml")).unwrap();
+    let levels = |profile: &str| -> BTreeMap<&str, &str> {
+        let (_, table) = manifest.split_once(&format!("[profile.{profile}.package]\n")).unwrap();
+        let lines = table.lines().take_while(|line| !line.starts_with('['));
+        lines.filter_map(|line| line.split_once(".opt-level = ")).collect()
+    };
+    let (mut effective, dist) = (levels("release"), levels("dist"));
+    assert!(effective.contains_key("coffer"));
+    effective.extend(dist);
+    effective.retain(|_, level| !matches!(*level, "3" | "\"s\""));
+    assert_eq!(effective, BTreeMap::new());
+}

@@ -21,6 +21,10 @@ const WAITING: Selection = &[
     ("coffer/peers", "kms::field_case_k43_"),
     // The page polls, and waits for outages to end.
     ("coffer/peers", "console::"),
+    // etcd's leases expire in real time.
+    ("store/peers", "promises::leases_end_their_keys_when_their_time_is_over"),
+    ("store/peers", "registry_store::write::create_with_ttl"),
+    ("store/peers", "registry_store::unready::guaranteed_update_with_ttl"),
 ];
 
 /// Long variants of tests that the gate has. Only `cargo xtask conformance differential` runs them.

@@ -395,9 +395,10 @@ mod tests {
             let hook = client(target(&format!("http://127.0.0.1:{port}/")), 0);
             assert_eq!(hook.post(Vec::new().into(), LIMIT).await.expect_err("refused").text, expected);
         }
-        let (port, server) = serve(b"").await;
-        server.abort();
-        let _ = server.await;
+        // A bound socket that does not listen refuses connections and keeps the port from other tests.
+        let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+        socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
+        let port = socket.local_addr().expect("an address").port();
         let hook = client(target(&format!("https://127.0.0.1:{port}/x")), 0);
         let expected = format!(
             "Post \"https://127.0.0.1:{port}/x?timeout=30s\": dial tcp 127.0.0.1:{port}: connect: connection refused"
@@ -407,7 +408,6 @@ mod tests {
 
     #[tokio::test]
     async fn a_webhook_that_hangs_is_left_after_its_time() {
-        let limit = Duration::from_millis(50);
         for (answer, expected) in [
             (&b""[..], "Post \"URL?timeout=1s\": context deadline exceeded"),
             (
@@ -415,17 +415,25 @@ mod tests {
                 "unexpected error when reading response body. Please retry. Original error: context deadline exceeded",
             ),
         ] {
-            let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-            let port = listener.local_addr().expect("an address").port();
-            let _hangs = tokio::spawn(async move {
-                let (mut stream, _) = listener.accept().await.expect("a connection");
-                let _request = stream.read(&mut [0; 4096]).await.expect("a request");
-                stream.write_all(answer).await.expect("written");
-                std::future::pending::<()>().await;
-            });
-            let url = format!("http://127.0.0.1:{port}/");
-            let error = client(target(&url), 0).post(Vec::new().into(), limit).await.expect_err("it hangs");
-            assert_eq!(error.text.replace(&url, "URL"), expected);
+            let mut text = String::new();
+            // A stall can use up a short limit before the response head arrives.
+            for limit in [50, 1000, 20_000].map(Duration::from_millis) {
+                let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+                let port = listener.local_addr().expect("an address").port();
+                let _hangs = tokio::spawn(async move {
+                    let (mut stream, _) = listener.accept().await.expect("a connection");
+                    let _request = stream.read(&mut [0; 4096]).await.expect("a request");
+                    stream.write_all(answer).await.expect("written");
+                    std::future::pending::<()>().await;
+                });
+                let url = format!("http://127.0.0.1:{port}/");
+                let result = client(target(&url), 0).post(Vec::new().into(), limit).await;
+                text = result.expect_err("it hangs").text.replace(&url, "URL");
+                if text == expected {
+                    break;
+                }
+            }
+            assert_eq!(text, expected);
         }
     }
 

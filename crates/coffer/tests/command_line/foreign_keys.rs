@@ -69,10 +69,11 @@ async fn k27_up_uses_no_configuration_that_opens_no_stored_secret() {
     let mut text = String::new();
     for _ in 0..600 {
         text = metrics().await;
-        if text
+        let counted = text
             .lines()
-            .any(|line| line.contains(refused) && line.contains("failure") && !line.ends_with(" 0"))
-        {
+            .any(|line| line.contains(refused) && line.contains("failure") && !line.ends_with(" 0"));
+        // The failure is counted before the gauge is set.
+        if counted && text.contains("coffer_encryption_config_file_differs 1") {
             break;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;

@@ -1,7 +1,7 @@
 //! Ctrl-C.
 
 use std::io::Write;
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -53,12 +53,16 @@ fn ends_well(process: &mut Process, name: &str) {
 #[test]
 fn an_early_ctrl_c_leaves_nothing() {
     let fixture = Fixture::new();
-    let demo = ["demo", "--data-dir"];
-    let mut process = start(&fixture, "demo", &[demo.as_slice(), &["early"]].concat(), "1. ");
+    // This store never responds, so the demo cannot finish before the signal arrives.
+    let store = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = format!("--vault-addr=http://{}", store.local_addr().expect("bound"));
+    std::fs::write(fixture.path().join("demo-token"), "token").expect("written");
+    let demo = ["demo", address.as_str(), "--vault-token-file=demo-token"];
+    let mut process = start(&fixture, "demo", &[demo.as_slice(), &["--data-dir", "early"]].concat(), "1. ");
     process.signal(Signal::INT);
     assert_eq!(process.wait(), 1, "{}", process.log());
     assert!(process.log().ends_with("coffer: interrupted before the demo finished\n"), "{}", process.log());
-    let mut temporary = start(&fixture, "temporary", &["demo"], "1. ");
+    let mut temporary = start(&fixture, "temporary", &demo, "1. ");
     temporary.signal(Signal::INT);
     assert_eq!(temporary.wait(), 1);
     let left = std::fs::read_dir(fixture.path())

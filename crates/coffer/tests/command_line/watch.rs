@@ -63,6 +63,8 @@ fn n17_a_command_runs_once_for_each_change_of_a_mounted_secret() {
     // Only the other file changes, and then nothing but the directory.
     flip(&volume, "..6", &[("password", "password 5"), ("user", "you")]);
     until("the line", || both.log().lines().any(|line| line == "v/user").then_some(()));
+    // A watcher that has not seen this flip yet would merge it with the next.
+    until("the command of the volume", || (lines(&at.join("whole.ran")).len() == 6).then_some(()));
     flip(&volume, "..7", &[("password", "password 5"), ("user", "you")]);
     until("the command of the volume", || (lines(&at.join("whole.ran")).len() == 7).then_some(()));
     // It goes, and comes back as it was; then as another.

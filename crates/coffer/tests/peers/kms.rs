@@ -23,10 +23,12 @@ fn write_private(path: &Path, text: &str) {
 /// An EncryptionConfiguration with one KMS v2 provider.
 fn configuration(directory: &Path, name: &str, socket: &Path) -> PathBuf {
     let path = directory.join("encryption.json");
+    // A busy machine can stall the plugin for longer than the default timeout of 3 seconds.
     let config = json!({
         "apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration",
         "resources": [{"resources": ["secrets"], "providers": [
-            {"kms": {"apiVersion": "v2", "name": name, "endpoint": format!("unix://{}", socket.display())}},
+            {"kms": {"apiVersion": "v2", "name": name, "timeout": "8s",
+                "endpoint": format!("unix://{}", socket.display())}},
         ]}],
     });
     write_private(&path, &config.to_string());

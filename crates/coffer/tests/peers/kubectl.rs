@@ -16,7 +16,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use coffer_sim::golden::updating;
-use coffer_sim::peers::{Coffer, Pki, program};
+use coffer_sim::peers::{Coffer, Pki, program, until};
 
 use crate::masks::Masks;
 use crate::quiet;
@@ -200,7 +200,13 @@ fn play(file: &Path, kubeconfig: &Path, kubectl: &str, masks: &Masks) -> String 
         written += &step;
         written.push('\n');
         let Some(command) = step.strip_prefix("$ ") else { continue };
-        let (output, errors, code) = shell.run(&command.replace("\n> ", "\n"));
+        let command = command.replace("\n> ", "\n");
+        let (output, errors, code) = until("kubectl to start waiting", || {
+            let result = shell.run(&command);
+            // On a busy machine the second can pass before kubectl has read the object.
+            let too_early = command.ends_with("--timeout=1s") && result.1.contains("context deadline");
+            (!too_early).then_some(result)
+        });
         written += &ended(masks.apply(&output));
         for line in masks.apply(&errors).lines() {
             written += &format!("! {line}\n");

@@ -179,6 +179,24 @@ async fn scrape(client: &Client) -> Scrape {
     Scrape::parse(&client.request_text(request).await.expect("metrics"))
 }
 
+/// A write starts from the cached object, so a stale cache would add requests to etcd.
+async fn wait_until_cached(client: &Client, path: &str, written: &str) {
+    let version = |text: &str| {
+        let object: serde_json::Value = serde_json::from_str(text).expect("JSON");
+        object["metadata"]["resourceVersion"].clone()
+    };
+    let uri = format!("/api/v1/namespaces/default/{path}?resourceVersion=0");
+    let until = std::time::Instant::now() + PATIENCE;
+    loop {
+        let request = http::Request::get(uri.as_str()).body(Vec::new()).expect("a request");
+        if version(&client.request_text(request).await.expect("the cached object")) == version(written) {
+            return;
+        }
+        assert!(std::time::Instant::now() < until, "the cache has not seen the write to {path}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
 /// What is shown before and after the requests.
 async fn ask(kubeconfig: &Path) -> (Scrape, Scrape) {
     let client = client(kubeconfig).await;
@@ -192,15 +210,22 @@ async fn ask(kubeconfig: &Path) -> (Scrape, Scrape) {
             .body(body.as_bytes().to_vec())
             .expect("a request");
         // Some are refused, by both.
-        let _ = client.request_text(request).await;
+        let response = client.request_text(request).await;
+        if *method == "PATCH" {
+            wait_until_cached(&client, path, &response.expect("patched")).await;
+        }
     }
     let until = std::time::Instant::now() + PATIENCE;
     loop {
         let after = scrape(&client).await;
-        if before.changes() + CHANGES <= after.changes() {
+        // A scrape omits the size when etcd takes more than a second to report it.
+        let size = after.families.get("apiserver_storage_size_bytes");
+        let has_size = size.is_some_and(|family| !family.labels.is_empty());
+        if has_size && before.changes() + CHANGES <= after.changes() {
             return (before, after);
         }
-        assert!(std::time::Instant::now() < until, "{} of {CHANGES} changes", after.changes());
+        let changes = after.changes();
+        assert!(std::time::Instant::now() < until, "{changes} of {CHANGES} changes, size shown: {has_size}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }

@@ -57,7 +57,10 @@ fn overrides_leases_and_compaction_are_those_of_kube_apiserver() {
         };
         assert_eq!(checks(&theirs), checks(&ours), "{path}");
     }
-    assert!(ours.ok(&["get", "--raw", "/metrics"]).contains("storage_cluster_id=\"etcd-1\""));
+    // A scrape omits the size when etcd takes more than a second to report it.
+    until("the size of the second etcd", || {
+        ours.ok(&["get", "--raw", "/metrics"]).contains("storage_cluster_id=\"etcd-1\"").then_some(())
+    });
     let found = coffer.ask(&["audit", "--api-server", "-o", "name"]).stdout;
     assert_eq!(found, "/registry/secrets/default/ours\n/registry/secrets/default/theirs\n");
     assert_eq!(coffer.ask(&["inspect", "--api-server", "/registry/secrets/default/ours"]).code, 0);

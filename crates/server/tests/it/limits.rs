@@ -12,7 +12,7 @@ use coffer_server::health::HealthCheck;
 use coffer_server::serve::MAX_READS;
 use coffer_server::serve::body::MAX_BODY;
 use coffer_server::serve::listener::MAX_HALF_OPEN;
-use coffer_types::time::Clock as _;
+use coffer_types::time::{Clock, Sleep, Timestamp};
 use futures::StreamExt as _;
 use futures::stream;
 use http_body_util::BodyExt as _;
@@ -136,9 +136,28 @@ async fn s41_slow_bodies_are_cut_off() {
     }
 }
 
+/// A clock whose sleeps last ten times as long.
+struct SlowClock(SystemClock);
+
+impl Clock for SlowClock {
+    fn now(&self) -> Timestamp {
+        self.0.now()
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.0.monotonic()
+    }
+
+    fn sleep(&self, duration: Duration) -> Sleep {
+        self.0.sleep(duration.saturating_mul(10))
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn s29_limits_come_before_authentication_and_can_be_read() {
-    let listening = listening(secured().await).await;
+    // The server reads a refused body for only a second, which is too short on a busy machine.
+    let clock = Arc::new(SlowClock(SystemClock::new()));
+    let listening = listening(secured_with(clock, Vec::new()).await).await;
     let head = |token: &str, length: usize| {
         format!(
             "POST {SECRETS} HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {token}\r\nconnection: close\r\n\

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::support::{Answer, Client, eventually, server};
+use crate::support::{Answer, Client, Events, eventually, server};
 
 const GROUP: &str = "/apis/example.org/v1";
 
@@ -130,10 +130,12 @@ async fn s1_an_open_watch_hears_of_no_sibling() {
     define(&client, "widgetsx", "WidgetX").await;
     let list = client.get(&format!("{GROUP}/widgets")).await.json();
     let version = list["metadata"]["resourceVersion"].as_str().expect("a version").to_owned();
-    let url = format!("{GROUP}/widgets?watch=1&timeoutSeconds=2&resourceVersion={version}");
-    let (answer, ()) = tokio::join!(client.get(&url), async {
-        create(&client, "widgetsx", "WidgetX", "default", "foreign").await;
-        create(&client, "widgets", "Widget", "default", "own").await;
-    });
-    assert_eq!(names(&answer), ["own"], "{}", answer.text);
+    let url = format!("{GROUP}/widgets?watch=1&resourceVersion={version}");
+    let mut events = Events::new(client.open("GET", &url, &[], b"").await);
+    create(&client, "widgetsx", "WidgetX", "default", "foreign").await;
+    create(&client, "widgets", "Widget", "default", "own").await;
+    // Events are ordered, so the sibling's would come first.
+    assert_eq!(events.next().await.expect("an event")["object"]["metadata"]["name"], "own");
+    api.shutdown();
+    assert_eq!(events.next().await, None);
 }

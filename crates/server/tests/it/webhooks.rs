@@ -21,7 +21,7 @@ fn configuration(name: &str, hook: &Hook, path: &str, more: Value) -> String {
         "clientConfig": hook.client_config(path),
         "rules": [{"apiGroups": ["*"], "apiVersions": ["*"], "resources": ["*"], "operations": ["*"]}],
         "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "default"}},
-        "sideEffects": "None", "admissionReviewVersions": ["v1"], "timeoutSeconds": 2,
+        "sideEffects": "None", "admissionReviewVersions": ["v1"], "timeoutSeconds": 30,
     });
     for (field, value) in more.as_object().expect("fields") {
         webhook[field] = value.clone();

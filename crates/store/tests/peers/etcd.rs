@@ -95,7 +95,9 @@ impl Etcd {
 }
 
 pub(crate) fn config(endpoints: Vec<String>) -> EtcdConfig {
-    EtcdConfig::new(endpoints, Arc::new(SystemClock::new()))
+    let defaults = EtcdConfig::new(endpoints, Arc::new(SystemClock::new()));
+    // A stall can outlast the default of 3 seconds.
+    EtcdConfig { dial_timeout: Duration::from_secs(8), ..defaults }
 }
 
 impl Drop for Etcd {

@@ -2,6 +2,7 @@
 //! not the right ones.
 
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -18,14 +19,12 @@ fn marked(name: &str) -> String {
 
 /// Marked writes and reads of every kind; answers and errors that are no success must not tell the mark. Gives how
 /// many failed.
-fn attempts(api: &Api, mark: &Mark, round: usize) -> usize {
+fn attempts(api: &Api, mark: &Mark, round: usize, timeout: &str) -> usize {
     let merge = "application/merge-patch+json";
     let patch = format!(r#"{{"stringData":{{"value":"{MARK}{round}"}}}}"#);
     let new = format!("new-{round}");
     let yaml =
         format!("apiVersion: v1\nkind: Secret\nmetadata: {{name: y{round}}}\nstringData: {{v: '{MARK}'}}\n");
-    // Later rounds run without etcd, for which the server would wait.
-    let timeout = if round == 0 { "3s" } else { "200ms" };
     let at = |name: &str| format!("{SECRETS}/{name}?timeout={timeout}");
     let all = format!("{SECRETS}?timeout={timeout}");
     let mut failed = 0;
@@ -84,16 +83,27 @@ fn a_lost_etcd_tells_no_marked_value() {
     let mut coffer = Coffer::up(loud, &[&servers]);
     let api = Api::new(coffer.kubeconfig());
     assert_eq!(api.call("POST", SECRETS, JSON, marked("kept")).0, 201);
-    assert_eq!(attempts(&api, &mark, 0), 0);
+    assert_eq!(attempts(&api, &mark, 0, "30s"), 0);
+    // Later rounds run without etcd, for which the server would wait.
+    let (short, killed) = ("200ms", &AtomicBool::new(false));
     // Killed while writes are under way: another thread writes all the time.
     std::thread::scope(|threads| {
         let writer = Api::new(coffer.kubeconfig());
-        let writing = threads
-            .spawn(move || (1..6).map(|round| attempts(&writer, &Mark::new(MARK), round)).sum::<usize>());
+        let writing = threads.spawn(move || {
+            let (mut round, mut failed, mut after_kill) = (0, 0, false);
+            // At least one round must start after the kill, however late that is.
+            while round < 5 || !after_kill {
+                round += 1;
+                after_kill = killed.load(Ordering::SeqCst);
+                failed += attempts(&writer, &Mark::new(MARK), round, short);
+            }
+            failed
+        });
         etcd.kill();
+        killed.store(true, Ordering::SeqCst);
         assert!(writing.join().expect("the writer ends") > 0, "nothing failed");
     });
-    assert!(attempts(&api, &mark, 6) > 0, "nothing failed without etcd");
+    assert!(attempts(&api, &mark, 6, short) > 0, "nothing failed without etcd");
     etcd.restart();
     until("etcd to be used again", || {
         (api.call("POST", SECRETS, JSON, marked("after")).0 == 201).then_some(())
@@ -139,7 +149,7 @@ fn a_disk_that_fails_tells_no_marked_value() {
         }
     }
     assert!(last >= 500, "the disk never failed: {last}");
-    attempts(&api, &mark, 0);
+    attempts(&api, &mark, 0, "3s");
     assert!(coffer.log().len() < LARGEST - 1024, "the end of the log is missing");
     // What is held is still read.
     let (status, answer) = api.get(&format!("{SECRETS}/kept"), JSON);

@@ -105,7 +105,8 @@ fn a_migration_survives_a_kill_and_keeps_the_key_of_a_denied_object() {
         "the policy quotes no key"
     );
 
-    cluster.keys(&format!("init --rate={}", count / 10), 0);
+    // The second half takes 10 seconds, so a late kill still interrupts it.
+    cluster.keys(&format!("init --rate={}", count / 20), 0);
     cluster.keys("rotate", 0);
     cluster.status("half of the objects", |status| status["migration"]["done"].as_u64() >= Some(count / 2));
     cluster.kill_managers();

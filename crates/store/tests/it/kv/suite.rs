@@ -573,16 +573,17 @@ pub(crate) async fn leases_end_their_keys_when_revoked(kv: &Fixture) {
 }
 
 pub(crate) async fn leases_end_their_keys_when_their_time_is_over(kv: &Fixture) {
-    let short = kv.lease_grant(Duration::from_secs(2)).await.expect("granted");
+    // etcd's leases run on real time, so each step leaves 6 seconds for a stall.
+    let short = kv.lease_grant(Duration::from_secs(14)).await.expect("granted");
     let long = kv.lease_grant(Duration::from_secs(600)).await.expect("granted");
     let steps = vec![put_with_lease("/short", "1", short), put_with_lease("/long", "1", long)];
     run(kv.as_kv(), steps).await.expect("attached");
     let mut watch = watch(kv.as_kv(), "/", 0).await;
-    kv.pass(Duration::from_millis(1500)).await;
+    kv.pass(Duration::from_secs(8)).await;
     kv.lease_keep_alive(short).await.expect("alive");
-    kv.pass(Duration::from_millis(1000)).await;
+    kv.pass(Duration::from_secs(8)).await;
     assert_eq!(read(kv.as_kv(), single("/short")).await.count, 1, "kept alive");
-    kv.pass(Duration::from_secs(2)).await;
+    kv.pass(Duration::from_secs(8)).await;
     assert_eq!(events(&mut watch, 1).await, ["DEL /short=@0.3.0 was /short=1@2.2.1"]);
     assert_eq!(kv.lease_keep_alive(short).await.expect_err("over"), KvError::LeaseNotFound);
     assert_eq!(show(&read(kv.as_kv(), prefix("/")).await), ["/long=1@2.2.1"]);

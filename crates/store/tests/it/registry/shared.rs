@@ -1,10 +1,12 @@
 //! What all resources share: compaction and the health of the store.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use coffer_sim::SimClock;
 use coffer_store::compactor::{COMPACT_KEY, Compactor};
 use coffer_store::health::{DEFAULT_TIMEOUT, HealthCheck};
 use coffer_store::kv::{KvError, RangeRequest, Revision};
@@ -117,8 +119,9 @@ pub(crate) async fn compaction_runs_by_the_clock_until_stopped(world: World) {
 
 // TestEtcdHealthCheck, TestRateLimitHealthcheck, TestTimeTravelHealthcheck
 pub(crate) async fn health_is_asked_for_at_most_twice_in_its_timeout(world: World) {
-    let clock = Arc::new(world.clock.clone());
-    let check = HealthCheck::new(world.probe.clone(), clock, "/registry", DEFAULT_TIMEOUT);
+    // With etcd, the world's clock follows real time.
+    let clock = SimClock::default();
+    let check = HealthCheck::new(world.probe.clone(), Arc::new(clock.clone()), "/registry", DEFAULT_TIMEOUT);
     world.probe.take_ranges();
     assert_eq!(check.check().await, Ok(()));
     assert_eq!(check.check().await, Ok(()));
@@ -128,16 +131,19 @@ pub(crate) async fn health_is_asked_for_at_most_twice_in_its_timeout(world: Worl
     world.probe.unavailable.store(true, Ordering::SeqCst);
     // The last result stands for a second.
     assert_eq!(check.check().await, Ok(()));
-    world.clock.advance(DEFAULT_TIMEOUT / 2);
+    clock.advance(DEFAULT_TIMEOUT / 2);
     let error = check.check().await.expect_err("unavailable");
     assert!(error.starts_with("error getting data from etcd: "), "{error}");
-    world.clock.advance(DEFAULT_TIMEOUT / 2);
+    clock.advance(DEFAULT_TIMEOUT / 2);
     world.probe.unavailable.store(false, Ordering::SeqCst);
     world.probe.close_gate(true);
-    let error = world.in_time(check.check()).await.expect_err("too slow");
+    let mut checking = pin!(check.check());
+    assert!(tokio::time::timeout(QUIET, &mut checking).await.is_err());
+    clock.advance(DEFAULT_TIMEOUT);
+    let error = world.in_time(checking).await.expect_err("too slow");
     assert_eq!(error, "error getting data from etcd: context deadline exceeded");
     world.probe.close_gate(false);
-    world.clock.advance(DEFAULT_TIMEOUT);
+    clock.advance(DEFAULT_TIMEOUT);
     assert_eq!(check.check().await, Ok(()));
 }
 
@@ -148,17 +154,22 @@ pub(crate) async fn a_check_waits_as_long_as_it_may(world: World) {
     for (may_take, takes, expected) in
         [(None, 1, Ok(())), (custom(5), 3, Ok(())), (None, 3, late()), (custom(3), 5, late())]
     {
-        let clock = Arc::new(world.clock.clone());
+        // With etcd, the world's clock follows real time.
+        let clock = SimClock::default();
         let may_take = may_take.unwrap_or(DEFAULT_TIMEOUT);
-        let check = HealthCheck::new(world.probe.clone(), clock, "/registry", may_take);
+        let check = HealthCheck::new(world.probe.clone(), Arc::new(clock.clone()), "/registry", may_take);
         world.probe.close_gate(true);
         world.probe.take_ranges();
-        let checking = tokio::spawn(async move { check.check().await });
-        tokio::time::sleep(QUIET).await;
-        assert!(!checking.is_finished());
-        world.clock.advance(Duration::from_secs(takes));
-        tokio::time::sleep(QUIET).await;
+        let mut checking = pin!(check.check());
+        assert!(tokio::time::timeout(QUIET, &mut checking).await.is_err());
+        clock.advance(Duration::from_secs(takes));
+        // Polled before the gate opens, so that the timeout does not race with the response.
+        let early = tokio::time::timeout(QUIET, &mut checking).await;
         world.probe.close_gate(false);
-        assert_eq!(checking.await.expect("no panic"), expected, "{may_take:?} {takes}");
+        let result = match early {
+            Ok(result) => result,
+            Err(_) => checking.await,
+        };
+        assert_eq!(result, expected, "{may_take:?} {takes}");
     }
 }

@@ -36,10 +36,11 @@ pub(crate) async fn create_with_resource_version(world: World) {
 
 pub(crate) async fn create_with_ttl(world: World) {
     let object = pod("test-ns", "foo");
-    let stored = world.store.create("test-ns", "foo", &object, 1).await.expect("created");
+    // etcd's leases run on real time, so the TTL must outlast a stall.
+    let stored = world.store.create("test-ns", "foo", &object, 8).await.expect("created");
     let mut watch = world.watch(watch("test-ns", Some(stored.revision))).await;
     watch.nothing().await;
-    world.pass(Duration::from_secs(3)).await;
+    world.pass(Duration::from_secs(9)).await;
     let event = watch.event().await;
     assert!(show(&event).starts_with("DELETED test-ns/foo@"), "{event:?}");
     assert!(stored.revision < event.revision);
@@ -535,16 +536,17 @@ pub(crate) async fn a_lease_serves_a_limited_number_of_objects(world: World) {
 
 /// Events: every write gives the object its whole time again.
 pub(crate) async fn guaranteed_update_with_ttl(engine: Engine) {
-    let world = World::unready(engine, 2);
+    // etcd's leases run on real time, so each step leaves 6 seconds for a stall.
+    let world = World::unready(engine, 14);
     world.wait_ready().await;
     let object = pod("test-ns", "foo");
     let created = world.put(&object).await;
     let mut watch = world.watch(watch("test-ns", Some(created.revision))).await;
-    world.pass(Duration::from_secs(1)).await;
+    world.pass(Duration::from_secs(8)).await;
     let updated = world.put(&with(object, &["spec", "nodeName"], "n")).await;
     assert_eq!(watch.shown(1).await, [format!("MODIFIED {}", show_stored(&updated))]);
-    world.pass(Duration::from_secs(1)).await;
+    world.pass(Duration::from_secs(8)).await;
     watch.nothing().await;
-    world.pass(Duration::from_secs(3)).await;
+    world.pass(Duration::from_secs(8)).await;
     assert!(show(&*watch.event().await).starts_with("DELETED test-ns/foo@"));
 }

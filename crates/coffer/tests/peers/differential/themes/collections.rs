@@ -208,7 +208,7 @@ fn versions(theme: &mut Theme, all: &str) {
         "timeoutSeconds=x",
         "timeoutSeconds=-1",
         "timeoutSeconds=0",
-        "timeout=1s",
+        "timeout=30s",
         "timeout=-1ns",
         "timeout=x",
         "includeUninitialized=true",

@@ -154,7 +154,7 @@ fn query_options(theme: &mut Theme, all: &str) {
         "dryRun=All&bogus=1",
         "dryRun=All&force=true",
         "dryRun=All&resourceVersion=5",
-        "dryRun=All&timeout=1s",
+        "dryRun=All&timeout=30s",
         "dryRun=All&timeout=-1s",
         "dryRun=All&timeout=0",
         "dryRun=All&timeout=1h",

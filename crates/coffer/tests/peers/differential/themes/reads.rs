@@ -29,7 +29,7 @@ pub(super) fn theme() -> Theme {
         "bogus=1",
         "export=true",
         "exact=true",
-        "timeout=5s",
+        "timeout=30s",
         "timeout=x",
         "timeoutSeconds=5",
         "labelSelector=x%3Dy",

@@ -21,7 +21,7 @@ fn compressed_archived_and_piped_snapshots_give_the_same_report() {
     let etcd = k3s();
     let at = etcd.directory();
     let live = sh(at, ". ./env; etcdctl snapshot save s &>log; coffer audit --config both.json");
-    assert!(live.stdout.contains("1 are not under the write key"), "{live:?}");
+    assert!(live.stdout.contains("1 of 2 copies is not under the write key"), "{live:?}");
     for pack in [
         "cat s",
         "gzip <s",
@@ -54,8 +54,8 @@ fn compressed_archived_and_piped_snapshots_give_the_same_report() {
                 0,
                 &format!("{} 1 0 encrypted secrets aescbc {} 1 0", OLD.0, NEW.0),
             ),
-            ("coffer audit --snapshot s --config le", 1, "1 are not under the write key"),
-            ("coffer audit --snapshot s --config be", 1, "1 are not under the write key"),
+            ("coffer audit --snapshot s --config le", 1, "1 of 2 copies is not under the write key"),
+            ("coffer audit --snapshot s --config be", 1, "1 of 2 copies is not under the write key"),
             ("coffer audit --snapshot s --config <(head -c -1 le)", 1, "incomplete UTF-16"),
             ("coffer inspect /registry/secrets/app/old --snapshot k3s.zip", 0, OLD.0),
             ("tar c s k3s.zip | coffer audit --snapshot -", 3, "several databases"),

@@ -1,5 +1,6 @@
 //! The way to each server.
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -11,8 +12,8 @@ use prost::Message;
 use tonic::client::Grpc;
 use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
-use tonic_prost::ProstCodec;
 
+use super::codec::StreamCodec;
 use super::dial::Dialer;
 use super::line::{CONNECTION_WINDOW, Line, STREAM_WINDOW};
 use super::{ConnectError, EtcdConfig, ReloadCertificates};
@@ -91,7 +92,7 @@ impl Endpoint {
     {
         let mut client = self.client();
         client.ready().await.map_err(|error| Status::from_error(error.into()))?;
-        let codec = ProstCodec::<Q, A>::default();
+        let codec = StreamCodec::<Q, A>(PhantomData);
         Ok(client.streaming(requests, PathAndQuery::from_static(path), codec).await?.into_inner())
     }
 }

@@ -8,6 +8,7 @@
 //!
 //! Absent on purpose: authentication by name and password, discovery, and retries of writes.
 
+mod codec;
 mod dial;
 mod endpoint;
 mod error;

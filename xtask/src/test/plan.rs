@@ -52,6 +52,8 @@ const LONG: Selection = &[
 
 /// Tests at a time in each binary. Many wait for a server, so this exceeds a worker's one core.
 const THREADS: usize = 4;
+/// It takes longer than all others together. One more thread keeps it from running alone at the end.
+const LONGEST: &str = "coffer/peers";
 
 /// Which tests run.
 #[derive(Clone, Copy, PartialEq)]
@@ -108,7 +110,11 @@ fn take(tests: &mut Vec<String>, binary: &str, selection: Selection) -> anyhow::
 }
 
 fn job(binary: &Binary, tier: Tier, tests: &[String], waits: bool) -> anyhow::Result<Job> {
-    let threads = if waits { tests.len() } else { THREADS };
+    let threads = match (waits, binary.name.as_str()) {
+        (true, _) => tests.len(),
+        (false, LONGEST) => THREADS + 1,
+        (false, _) => THREADS,
+    };
     let mut command = binary.command()?;
     command
         .args([&format!("--test-threads={threads}"), "--exact"])

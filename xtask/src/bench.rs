@@ -17,7 +17,7 @@ const FIRST_FILE: Duration = Duration::from_secs(5);
 /// How much memory the demo may have used at most, in kB of 1,024 bytes.
 const DEMO_MEMORY: u64 = 60 * 1_000_000 / 1024;
 /// How long a release build from nothing may take, on 2 cores that do nothing else.
-const COLD_BUILD: Duration = Duration::from_secs(9 * 60);
+const COLD_BUILD: Duration = Duration::from_secs(6 * 60);
 
 /// The whole API path beside kube-apiserver.
 pub(crate) fn trip() -> anyhow::Result<()> {

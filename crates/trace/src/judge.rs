@@ -185,7 +185,7 @@ impl Judge<'_> {
         let key = &self.subject.key;
         let problem = match &life.secret {
             None if self.subject.unreadable => Some(format!(
-                "secret {key} is stored, but the API server cannot decrypt or decode it; coffer audit shows the cause"
+                "secret {key} is stored, but the API server cannot decrypt or decode it; coffer audit --etcd-servers URL --config FILE names a key to restore"
             )),
             None if life.source.is_none() && life.consumers.is_empty() && life.references.is_empty() => {
                 Some(format!("secret {key} does not exist; use -n to select another namespace"))

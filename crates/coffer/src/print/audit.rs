@@ -112,8 +112,12 @@ fn counted<'a>(names: impl Iterator<Item = &'a str>) -> Vec<(&'a str, usize)> {
 }
 
 /// Upstream's messages when aescbc, aesgcm and secretbox fail with the key that the prefix names.
-const CIPHER_ERRORS: [&str; 3] =
-    ["invalid padding", "message authentication failed", "output array was not large enough"];
+const CIPHER_ERRORS: [&str; 4] = [
+    "invalid padding",
+    "invalid PKCS7 data",
+    "message authentication failed",
+    "output array was not large enough",
+];
 
 fn tally(wrong: u64, old: u64, live: u64) -> String {
     let problems = if wrong == 1 { "has a problem" } else { "have problems" };

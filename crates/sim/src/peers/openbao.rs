@@ -18,7 +18,7 @@ impl OpenBao {
     /// The root token of the development server.
     pub const TOKEN: &'static str = "root";
 
-    /// Starts one and waits until it is unsealed.
+    /// Starts one and waits until `secret/` can be used.
     ///
     /// # Panics
     /// When it is not installed or does not start.
@@ -34,8 +34,10 @@ impl OpenBao {
             .arg(format!("-dev-root-token-id={}", Self::TOKEN))
             .arg(format!("-dev-listen-address={address}"));
         let mut process = Process::start("openbao", &mut command, directory.path());
+        // The server is healthy before its KV engine accepts requests.
         process.wait_until(|| {
-            request(&url, "GET", "/v1/sys/health", &[], "").is_some_and(|answer| answer.status == 200)
+            request(&url, "GET", "/v1/secret/config", &[("X-Vault-Token", Self::TOKEN)], "")
+                .is_some_and(|answer| answer.status == 200)
         });
         Self { process, _directory: directory, url }
     }

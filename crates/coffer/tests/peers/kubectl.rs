@@ -288,6 +288,8 @@ fn masks() -> Masks {
     Masks::new(&[
         (r#"((resourceVersion|Resource Version)"?: +"?)\d+"#, "${1}VERSION"),
         (r"(Creation Timestamp: +)\S+", "${1}TIME"),
+        // An age of two digits takes one space of its column's padding.
+        (r"(?m)(^| )\d\ds(   )", "${1}0s ${2}"),
         (r"(?m)(^| )(?:\d+m?s|\d+m\d+s|[2-9]m)( |$)", "${1}AGE${2}"),
         (r"eyJ[\w-]+\.[\w-]+\.[\w-]+", "TOKEN"),
         (r"X509SHA256=[0-9a-f]+", "X509SHA256=HASH"),

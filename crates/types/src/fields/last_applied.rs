@@ -36,7 +36,14 @@ pub(crate) fn unchanged(schema: Schema<'_>, api_version: &str, live: &Value) -> 
 /// What the annotation is to say after an apply: the applied object without it.
 pub(crate) fn text(applied: &Value) -> String {
     let mut applied = applied.clone();
-    applied.remove(&["metadata", "annotations", ANNOTATION]);
+    // Upstream reads the annotations as a map of strings and writes that map back.
+    if let Some(Value::Object(mut annotations)) = applied.remove(&["metadata", "annotations"]) {
+        annotations.remove(ANNOTATION);
+        for value in annotations.values_mut().filter(|value| value.is_null()) {
+            *value = Value::from("");
+        }
+        *applied.object_at_mut(&["metadata", "annotations"]) = annotations;
+    }
     let mut bytes = Vec::new();
     json::encode_untyped(&applied, &mut bytes);
     bytes.push(b'\n');

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_providers::contract::{
-    Ambient, Calls, Context, Provider, ProviderContext, ProviderError, Push, PushRef, RetrySettings, Scope,
-    SecretWriter, SecretsClient,
+    Address, Ambient, Calls, Context, Destination, Found, Provider, ProviderContext, ProviderError, Push,
+    PushRef, RetrySettings, Scope, SecretWriter, SecretsClient,
 };
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::queue::core::backoff;
@@ -283,5 +283,19 @@ impl SecretWriter for InvalidatingWriter {
 
     async fn exists(&self, remote: &PushRef) -> Result<bool, ProviderError> {
         self.writer.exists(remote).await
+    }
+
+    async fn address_of(&self, destination: &Destination) -> Result<Address, ProviderError> {
+        self.writer.address_of(destination).await
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found, ProviderError> {
+        self.writer.inspect(push).await
+    }
+
+    async fn delete_at(&self, destination: &Destination) -> Result<(), ProviderError> {
+        let result = self.writer.delete_at(destination).await;
+        self.reads.forget(self.connection);
+        result
     }
 }

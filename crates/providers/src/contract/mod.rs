@@ -11,6 +11,7 @@ mod backend;
 mod context;
 mod error;
 mod generator;
+mod ownership;
 mod provider;
 mod reader;
 mod writer;
@@ -23,6 +24,7 @@ pub use context::ProviderContext;
 pub use error::ProviderError;
 pub(crate) use error::{Result, config, parse};
 pub use generator::{Generated, Generator, GeneratorBackend};
+pub use ownership::{Address, Destination, Found, Receipt};
 pub use provider::{Capabilities, Clients, Maintenance, Provider};
 pub use reader::{
     Document, Find, RemoteKey, RemoteRef, SecretMap, SecretsClient, Validation, fetched_version,

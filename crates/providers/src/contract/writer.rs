@@ -8,13 +8,16 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 
-use super::{Result, SecretMap, config, parse};
+use super::{Address, Destination, Found, Receipt, Result, SecretMap, config, parse};
 use crate::go_json;
 
 const METADATA_API_VERSION: &str = "kubernetes.external-secrets.io/v1alpha1";
 const METADATA_KIND: &str = "PushSecretMetadata";
 
 /// Pushes to one store with one set of credentials.
+///
+/// Callers use [`Self::inspect`], [`Self::deliver`] and [`Self::retract`]. Every method must resolve its
+/// location as [`Self::address_of`] does.
 #[async_trait]
 pub trait SecretWriter: Send + Sync {
     /// Creates or updates a remote secret.
@@ -25,6 +28,41 @@ pub trait SecretWriter: Send + Sync {
 
     /// Whether the remote secret or property exists. An unclear response is an error.
     async fn exists(&self, remote: &PushRef) -> Result<bool>;
+
+    /// Resolves where a push goes, whether or not anything is there. It writes nothing. The default leaves
+    /// the backend empty, so its addresses are comparable only within one store.
+    async fn address_of(&self, destination: &Destination) -> Result<Address> {
+        Ok(Address::new("", &destination.remote.key, &destination.remote.property))
+    }
+
+    /// Classifies what is at the address of `push`, whose source may be empty. It writes nothing, and an
+    /// unclear response is an error.
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        Ok(if self.exists(push.remote).await? { Found::Foreign } else { Found::Absent })
+    }
+
+    /// Deletes what a push to `destination` wrote, and nothing else. A writer overrides it if more than
+    /// the remote key and property decide the address.
+    async fn delete_at(&self, destination: &Destination) -> Result<()> {
+        self.delete(&destination.remote).await
+    }
+
+    /// Pushes, and returns the receipt.
+    async fn deliver(&self, push: &Push<'_>) -> Result<Receipt> {
+        let destination = push.destination();
+        let address = self.address_of(&destination).await?;
+        self.push(push).await?;
+        Ok(Receipt::new(address, destination))
+    }
+
+    /// Deletes what `receipt` records. Fails if its entry now resolves to another address.
+    async fn retract(&self, receipt: &Receipt) -> Result<()> {
+        let address = self.address_of(&receipt.destination).await?;
+        if address != receipt.address {
+            return Err(config(format!("the store now leads to {address}, not to {}", receipt.address)));
+        }
+        self.delete_at(&receipt.destination).await
+    }
 }
 
 /// The destination of a push.
@@ -79,8 +117,15 @@ impl Push<'_> {
 
     /// The `spec` of the entry's PushSecretMetadata, or the default if there is none.
     pub fn metadata_spec<T: DeserializeOwned + Default>(&self) -> Result<T> {
+        self.destination().metadata_spec()
+    }
+}
+
+impl Destination {
+    /// The `spec` of the entry's PushSecretMetadata, or the default if there is none.
+    pub(crate) fn metadata_spec<T: DeserializeOwned + Default>(&self) -> Result<T> {
         let prefix = format!("failed to parse {METADATA_API_VERSION} {METADATA_KIND}");
-        let Some(metadata) = self.metadata.filter(|metadata| !metadata.is_null()) else {
+        let Some(metadata) = self.metadata.as_ref().filter(|metadata| !metadata.is_null()) else {
             return Ok(T::default());
         };
         let Envelope { api_version, kind, spec } = parse(metadata, &prefix)?;

@@ -1,0 +1,122 @@
+//! Where a push goes, what is already there, and the record that it was written.
+
+use coffer_types::SecretBytes;
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+
+use super::{Push, PushRef};
+
+/// Everything in a PushSecret's entry that can decide where its value goes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Destination {
+    /// The remote key and property.
+    pub remote: PushRef,
+    /// The key of the source, or "" for the whole Secret.
+    pub secret_key: String,
+    /// The entry's provider-specific `metadata`.
+    pub metadata: Option<Json>,
+}
+
+impl Destination {
+    /// The destination of an entry.
+    pub fn new(remote: PushRef, secret_key: impl Into<String>, metadata: Option<Json>) -> Self {
+        Self { remote, secret_key: secret_key.into(), metadata }
+    }
+}
+
+impl Push<'_> {
+    /// This push without its source.
+    pub fn destination(&self) -> Destination {
+        Destination::new(self.remote.clone(), self.secret_key, self.metadata.cloned())
+    }
+}
+
+/// The resolved location of a pushed value. It is stored in the cluster, so it contains no credential,
+/// and a provider must not change how it spells one.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Address {
+    /// The server and whatever separates names on it, such as an account, project, mount or namespace.
+    pub backend: String,
+    /// The remote secret, after prefixes and name conversions.
+    pub object: String,
+    /// The field that is written and deleted alone, or "" if a write replaces the whole secret.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub part: String,
+}
+
+impl Address {
+    /// An address from its three components.
+    pub fn new(backend: impl Into<String>, object: impl Into<String>, part: impl Into<String>) -> Self {
+        Self { backend: backend.into(), object: object.into(), part: part.into() }
+    }
+
+    /// Whether deleting one of the two would remove some of the other.
+    pub fn overlaps(&self, other: &Self) -> bool {
+        (&self.backend, &self.object) == (&other.backend, &other.object)
+            && (self.part.is_empty() || other.part.is_empty() || self.part == other.part)
+    }
+}
+
+impl std::fmt::Display for Address {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.part.as_str() {
+            "" => write!(formatter, "{} at {}", self.object, self.backend),
+            part => write!(formatter, "{} (property {part}) at {}", self.object, self.backend),
+        }
+    }
+}
+
+/// What a store has at the address of a push.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Found {
+    /// Nothing that a push would replace.
+    Absent,
+    /// A value with the provider's marker, such as `managed-by=external-secrets`.
+    Marked {
+        /// Whether it is the value that the push would write.
+        equal: bool,
+    },
+    /// The value that the push would write, in a store that has no marker.
+    Equal,
+    /// Anything else: the marker is missing, or there is no marker and the value differs or cannot be read.
+    Foreign,
+}
+
+impl Found {
+    /// Classifies `stored` for a store that has no marker and keeps [`Push::value`] as it is.
+    pub(crate) fn by_value(push: &Push<'_>, stored: Option<&[u8]>) -> Self {
+        match stored {
+            None => Self::Absent,
+            Some(stored) if push.would_write(stored) => Self::Equal,
+            Some(_) => Self::Foreign,
+        }
+    }
+}
+
+impl Push<'_> {
+    /// Whether `stored` is this push's value. A source that is gone or empty equals nothing.
+    pub(crate) fn would_write(&self, stored: &[u8]) -> bool {
+        !self.secret.data.is_empty()
+            && self.value().is_ok_and(|value| value == SecretBytes::from(stored.to_vec()))
+    }
+}
+
+/// The record of a write, which a deletion requires.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Receipt {
+    /// Where the value was written.
+    pub address: Address,
+    /// The entry that resolved to it.
+    pub destination: Destination,
+}
+
+impl Receipt {
+    /// Rebuilds a receipt from its stored form.
+    pub fn new(address: Address, destination: Destination) -> Self {
+        Self { address, destination }
+    }
+}

@@ -26,6 +26,7 @@ pub mod push_secret;
 mod reads;
 mod secret;
 mod shared;
+mod shutdown;
 pub mod source;
 mod store;
 pub mod store_check;

@@ -1,8 +1,10 @@
-//! A read-only rehearsal: what this operator would do to the target of each ExternalSecret.
+//! A read-only rehearsal: what this operator would do to the target of each ExternalSecret, and in the
+//! stores of each PushSecret.
 //!
 //! It reads the cluster and the stores. It changes no object, runs no generator and reports no value.
 
 mod difference;
+mod push;
 mod rehearse;
 
 use coffer_runtime::api::{Api, ApiError, NAMESPACES, Resource, SECRETS};
@@ -14,6 +16,7 @@ use kube::runtime::watcher::{self, Event};
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 
+pub use self::push::{Action, Effect, PushEntry};
 use crate::external_secret::spec::ExternalSecret;
 use crate::shared::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES, Shared};
 use crate::watches::{keep_namespace, keep_secret, keep_store};
@@ -67,23 +70,29 @@ pub struct Entry {
     pub detail: String,
 }
 
-/// The result for all ExternalSecrets.
+/// The result for all ExternalSecrets and PushSecrets.
 #[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Report {
-    /// Sorted by namespace and name.
+    /// The ExternalSecrets, sorted by namespace and name.
     pub items: Vec<Entry>,
+    /// The PushSecrets, sorted by namespace and name.
+    pub push_secrets: Vec<PushEntry>,
+    /// Why the PushSecrets are unknown, if they or their stores could not be listed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub push_secrets_unknown: Option<String>,
 }
 
 impl Report {
-    /// Whether every target stays as it is.
+    /// Whether the target of every ExternalSecret stays as it is.
     pub fn is_unchanged(&self) -> bool {
         self.items.iter().all(|entry| entry.verdict == Verdict::Unchanged)
     }
 }
 
-/// Rehearses the ExternalSecrets in `config.namespace`, or in all namespaces. Unlike in the operator, a namespace
-/// does not exclude ClusterSecretStores.
+/// Rehearses the ExternalSecrets and PushSecrets in `config.namespace`, or in all namespaces. Unlike in the
+/// operator, a namespace does not exclude ClusterSecretStores.
 ///
 /// # Errors
 /// If ExternalSecrets, stores or Secrets cannot be listed.
@@ -100,8 +109,10 @@ pub fn run(mut config: OperatorConfig, options: Options) -> BoxFuture<'static, R
         let rehearsal = rehearse::Rehearsal::new(&shared, validate_stores);
         let entries = futures::stream::iter(0..objects.len()).map(|index| rehearsal.entry(&objects[index]));
         let items = entries.buffered(config.concurrent.max(1)).collect().await;
+        let pushes = push::run(&shared, &namespace, config.concurrent.max(1)).await;
         shared.manager.close().await;
-        Ok(Report { items })
+        let push_secrets_unknown = pushes.as_ref().err().map(|error| error.message.clone());
+        Ok(Report { items, push_secrets: pushes.unwrap_or_default(), push_secrets_unknown })
     }
     .boxed()
 }

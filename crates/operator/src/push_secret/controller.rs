@@ -12,22 +12,27 @@ use coffer_types::time::rfc3339;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
-use super::remote::Locks;
+use super::cleanup::Cleared;
+use super::locks::{Claims, Locks};
+use super::remote::STOPPING;
 use super::spec::UpdatePolicy;
 use super::sync::{Attempt, Finished, SOURCE_DELETED};
-use super::{PUSH_SECRETS, PushSecret, interval};
+use super::{PUSH_SECRETS, PushSecret, SYNCED_IF_NOT_EXISTS, interval};
 use crate::external_secret::status::{conditions_json, set_condition};
 use crate::metrics::KindMetrics;
-use crate::object::{FIELD_MANAGER, finalizer_patch, kept, merge_diff, retry};
+use crate::object::{FIELD_MANAGER, Meta, finalizer_patch, kept, retry};
 use crate::shared::{CLUSTER_SECRET_STORES, SECRET_STORES, Shared};
+use crate::shutdown;
 use crate::store::StoreKey;
 use crate::store::spec::Store;
 use crate::watches::Watches;
 
-const FINALIZER: &str = "pushsecret.externalsecrets.io/finalizer";
+pub(super) const FINALIZER: &str = "pushsecret.externalsecrets.io/finalizer";
 /// Keeps a store until the PushSecrets that must delete from it are gone.
 const STORE_FINALIZER: &str = "secretstore.externalsecrets.io/finalizer";
 const ERRORED: &str = "Errored";
+/// At shutdown, a remote call gets the grace period except for the time to record the calls before it.
+const CALL_GRACE: Duration = shutdown::GRACE.saturating_sub(Duration::from_secs(2));
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 enum Task {
@@ -36,12 +41,13 @@ enum Task {
 }
 
 pub(crate) struct Controller {
-    shared: Arc<Shared>,
+    pub(super) shared: Arc<Shared>,
     /// PushSecrets with the same stores share a lane, so a slow store delays only those that use it.
     queue: Arc<WorkQueue<Task, Vec<StoreKey>>>,
-    cache: Informer<PushSecret>,
+    pub(super) cache: Informer<PushSecret>,
     metrics: KindMetrics,
-    locks: Locks,
+    pub(super) locks: Locks,
+    pub(super) claims: Claims,
 }
 
 impl Controller {
@@ -56,6 +62,7 @@ impl Controller {
                 "pushsecret_reconcile_duration",
             ),
             locks: Locks::default(),
+            claims: Claims::default(),
         })
     }
 
@@ -105,7 +112,7 @@ impl Controller {
             .concat()
     }
 
-    fn enqueue(&self, object: &PushSecret) {
+    pub(super) fn enqueue(&self, object: &PushSecret) {
         let urgency = if object.meta.is_deleting() { Urgency::Deletion } else { Urgency::Fresh };
         self.queue.add(Task::Push(object.meta.key()), self.stores_of(object), urgency);
     }
@@ -113,22 +120,30 @@ impl Controller {
     /// Reconciles until `stop`. A deletion does not interrupt a push, whose entries must first reach the status.
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
         stop.run_until_cancelled(self.cache.wait_synced()).await;
-        let running =
-            self.queue.clone().run(stop.clone(), |work| {
-                let (controller, stop) = (self.clone(), stop.clone());
-                async move {
-                    stop.run_until_cancelled(controller.perform(&work.key)).await.unwrap_or(Outcome::Done)
-                }
-            });
+        let running = self.queue.clone().run(stop.clone(), |work| {
+            let (controller, stop) = (self.clone(), stop.clone());
+            async move { controller.perform(&work.key, &stop).await }
+        });
         running.await;
     }
 
-    async fn perform(&self, task: &Task) -> Outcome {
+    async fn perform(&self, task: &Task, stop: &CancellationToken) -> Outcome {
         let result = match task {
-            Task::Push(key) => self.reconcile(key).await,
-            Task::StoreFinalizer(key) => self.update_store_finalizer(key).await.map(|()| Outcome::Done),
+            Task::Push(key) => {
+                shutdown::within(
+                    shutdown::GRACE,
+                    &*self.shared.clock,
+                    stop,
+                    Box::pin(self.reconcile(key, stop)),
+                )
+                .await
+            }
+            Task::StoreFinalizer(key) => {
+                let updated = stop.run_until_cancelled(self.update_store_finalizer(key)).await;
+                updated.map(|result| result.map(|()| Outcome::Done))
+            }
         };
-        result.unwrap_or_else(|error| retry(task, &error))
+        result.unwrap_or(Ok(Outcome::Done)).unwrap_or_else(|error| retry(task, &error))
     }
 
     async fn update_store_finalizer(&self, key: &StoreKey) -> Result<(), ApiError> {
@@ -152,7 +167,7 @@ impl Controller {
         Ok(())
     }
 
-    async fn reconcile(&self, key: &ObjectKey) -> Result<Outcome, ApiError> {
+    async fn reconcile(&self, key: &ObjectKey, stop: &CancellationToken) -> Result<Outcome, ApiError> {
         let Some(object) = self.cache.get(key) else {
             self.metrics.forget(&key.name, &key.namespace);
             return Ok(Outcome::Done);
@@ -161,8 +176,7 @@ impl Controller {
         for condition in &object.status.conditions {
             self.metrics.condition(&key.name, &key.namespace, condition);
         }
-        let pushed = object.status.synced_push_secrets.clone();
-        let attempt = Attempt { shared: &self.shared, locks: &self.locks, object: &object, pushed };
+        let attempt = Attempt::new(self, &object, stop);
         let result =
             if object.meta.is_deleting() { self.finalize(attempt).await } else { self.push(attempt).await };
         self.metrics.took(&key.name, &key.namespace, self.shared.clock.monotonic().saturating_sub(started));
@@ -170,45 +184,50 @@ impl Controller {
     }
 
     async fn finalize(&self, mut attempt: Attempt<'_>) -> Result<Outcome, ApiError> {
-        let object = attempt.object;
+        let (object, stop) = (attempt.survey.object, attempt.survey.stop);
         if object.deletes() && object.meta.has_finalizer(FINALIZER) {
-            if let Err(message) = attempt.clean_up().await {
-                return self.fail(&attempt, &message).await;
+            match self.bounded(stop, attempt.clean_up()).await {
+                Ok(cleared) => tracing::debug!(push_secret = %object.meta.key(), ?cleared, "cleaned up"),
+                Err(message) => return self.fail(&mut attempt, &message).await,
             }
-            if !attempt.pushed.is_empty() {
-                // The operator of another class deletes the rest.
-                return self.write_status(&attempt, json!({})).await.map(|()| Outcome::Retry);
+            attempt.save(json!({})).await?;
+            if !attempt.journal.current.ledger.is_empty() {
+                // The operator of another class deletes the rest, or a receipt has just been handed over.
+                return Ok(Outcome::Retry);
             }
         }
-        object.meta.set_finalizer(&self.shared.api, &PUSH_SECRETS, FINALIZER, false).await?;
+        attempt.journal.current.meta.set_finalizer(&self.shared.api, &PUSH_SECRETS, FINALIZER, false).await?;
         Ok(Outcome::Done)
     }
 
     async fn push(&self, mut attempt: Attempt<'_>) -> Result<Outcome, ApiError> {
-        let (object, now) = (attempt.object, self.shared.clock.now());
-        object.meta.set_finalizer(&self.shared.api, &PUSH_SECRETS, FINALIZER, object.deletes()).await?;
+        let (object, stop, now) = (attempt.survey.object, attempt.survey.stop, self.shared.clock.now());
+        attempt.journal.keep_finalizer().await?;
         let valid = object.spec.as_ref().map_err(String::clone).and_then(|spec| Ok((spec, interval(spec)?)));
         let (spec, interval) = match valid {
             Ok(valid) => valid,
-            Err(message) => return self.fail(&attempt, &message).await.map(|_| Outcome::Done),
+            Err(message) => return self.fail(&mut attempt, &message).await.map(|_| Outcome::Done),
         };
         match object.next_push(interval, now) {
             Some(Duration::ZERO) => {}
             wait => return Ok(wait.map_or(Outcome::Done, Outcome::After)),
         }
-        let status = match attempt.push(spec).await {
-            Err(message) => return self.fail(&attempt, &message).await,
+        let finished = self.bounded(stop, attempt.push(spec)).await;
+        tracing::debug!(push_secret = %object.meta.key(), delivery = ?attempt.delivery(), "a push ended");
+        let status = match finished {
+            Err(message) => return self.fail(&mut attempt, &message).await,
             Ok(Finished::Skipped) => json!({}),
-            Ok(Finished::SourceDeleted) => self.report(
-                object,
-                (false, SOURCE_DELETED, "source secret deleted; provider secrets cleaned up"),
-            ),
+            Ok(Finished::SourceDeleted(cleared)) => {
+                let message = match cleared {
+                    Cleared::Everything => "source secret deleted; provider secrets cleaned up",
+                    Cleared::Partly => "source secret deleted; some provider secrets were not deleted",
+                };
+                self.report(object, (false, SOURCE_DELETED, message))
+            }
             Ok(Finished::Pushed) => {
                 let message = match spec.update_policy {
                     UpdatePolicy::Replace => "PushSecret synced successfully",
-                    UpdatePolicy::IfNotExists => {
-                        "PushSecret synced successfully. Existing secrets in providers unchanged."
-                    }
+                    UpdatePolicy::IfNotExists => SYNCED_IF_NOT_EXISTS,
                 };
                 let mut status = self.report(object, (true, "Synced", message));
                 status["refreshTime"] = rfc3339(now).into();
@@ -216,26 +235,42 @@ impl Controller {
                 status
             }
         };
-        self.write_status(&attempt, status).await?;
+        attempt.save(status).await?;
         Ok(if interval.is_zero() { Outcome::Done } else { Outcome::After(interval) })
     }
 
-    async fn fail(&self, attempt: &Attempt<'_>, message: &str) -> Result<Outcome, ApiError> {
-        tracing::warn!(push_secret = %attempt.object.meta.key(), error = message, "a PushSecret failed");
-        self.write_status(attempt, self.report(attempt.object, (false, ERRORED, message))).await?;
+    async fn bounded<T>(
+        &self,
+        stop: &CancellationToken,
+        work: impl Future<Output = Result<T, String>>,
+    ) -> Result<T, String> {
+        let finished = shutdown::within(CALL_GRACE, &*self.shared.clock, stop, work).await;
+        finished.unwrap_or_else(|| Err(STOPPING.to_owned()))
+    }
+
+    async fn fail(&self, attempt: &mut Attempt<'_>, message: &str) -> Result<Outcome, ApiError> {
+        let object = attempt.survey.object;
+        // A shutdown is no failure of the object. Its push stays due.
+        let status = if attempt.survey.stop.is_cancelled() {
+            json!({})
+        } else {
+            tracing::warn!(push_secret = %object.meta.key(), error = message, "a PushSecret failed");
+            self.report(object, (false, ERRORED, message))
+        };
+        attempt.save(status).await?;
         Ok(Outcome::Retry)
+    }
+
+    pub(super) fn event(&self, meta: &Meta, severity: Severity, reason: &str, message: &str) {
+        let recorder = self.shared.recorder.with_source("pushsecret");
+        recorder.record(&meta.reference(&PUSH_SECRETS), severity, reason, message);
     }
 
     /// Records the event and metric of a Ready condition, and returns its status patch.
     fn report(&self, object: &PushSecret, ready: (bool, &str, &str)) -> Json {
         let (meta, (_, reason, message)) = (&object.meta, ready);
         let severity = if reason == ERRORED { Severity::Warning } else { Severity::Normal };
-        self.shared.recorder.with_source("pushsecret").record(
-            &meta.reference(&PUSH_SECRETS),
-            severity,
-            reason,
-            message,
-        );
+        self.event(meta, severity, reason, message);
         let conditions = set_condition(&object.status.conditions, "Ready", ready, self.shared.clock.now());
         for condition in &conditions {
             self.metrics.condition(&meta.name, &meta.namespace, condition);
@@ -247,23 +282,11 @@ impl Controller {
         }
     }
 
-    async fn write_status(&self, attempt: &Attempt<'_>, mut patch: Json) -> Result<(), ApiError> {
-        let (object, new) = (attempt.object, &attempt.pushed);
-        let old = &object.status.synced_push_secrets;
-        if old != new {
-            patch["syncedPushSecrets"] =
-                if new.is_empty() { Json::Null } else { merge_diff(&json!(old), &json!(new)) };
-        }
-        if patch == json!({}) {
-            return Ok(());
-        }
-        let written = object.meta.patch_status(&self.shared.api, &PUSH_SECRETS, patch).await?;
-        // With an outdated status, the next reconcile would run a generator again.
-        if let Some(kept) = kept(&written, PushSecret::parse) {
-            self.cache.write_through(kept);
-            // The watch now skips all events up to this write, including edits by others.
-            self.changed(Some(object), self.cache.get(&object.meta.key()).as_deref());
-        }
-        Ok(())
+    /// Caches a response of the API server. With an outdated status, the next reconcile would run a generator again.
+    pub(super) fn write_through(&self, old: &PushSecret, response: &Json) -> Option<Arc<PushSecret>> {
+        self.cache.write_through(kept(response, PushSecret::parse)?);
+        // The watch now skips all events up to this version, including edits by others.
+        self.changed(Some(old), self.cache.get(&old.meta.key()).as_deref());
+        kept(response, PushSecret::parse).map(|kept| Arc::new(kept.object))
     }
 }

@@ -19,7 +19,22 @@ pub(super) struct Write<'a> {
     pub(super) data: Cow<'a, SecretMap>,
 }
 
-impl Write<'_> {
+impl<'d> Write<'d> {
+    /// The write of an entry of `data`.
+    pub(super) fn new(entry: &Entry, data: &'d SecretMap) -> Result<Self, String> {
+        let data = match entry.conversion_strategy {
+            Conversion::None => Cow::Borrowed(data),
+            conversion => {
+                let keys = conversion.keys(data);
+                select(
+                    data,
+                    keys.map_err(|error| format!("could not apply conversion strategy to keys: {error}"))?,
+                )
+            }
+        };
+        Ok(Self { entry: entry.clone(), data })
+    }
+
     pub(super) fn check_key(&self) -> Result<(), String> {
         let key = &self.entry.route.secret_key;
         if key.is_empty() || self.data.contains_key(key) {
@@ -75,17 +90,7 @@ pub(super) fn expand<'a>(
         }
     }
     for entry in &spec.data {
-        let data = match entry.conversion_strategy {
-            Conversion::None => Cow::Borrowed(data),
-            conversion => {
-                let keys = conversion.keys(data);
-                select(
-                    data,
-                    keys.map_err(|error| format!("could not apply conversion strategy to keys: {error}"))?,
-                )
-            }
-        };
-        writes.push(Write { entry: entry.clone(), data });
+        writes.push(Write::new(entry, data)?);
     }
     check_destinations(&writes).map_err(|error| format!("failed to merge data entries: {error}"))?;
     Ok(writes)

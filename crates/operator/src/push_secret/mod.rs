@@ -1,11 +1,19 @@
 //! PushSecret: writes the values of a Secret or a generator to stores.
 
+mod cleanup;
 pub(crate) mod controller;
 mod entries;
+mod journal;
+mod ledger;
+mod locks;
 mod offline;
+mod ownership;
+mod rehearse;
 mod remote;
+mod review;
 mod source;
 pub(crate) mod spec;
+mod survey;
 mod sync;
 
 use std::time::Duration;
@@ -14,24 +22,34 @@ use coffer_runtime::api::Resource;
 use coffer_types::go::duration;
 use coffer_types::time::Timestamp;
 use serde::Deserialize;
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 
 pub use offline::{Rendered, render};
+pub(crate) use rehearse::rehearse;
 
 use crate::external_secret::spec::Condition;
 use crate::object::Meta;
 use crate::store::spec::Store;
-use spec::{DeletionPolicy, Pushed, Spec, store_id};
+use ledger::{Ledger, Location};
+use ownership::{Rules, Standing};
+use spec::{DeletionPolicy, Pushed, Spec, StoreRef, UpdatePolicy, store_id};
 
 pub(crate) const PUSH_SECRETS: Resource =
     Resource::namespaced("external-secrets.io", "v1alpha1", "pushsecrets", "PushSecret");
 
-struct PushSecret {
+/// With the value "true", Replace overwrites whatever is at its addresses, without reading them first.
+const ADOPT: &str = "coffer.dev/adopt";
+/// Upstream's message of success under IfNotExists.
+const SYNCED_IF_NOT_EXISTS: &str = "PushSecret synced successfully. Existing secrets in providers unchanged.";
+
+pub(crate) struct PushSecret {
     meta: Meta,
     spec: Result<Spec, String>,
     /// Known even if the spec is invalid, so that such an object can still be finalized.
     deletion_policy: DeletionPolicy,
     status: Status,
+    /// The decoded form of `status.synced_push_secrets`.
+    ledger: Ledger,
 }
 
 #[derive(Default, Deserialize)]
@@ -44,18 +62,35 @@ struct Status {
 }
 
 impl PushSecret {
-    fn parse(meta: Meta, object: &Json) -> Self {
+    pub(crate) fn parse(meta: Meta, object: &Json) -> Self {
         let spec = parse_spec(object);
         let deletion_policy = match &spec {
             Ok(spec) => spec.deletion_policy,
             Err(_) => DeletionPolicy::deserialize(&object["spec"]["deletionPolicy"]).unwrap_or_default(),
         };
-        Self {
-            meta,
-            spec,
-            deletion_policy,
-            status: Status::deserialize(&object["status"]).unwrap_or_default(),
-        }
+        let status = Status::deserialize(&object["status"]).unwrap_or_default();
+        // Under IfNotExists upstream also records what it skipped. The message shows that policy after an edit.
+        let may_have_skipped = object["spec"]["updatePolicy"] == json!(UpdatePolicy::IfNotExists)
+            || status.conditions.iter().any(|condition| condition.message == SYNCED_IF_NOT_EXISTS);
+        let legacy = if may_have_skipped { Standing::Uncertain } else { Standing::Legacy };
+        let ledger = Ledger::decode(&status.synced_push_secrets, legacy);
+        Self { meta, spec, deletion_policy, status, ledger }
+    }
+
+    fn rules(&self, spec: &Spec) -> Rules {
+        let adopt = self.meta.annotations.get(ADOPT).is_some_and(|value| value == "true");
+        Rules { policy: spec.update_policy, adopt }
+    }
+
+    /// Whether the ledger has the address of everything that the current spec wants.
+    fn is_recorded(&self) -> bool {
+        self.status.synced_resource_version == self.version()
+            && self.ledger.records().all(|record| record.location.is_some())
+    }
+
+    pub(crate) fn uses_cluster_stores(&self) -> bool {
+        self.spec.iter().flat_map(|spec| &spec.secret_store_refs).any(StoreRef::is_cluster)
+            || self.status.synced_push_secrets.keys().any(|store| store.starts_with("ClusterSecretStore/"))
     }
 
     fn deletes(&self) -> bool {
@@ -85,6 +120,13 @@ impl PushSecret {
     }
 }
 
+fn blocked(location: &Location) -> String {
+    format!(
+        "{} exists and was not written by this PushSecret; to overwrite it, add the annotation {ADOPT}: \"true\"",
+        location.address
+    )
+}
+
 fn parse_spec(object: &Json) -> Result<Spec, String> {
     let spec = Spec::deserialize(&object["spec"]).map_err(|error| format!("invalid spec: {error}"))?;
     spec.validate()?;
@@ -98,8 +140,6 @@ fn interval(spec: &Spec) -> Result<Duration, String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]

@@ -1,86 +1,162 @@
-//! Writes and deletions in one store.
+//! The calls to one store during one reconcile.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
-use coffer_providers::contract::{Push, PushRef, SecretWriter, SourceSecret};
-use tokio::sync::{Mutex, OwnedMutexGuard};
+use coffer_providers::contract::{
+    Address, Destination, Found, ProviderError, Push, PushRef, Receipt, SecretWriter, SourceSecret,
+};
+use serde_json::Value as Json;
+use tokio_util::sync::CancellationToken;
 
 use super::entries::Write;
-use super::spec::{Entry, UpdatePolicy};
+use super::ledger::Location;
+use super::ownership::Proof;
+use super::spec::{Entry, store_id};
 use crate::shared::Shared;
 use crate::store::StoreKey;
 
-/// Serializes access to a remote secret. Writing a property reads the secret first, and several stores may
-/// lead to the same backend.
-#[derive(Default)]
-pub(super) struct Locks(parking_lot::Mutex<HashMap<String, Weak<Mutex<()>>>>);
+pub(super) const STOPPING: &str = "the operator is shutting down";
+/// After so many transient failures in a row the store counts as down, so that its remaining entries do not each
+/// wait for a timeout ahead of the other stores.
+const OUTAGE_CALLS: u32 = 5;
 
-impl Locks {
-    async fn acquire(&self, name: String) -> OwnedMutexGuard<()> {
-        let lock = {
-            let mut locks = self.0.lock();
-            locks.retain(|_, lock| 0 < lock.strong_count());
-            let lock = locks.get(&name).and_then(Weak::upgrade).unwrap_or_default();
-            locks.insert(name, Arc::downgrade(&lock));
-            lock
-        };
-        lock.lock_owned().await
-    }
-}
-
-pub(super) struct Remote<'a> {
-    name: &'a str,
-    /// The provider and its address.
-    backend: String,
+/// At shutdown a read is abandoned, a write in flight continues, and no call starts.
+pub(super) struct Remote {
+    /// `KIND/NAME`.
+    pub(super) id: String,
+    name: String,
+    provider: &'static str,
+    spec: Json,
+    server: String,
+    /// The backend of addresses for which the writer names none.
+    identity: String,
     writer: Arc<dyn SecretWriter>,
-    locks: &'a Locks,
+    stop: CancellationToken,
+    failures: AtomicU32,
 }
 
-impl<'a> Remote<'a> {
+impl Remote {
     pub(super) async fn open(
         shared: &Shared,
-        locks: &'a Locks,
-        key: &'a StoreKey,
+        key: &StoreKey,
         namespace: &str,
+        stop: &CancellationToken,
     ) -> Result<Self, String> {
         let store = shared.usable_store(key, namespace)?;
         let (provider, spec) = shared.manager.provider(&store).map_err(|error| error.to_string())?;
-        let backend = format!("{} {}", provider.key(), provider.address(&spec).unwrap_or_default());
-        let writer = shared.manager.writer(&store, namespace).await.map_err(|error| error.to_string())?;
-        Ok(Self { name: &key.name, backend, writer, locks })
-    }
-
-    pub(super) async fn write(
-        &self,
-        source: &SourceSecret,
-        write: &Write<'_>,
-        policy: UpdatePolicy,
-    ) -> Result<(), String> {
-        write.check_key()?;
-        let (remote, _guard) = self.lock(&write.entry).await;
-        if policy == UpdatePolicy::IfNotExists {
-            let exists = self.writer.exists(&remote).await;
-            if exists.map_err(|error| format!("could not verify if secret exists in store: {error}"))? {
-                return Ok(());
-            }
-        }
-        let (secret, secret_key) = (write.secret(source), &write.entry.route.secret_key);
-        let push =
-            Push { secret: &secret, secret_key, remote: &remote, metadata: write.entry.metadata.as_ref() };
-        self.writer.push(&push).await.map_err(|error| {
-            format!("could not write remote ref {secret_key} to target secretstore {}: {error}", self.name)
+        let server = provider.address(&spec).unwrap_or_default();
+        let writer = until(stop, shared.manager.writer(&store, namespace)).await?;
+        Ok(Self {
+            id: store_id(key),
+            name: key.name.clone(),
+            provider: provider.key(),
+            spec,
+            identity: format!("{key} {server}").trim_end().to_owned(),
+            server,
+            writer: writer.map_err(|error| error.to_string())?,
+            stop: stop.clone(),
+            failures: AtomicU32::new(0),
         })
     }
 
-    pub(super) async fn delete(&self, entry: &Entry) -> Result<(), String> {
-        let (remote, _guard) = self.lock(entry).await;
-        self.writer.delete(&remote).await.map_err(|error| error.to_string())
+    pub(super) async fn locate(&self, entry: &Entry) -> Result<Location, String> {
+        self.check()?;
+        let address = until(&self.stop, self.writer.address_of(&destination(entry))).await?;
+        // Most writers resolve an address without a request, so success does not show that the store is up.
+        address.or_else(|error| self.count(Err(error))).map(|address| self.qualify(address))
     }
 
-    async fn lock(&self, entry: &Entry) -> (PushRef, OwnedMutexGuard<()>) {
-        let destination = entry.route.remote_ref.clone();
-        let guard = self.locks.acquire(format!("{} {}", self.backend, destination.remote_key)).await;
-        (PushRef { key: destination.remote_key, property: destination.property }, guard)
+    pub(super) async fn inspect(&self, source: &SourceSecret, write: &Write<'_>) -> Result<Found, String> {
+        self.check()?;
+        let (secret, to) = (write.secret(source), destination(&write.entry));
+        let found = until(&self.stop, self.writer.inspect(&push(&secret, &to))).await?;
+        self.count(found).map_err(|error| format!("could not verify if secret exists in store: {error}"))
     }
+
+    pub(super) async fn deliver(&self, source: &SourceSecret, write: &Write<'_>) -> Result<Location, String> {
+        self.check()?;
+        let (secret, to) = (write.secret(source), destination(&write.entry));
+        let receipt = self.count(self.writer.deliver(&push(&secret, &to)).await);
+        receipt.map(|receipt| self.qualify(receipt.address)).map_err(|error| self.write_failed(write, &error))
+    }
+
+    pub(super) fn write_failed(&self, write: &Write<'_>, error: &str) -> String {
+        let key = &write.entry.route.secret_key;
+        format!("could not write remote ref {key} to target secretstore {}: {error}", self.name)
+    }
+
+    pub(super) async fn retract(&self, proof: &Proof) -> Result<(), String> {
+        self.check()?;
+        let mut address = proof.location().address.clone();
+        if address.backend == self.identity {
+            address.backend.clear();
+        }
+        self.count(self.writer.retract(&Receipt::new(address, destination(proof.entry()))).await)
+    }
+
+    /// Equal for all stores that may lead to the remote secret at `location`.
+    pub(super) fn lock_name(&self, Location { provider, address }: &Location) -> String {
+        let backend = if address.backend == self.identity { &self.server } else { &address.backend };
+        format!("{provider} {backend} {}", address.object)
+    }
+
+    /// Whether `entry` leads to a Kubernetes Secret with the namespace and name of `source`. A server's URL does
+    /// not show whether it is this cluster.
+    pub(super) fn is_named_as(&self, entry: &Entry, source: &SourceSecret) -> bool {
+        let overridden = entry.metadata.as_ref().map(|metadata| &metadata["spec"]["remoteNamespace"]);
+        let mut namespaces = overridden.into_iter().chain([&self.spec["remoteNamespace"]]);
+        let namespace = namespaces.find_map(|name| name.as_str().filter(|name| !name.is_empty()));
+        self.provider == KUBERNETES
+            && entry.route.remote_ref.remote_key == source.name
+            && namespace.unwrap_or("default") == source.namespace
+    }
+
+    /// Fails if no further call may start.
+    pub(super) fn check(&self) -> Result<(), String> {
+        if self.stop.is_cancelled() {
+            Err(STOPPING.to_owned())
+        } else if OUTAGE_CALLS <= self.failures.load(Ordering::Relaxed) {
+            Err(format!("not tried, because the last {OUTAGE_CALLS} calls to the store failed"))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn count<T>(&self, result: Result<T, ProviderError>) -> Result<T, String> {
+        if matches!(result, Err(ProviderError::Retryable(_))) {
+            self.failures.fetch_add(1, Ordering::Relaxed);
+        } else {
+            self.failures.store(0, Ordering::Relaxed);
+        }
+        result.map_err(|error| error.to_string())
+    }
+
+    fn qualify(&self, mut address: Address) -> Location {
+        if address.backend.is_empty() {
+            address.backend.clone_from(&self.identity);
+        }
+        Location { provider: self.provider.to_owned(), address }
+    }
+}
+
+/// The key of the one provider that can reach a source Secret.
+pub(super) const KUBERNETES: &str = "kubernetes";
+
+async fn until<T>(stop: &CancellationToken, read: impl Future<Output = T>) -> Result<T, String> {
+    tokio::select! {
+        biased;
+        () = stop.cancelled() => Err(STOPPING.to_owned()),
+        result = read => Ok(result),
+    }
+}
+
+fn destination(entry: &Entry) -> Destination {
+    let to = &entry.route.remote_ref;
+    let remote = PushRef { key: to.remote_key.clone(), property: to.property.clone() };
+    Destination::new(remote, &entry.route.secret_key, entry.metadata.clone())
+}
+
+fn push<'a>(secret: &'a SourceSecret, to: &'a Destination) -> Push<'a> {
+    Push { secret, secret_key: &to.secret_key, remote: &to.remote, metadata: to.metadata.as_ref() }
 }

@@ -8,7 +8,7 @@ use coffer_template::Engine;
 use serde::Deserialize;
 
 use super::PUSH_SECRETS;
-use super::spec::{SecretSource, Source};
+use super::spec::{SecretSource, Source, Spec};
 use crate::TemplateSources;
 use crate::external_secret::template::Template;
 use crate::generator::{self, GeneratorRef};
@@ -29,31 +29,60 @@ pub(super) enum Found {
 pub(super) async fn read(shared: &Arc<Shared>, owner: &Meta, source: &Source) -> Result<Found, String> {
     match (&source.secret, &source.generator_ref) {
         (Some(SecretSource { name: Some(name), .. }), _) => {
-            let key = ObjectKey::new(&owner.namespace, &name.0);
-            match shared.api.get(&SECRETS, &key).await.map_err(|error| error.to_string())? {
+            match get(shared, &owner.namespace, &name.0).await? {
                 Some(secret) => {
                     // An earlier spec may have used a generator.
                     let mut run = generator::Run::new(shared, owner.reference(&PUSH_SECRETS));
                     run.supersede(GENERATOR_STATE_KEY);
                     run.commit().await?;
-                    Ok(Found::Secrets(vec![convert(secret)]))
-                }
-                // Absence can delete remote values, so one 404 is not enough: the watch must agree.
-                None if shared.caches.secrets.get(&key).is_some() => {
-                    Err("the Secret is cached but was not found".into())
+                    Ok(Found::Secrets(vec![secret]))
                 }
                 None => Ok(Found::Absent),
             }
         }
         (_, Some(reference)) => generate(shared, owner, reference).await,
         (Some(SecretSource { selector: Some(selector), .. }), _) => {
-            list(shared, &owner.namespace, selector).await
+            list(shared, &owner.namespace, selector).await.map(Found::Secrets)
         }
         _ => Err("no secret selector provided".to_owned()),
     }
 }
 
-async fn list(shared: &Shared, namespace: &str, selector: &Selector) -> Result<Found, String> {
+/// A source that was read without side effects.
+pub(super) enum Peeked {
+    Secrets(Vec<SourceSecret>),
+    /// The named Secret does not exist.
+    Absent,
+    /// Only running the generator would show the values.
+    Generated,
+}
+
+pub(super) async fn peek(shared: &Shared, owner: &Meta, source: &Source) -> Result<Peeked, String> {
+    match (&source.secret, &source.generator_ref) {
+        (Some(SecretSource { name: Some(name), .. }), _) => {
+            let secret = get(shared, &owner.namespace, &name.0).await?;
+            Ok(secret.map_or(Peeked::Absent, |secret| Peeked::Secrets(vec![secret])))
+        }
+        (_, Some(_)) => Ok(Peeked::Generated),
+        (Some(SecretSource { selector: Some(selector), .. }), _) => {
+            list(shared, &owner.namespace, selector).await.map(Peeked::Secrets)
+        }
+        _ => Err("no secret selector provided".to_owned()),
+    }
+}
+
+async fn get(shared: &Shared, namespace: &str, name: &str) -> Result<Option<SourceSecret>, String> {
+    let key = ObjectKey::new(namespace, name);
+    match shared.api.get(&SECRETS, &key).await.map_err(|error| error.to_string())? {
+        // Absence can delete remote values, so one 404 is not enough: the watch must agree.
+        None if shared.caches.secrets.get(&key).is_some() => {
+            Err("the Secret is cached but was not found".into())
+        }
+        secret => Ok(secret.map(convert)),
+    }
+}
+
+async fn list(shared: &Shared, namespace: &str, selector: &Selector) -> Result<Vec<SourceSecret>, String> {
     #[derive(Deserialize)]
     struct List {
         items: Vec<Secret>,
@@ -62,7 +91,7 @@ async fn list(shared: &Shared, namespace: &str, selector: &Selector) -> Result<F
     percent_encode(&selector.valid()?.to_string(), &mut path);
     let request = http::Request::get(path).body(Vec::new()).map_err(|error| error.to_string())?;
     let list: List = shared.api.request(request).await.map_err(|error| error.to_string())?;
-    Ok(Found::Secrets(list.items.into_iter().map(convert).collect()))
+    Ok(list.items.into_iter().map(convert).collect())
 }
 
 async fn generate(shared: &Arc<Shared>, owner: &Meta, reference: &GeneratorRef) -> Result<Found, String> {
@@ -87,6 +116,19 @@ fn convert(secret: Secret) -> SourceSecret {
         annotations: secret.metadata.annotations.unwrap_or_default(),
         data: secret.data,
     }
+}
+
+/// Applies the template of `spec`, if it has one. The outer error is a failed read, and the inner one is the
+/// template's own.
+pub(super) async fn render(
+    shared: &Shared,
+    owner: &Meta,
+    spec: &Spec,
+    secrets: &mut [SourceSecret],
+) -> Result<Result<(), String>, String> {
+    let Some(template) = &spec.template else { return Ok(Ok(())) };
+    let sources = TemplateSources::load(&shared.api, &owner.namespace, template).await?;
+    Ok(secrets.iter_mut().try_for_each(|secret| apply_template(secret, template, &sources, &shared.engine)))
 }
 
 /// The original keys remain, whatever the template's merge policy.

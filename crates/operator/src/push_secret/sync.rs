@@ -1,44 +1,109 @@
-//! One push or cleanup of a PushSecret.
+//! One push of a PushSecret.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coffer_providers::contract::SourceSecret;
+use coffer_runtime::api::ApiError;
+use serde_json::{Value as Json, json};
+use tokio_util::sync::CancellationToken;
 
-use super::remote::{Locks, Remote};
+use super::cleanup::{Cleared, deletion_failed};
+use super::controller::Controller;
+use super::entries::Write;
+use super::journal::Journal;
+use super::ledger::{Key, Location, Record, SIZE_LIMIT};
+use super::locks::Claimant;
+use super::ownership::{Rules, Standing, Step};
+use super::remote::{Remote, STOPPING};
 use super::source::{self, Found};
-use super::spec::{Pushed, Spec, StoreRef, store_id, store_key};
-use super::{PushSecret, entries};
-use crate::TemplateSources;
-use crate::shared::Shared;
-use crate::store::StoreKey;
+use super::spec::{Spec, UpdatePolicy, store_id};
+use super::survey::Survey;
+use super::{PushSecret, blocked};
 use crate::store::spec::Store;
 
 pub(super) const SOURCE_DELETED: &str = "SourceDeleted";
+/// Keeps the condition readable, and small when thousands of entries fail.
+const LISTED_ERRORS: usize = 3;
 
 pub(super) enum Finished {
     Pushed,
-    SourceDeleted,
-    /// No store or generator of this operator's class is involved.
+    SourceDeleted(Cleared),
+    /// Nothing is left to do, or no store or generator of this operator's class is involved.
     Skipped,
+}
+
+/// How many entries received the values of this attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Delivery {
+    All,
+    /// Also if a write failed or was cut off, because it may have taken effect.
+    Some,
+    None,
 }
 
 /// Errors are messages for the Ready condition.
 pub(super) struct Attempt<'a> {
-    pub(super) shared: &'a Arc<Shared>,
-    pub(super) locks: &'a Locks,
-    pub(super) object: &'a PushSecret,
-    /// The entries that are in the stores. It stays accurate when a step fails.
-    pub(super) pushed: Pushed,
+    pub(super) controller: &'a Controller,
+    pub(super) survey: Survey<'a>,
+    pub(super) journal: Journal<'a>,
+    pub(super) claimant: Claimant<'a>,
+    /// The records of the current entries.
+    pub(super) wanted: BTreeSet<Key>,
+    /// Whether a deletion was sent, whatever its result.
+    pub(super) retracted: bool,
+    delivery: Delivery,
+    skipped: bool,
+    /// The bytes that new records may take.
+    room: usize,
 }
 
-impl Attempt<'_> {
+/// One write, with its address.
+struct Item<'s> {
+    source: &'s SourceSecret,
+    write: Write<'s>,
+    location: Location,
+}
+
+impl<'a> Attempt<'a> {
+    pub(super) fn new(
+        controller: &'a Controller,
+        object: &'a Arc<PushSecret>,
+        stop: &'a CancellationToken,
+    ) -> Self {
+        Self {
+            controller,
+            survey: Survey::new(&controller.shared, object, stop),
+            journal: Journal::new(controller, object.clone()),
+            claimant: Claimant { claims: &controller.claims, owner: object.meta.key() },
+            wanted: BTreeSet::new(),
+            retracted: false,
+            delivery: Delivery::None,
+            skipped: false,
+            room: 0,
+        }
+    }
+
+    /// Valid after [`Self::push`] has succeeded, failed or been cancelled.
+    pub(super) fn delivery(&self) -> Delivery {
+        self.delivery
+    }
+
+    /// Writes the ledger and `fields` to the status.
+    pub(super) async fn save(&mut self, fields: Json) -> Result<(), ApiError> {
+        self.journal.save(&self.survey.ledger, &self.wanted, fields).await
+    }
+
     pub(super) async fn push(&mut self, spec: &Spec) -> Result<Finished, String> {
-        let (shared, meta) = (self.shared, &self.object.meta);
+        let (controller, object) = (self.controller, self.survey.object);
+        let (shared, meta) = (&controller.shared, &object.meta);
         // Stores come first, so that a generator never runs without a destination.
-        let stores = self.stores(spec)?;
+        let (stores, unresolved) = self.survey.stores(spec);
         if stores.is_empty() {
-            return Ok(Finished::Skipped);
+            return summary(unresolved).map(|()| Finished::Skipped);
+        }
+        if self.survey.stop.is_cancelled() {
+            return Err(STOPPING.to_owned());
         }
         let mut secrets = match source::read(shared, meta, &spec.selector).await {
             Ok(Found::Secrets(secrets)) => secrets,
@@ -46,147 +111,202 @@ impl Attempt<'_> {
             Ok(Found::Absent) => return self.source_absent().await,
             Err(error) => return Err(self.source_failed(&error)),
         };
-        if let Some(template) = &spec.template {
-            let sources = TemplateSources::load(&shared.api, &meta.namespace, template).await?;
-            for secret in &mut secrets {
-                source::apply_template(secret, template, &sources, &shared.engine)?;
-            }
+        source::render(shared, meta, spec, &mut secrets).await??;
+        self.survey.locate_legacy().await;
+        self.room = self.survey.ledger.room();
+        let rules = object.rules(spec);
+        let pushed = self.push_all(spec, &stores, &secrets, rules).await;
+        summary(unresolved.into_iter().chain(pushed.err()).collect())?;
+        if self.delivery == Delivery::Some && !self.skipped {
+            self.delivery = Delivery::All;
         }
-        let (mut current, mut result) = (Pushed::new(), Ok(()));
-        for store in &stores {
-            // A failing store does not keep the values from the others.
-            result = result.and(self.push_to(store, spec, &secrets, &mut current).await);
-        }
-        for (store, entries) in &current {
-            self.pushed.entry(store.clone()).or_default().extend(entries.clone());
-        }
-        result.map_err(|error| format!("set secret failed: {error}"))?;
         // As upstream, a selector that matches no Secret deletes nothing.
-        if self.object.deletes() && !secrets.is_empty() {
-            self.delete_except(&current).await.map_err(|error| deletion_failed(&error))?;
+        if secrets.is_empty() {
+            return Ok(Finished::Pushed);
         }
-        let previous = std::mem::take(&mut self.pushed);
-        current.extend(previous.into_iter().filter(|(store, _)| self.is_other_class(store)));
-        self.pushed = current;
-        Ok(Finished::Pushed)
-    }
-
-    /// Deletes everything that was pushed to stores of this operator's class.
-    pub(super) async fn clean_up(&mut self) -> Result<(), String> {
-        self.delete_except(&Pushed::new()).await.map_err(|error| deletion_failed(&error))
-    }
-
-    fn stores(&self, spec: &Spec) -> Result<Vec<Arc<Store>>, String> {
-        let mut stores = BTreeMap::new();
-        for reference in &spec.secret_store_refs {
-            stores.extend(self.resolve(reference)?.into_iter().map(|store| (store.key.clone(), store)));
+        let stale = self.survey.retire_except(&self.wanted);
+        if !object.deletes() {
+            stale.iter().for_each(|record| self.survey.ledger.remove(record));
+            return Ok(Finished::Pushed);
         }
-        let is_active = |store: &Arc<Store>| !store.deleting && self.shared.is_ours(store);
-        for (index, rule) in spec.data_to.iter().enumerate() {
-            if let Some(target @ StoreRef { name: None, .. }) = &rule.store_ref
-                && stores.values().any(is_active)
-                && !stores.values().any(|store| target.matches_labels(store))
-            {
-                return Err(format!(
-                    "dataTo[{index}]: labelSelector does not match any store in secretStoreRefs"
-                ));
-            }
+        let cleared = self.retract(&stale, &secrets).await;
+        if self.retracted {
+            // Two addresses can name one value in ways that no writer reveals, so restore what went missing.
+            let policy = if rules.adopt { rules.policy } else { UpdatePolicy::IfNotExists };
+            self.push_all(spec, &stores, &secrets, Rules { policy, ..rules }).await?;
         }
-        Ok(stores.into_values().filter(is_active).collect())
+        cleared.map(|_| Finished::Pushed).map_err(|error| deletion_failed(&error))
     }
 
-    fn resolve(&self, reference: &StoreRef) -> Result<Vec<Arc<Store>>, String> {
-        let (caches, namespace) = (&self.shared.caches, self.object.meta.namespace.as_str());
-        let Some(selector) = &reference.label_selector else {
-            let name = reference.name.as_ref().ok_or("refStore Name must be provided")?;
-            return Ok(vec![self.shared.existing_store(&store_key(
-                reference.is_cluster(),
-                namespace,
-                &name.0,
-            ))?]);
-        };
-        selector.valid().map_err(|error| format!("could not convert labels: {error}"))?;
-        let (cache, namespace) = if reference.is_cluster() {
-            (&caches.cluster_stores, "")
-        } else {
-            (&caches.secret_stores, namespace)
-        };
-        Ok(cache.select(namespace, |_, store| selector.matches(&store.labels).then(|| store.clone())))
-    }
-
-    async fn push_to(
-        &self,
-        store: &Store,
+    async fn push_all(
+        &mut self,
         spec: &Spec,
+        stores: &[Arc<Store>],
         secrets: &[SourceSecret],
-        current: &mut Pushed,
+        rules: Rules,
     ) -> Result<(), String> {
-        let is_target = |target: &StoreRef| {
-            if target.name.is_some() { target.matches_name(store) } else { target.matches_labels(store) }
-        };
-        for secret in secrets {
-            let written = current.entry(store_id(&store.key)).or_default();
-            let remote = self.open(&store.key, &store.key.name).await?;
-            let writes = entries::expand(spec, &secret.data, &is_target, &self.shared.engine)?;
-            for write in writes {
-                remote.write(secret, &write, spec.update_policy).await?;
-                written.insert(write.entry.id(), write.entry);
+        let mut errors = Vec::new();
+        for store in stores.iter().take(if secrets.is_empty() { 0 } else { stores.len() }) {
+            match self.survey.open(&store_id(&store.key)).await {
+                Ok(remote) => {
+                    let items = self.items(spec, store, &remote, secrets, &mut errors).await;
+                    self.push_to(&remote, &items, rules, &mut errors).await;
+                }
+                Err(error) => errors.push(error),
             }
         }
+        summary(errors).map_err(|error| format!("set secret failed: {error}"))
+    }
+
+    async fn items<'s>(
+        &self,
+        spec: &Spec,
+        store: &Store,
+        remote: &Remote,
+        secrets: &'s [SourceSecret],
+        errors: &mut Vec<String>,
+    ) -> Vec<Item<'s>> {
+        let mut items = Vec::new();
+        for source in secrets {
+            let writes = self.survey.writes(spec, store, source).map_err(|error| errors.push(error));
+            for write in writes.unwrap_or_default() {
+                match remote.locate(&write.entry).await {
+                    Ok(location) => {
+                        self.claimant.claim(&location);
+                        items.push(Item { source, write, location });
+                    }
+                    Err(error) => errors.push(remote.write_failed(&write, &error)),
+                }
+            }
+        }
+        items
+    }
+
+    async fn push_to(&mut self, remote: &Remote, items: &[Item<'_>], rules: Rules, errors: &mut Vec<String>) {
+        let (mut absent, mut intents) = (Vec::new(), Vec::new());
+        for item in items {
+            match self.settle(remote, item, rules, false).await {
+                Ok(None) => {}
+                Ok(Some(intent)) => {
+                    absent.push(item);
+                    intents.push(intent);
+                }
+                Err(error) => errors.push(error),
+            }
+        }
+        if absent.is_empty() {
+            return;
+        }
+        // The working ledger gets an intent only when its write starts, so the next save withdraws the others.
+        let mut announced = self.survey.ledger.clone();
+        intents.into_iter().for_each(|intent| announced.put(intent));
+        if let Err(error) = self.journal.save(&announced, &self.wanted, json!({})).await {
+            errors.push(format!("could not record the entries before writing them: {error}"));
+            return;
+        }
+        for item in absent {
+            // It is inspected again, because something may have appeared since.
+            errors.extend(self.settle(remote, item, rules, true).await.err());
+        }
+    }
+
+    /// Writes or skips one entry. Returns an intent instead if that must be `announced` in the status first.
+    async fn settle(
+        &mut self,
+        remote: &Remote,
+        item: &Item<'_>,
+        rules: Rules,
+        announced: bool,
+    ) -> Result<Option<Record>, String> {
+        let Item { source, write, location } = item;
+        let mut record = Record::new(&remote.id, &write.entry, Some(location.clone()), Standing::Intended);
+        self.admit(&record)?;
+        write.check_key()?;
+        let _guard = self.controller.locks.acquire(remote.lock_name(location)).await;
+        let prior = self.survey.ledger.best(location);
+        record.replica = prior.is_some_and(|prior| prior.replica);
+        let prior = prior.map(|prior| prior.standing);
+        let step = match rules.without_reading(prior) {
+            Some(step) => step,
+            None => rules.after_reading(prior, remote.inspect(source, write).await?),
+        };
+        remote.check().map_err(|error| remote.write_failed(write, &error))?;
+        let standing = match step {
+            Step::Block => return Err(blocked(location)),
+            Step::Skip(standing) => {
+                self.skipped = true;
+                self.survey.ledger.put(Record { standing, ..record });
+                return Ok(None);
+            }
+            Step::Create => {
+                record.replica = remote.is_named_as(&write.entry, source);
+                if !announced {
+                    return Ok(Some(record));
+                }
+                self.survey.ledger.put(record.clone());
+                Standing::Created
+            }
+            Step::Write(standing) => standing,
+        };
+        if self.delivery == Delivery::None {
+            self.delivery = Delivery::Some;
+        }
+        let location = Some(remote.deliver(source, write).await?);
+        let receipt = Record { location, standing, ..record };
+        self.wanted.insert(receipt.key());
+        self.survey.ledger.put(receipt);
+        Ok(None)
+    }
+
+    /// Notes that the address of `record` is wanted, and reserves room for a record that is new.
+    fn admit(&mut self, record: &Record) -> Result<(), String> {
+        let key = record.key();
+        match self.survey.ledger.get(&key).cloned() {
+            Some(known) => self.survey.ledger.put(Record { stale: false, ..known }),
+            None if self.wanted.contains(&key) => {}
+            None => {
+                self.room = self.room.checked_sub(record.size()).ok_or_else(|| {
+                    format!(
+                        "the status has no room to record more entries (the limit is {} KiB); split this PushSecret",
+                        SIZE_LIMIT / 1024
+                    )
+                })?;
+            }
+        }
+        self.wanted.insert(key);
         Ok(())
     }
 
     async fn source_absent(&mut self) -> Result<Finished, String> {
-        let reported =
-            self.object.status.conditions.iter().any(|condition| condition.reason == SOURCE_DELETED);
-        if !self.object.deletes() || self.pushed.is_empty() && !reported {
+        let object = self.survey.object;
+        let reported = object.status.conditions.iter().any(|condition| condition.reason == SOURCE_DELETED);
+        if !object.deletes() || object.ledger.is_empty() && !reported {
             return Err(self.source_failed("the Secret does not exist"));
         }
-        let deleted = self.delete_except(&Pushed::new()).await;
-        deleted.map_err(|error| format!("failed to cleanup provider secrets: {error}"))?;
-        Ok(Finished::SourceDeleted)
+        if object.ledger.is_empty() {
+            return Ok(Finished::Skipped);
+        }
+        self.survey.locate_legacy().await;
+        let stale = self.survey.retire_except(&self.wanted);
+        let cleared = self.retract(&stale, &[]).await;
+        cleared
+            .map(Finished::SourceDeleted)
+            .map_err(|error| format!("failed to cleanup provider secrets: {error}"))
     }
 
     /// Upstream's condition omits the cause, so it goes to the log.
     fn source_failed(&self, error: &str) -> String {
-        tracing::warn!(push_secret = %self.object.meta.key(), error, "could not read the source of a PushSecret");
+        let key = self.survey.object.meta.key();
+        tracing::warn!(push_secret = %key, error, "could not read the source of a PushSecret");
         "could not get source secret".to_owned()
-    }
-
-    async fn delete_except(&mut self, keep: &Pushed) -> Result<(), String> {
-        for (store, entries) in self.pushed.clone() {
-            if self.is_other_class(&store) {
-                continue;
-            }
-            let (key, kept) = (self.key_of(&store), keep.get(&store));
-            for (id, entry) in
-                entries.iter().filter(|(id, _)| !kept.is_some_and(|kept| kept.contains_key(*id)))
-            {
-                self.open(&key, &store).await?.delete(entry).await?;
-                self.pushed.entry(store.clone()).or_default().remove(id);
-            }
-            if kept.is_none() {
-                self.pushed.remove(&store);
-            }
-        }
-        Ok(())
-    }
-
-    async fn open<'a>(&'a self, key: &'a StoreKey, label: &str) -> Result<Remote<'a>, String> {
-        let remote = Remote::open(self.shared, self.locks, key, &self.object.meta.namespace).await;
-        remote.map_err(|error| format!("could not get secrets client for store {label}: {error}"))
-    }
-
-    fn key_of(&self, store_id: &str) -> StoreKey {
-        let (kind, name) = store_id.split_once('/').unwrap_or_default();
-        store_key(kind == "ClusterSecretStore", &self.object.meta.namespace, name)
-    }
-
-    fn is_other_class(&self, store_id: &str) -> bool {
-        self.shared.store(&self.key_of(store_id)).is_some_and(|store| !self.shared.is_ours(&store))
     }
 }
 
-fn deletion_failed(error: &str) -> String {
-    format!("Failed to Delete Secrets from Provider: {error}")
+/// One message for all `errors`, or `Ok` if there are none.
+pub(super) fn summary(mut errors: Vec<String>) -> Result<(), String> {
+    errors.dedup();
+    let more = errors.len().saturating_sub(LISTED_ERRORS);
+    errors.truncate(LISTED_ERRORS);
+    errors.extend((0 < more).then(|| format!("and {more} more")));
+    if errors.is_empty() { Ok(()) } else { Err(errors.join("; ")) }
 }

@@ -82,7 +82,10 @@ async fn the_delete_policy_removes_remote_values_and_holds_the_store() {
     let object =
         world.patch(&PUSH_SECRETS, "app", json!({"spec": {"data": world.entries("app", &["b"])}})).await;
     let expected = json!({"SecretStore/vault": {world.remote("app/b"): object["spec"]["data"][0]}});
-    assert_eq!(world.pushed("app", SYNCED).await["status"]["syncedPushSecrets"], expected);
+    let mut recorded = world.pushed("app", SYNCED).await["status"]["syncedPushSecrets"].take();
+    let entry = recorded["SecretStore/vault"][world.remote("app/b")].as_object_mut().unwrap();
+    assert_eq!(entry.remove("metadata").unwrap()["coffer.dev/receipts"][0]["standing"], "created");
+    assert_eq!(recorded, expected);
     assert_eq!(world.stored("app").await, json!({"b": "2"}));
 
     // A failure halfway deletes nothing, and records the part that was written.

@@ -24,7 +24,7 @@ pub(super) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
         })
     })?;
     put(&match global.output {
-        Output::Table => table(&report),
+        Output::Table => table(&report) + &push_table(&report),
         Output::Json | Output::Yaml => document(&report, global.output)?,
         Output::Name => {
             let affected = report.items.iter().filter(|entry| entry.verdict != Verdict::Unchanged);
@@ -51,6 +51,35 @@ fn table(report: &Report) -> String {
     }
     let counts: Vec<String> = counts.iter().map(|(verdict, count)| format!("{count} {verdict}")).collect();
     format!("{}\n{}.\n", columns(&rows, ""), counts.join(", "))
+}
+
+/// Empty if there are no PushSecrets.
+fn push_table(report: &Report) -> String {
+    if let Some(why) = &report.push_secrets_unknown {
+        return format!("\nPushSecrets are unknown: {}\n", why.replace(char::is_control, " "));
+    }
+    if report.push_secrets.is_empty() {
+        return String::new();
+    }
+    let mut rows =
+        vec![["NAMESPACE", "PUSHSECRET", "ON", "RESULT", "ADDRESS", "DETAIL"].map(str::to_owned).to_vec()];
+    for entry in &report.push_secrets {
+        let mut add = |on: &str, action: &str, address: &str, detail: &str| {
+            let cells = [entry.namespace.as_str(), &entry.name, on, action, address, detail];
+            rows.push(cells.map(|cell| cell.replace(char::is_control, " ")).to_vec());
+        };
+        for (on, effects) in [("push", &entry.push), ("deletion", &entry.deletion)] {
+            if effects.is_empty() {
+                add(on, "nothing", "", "");
+            }
+            for effect in effects {
+                let unresolved = || format!("{} {}", effect.store, effect.entry).trim().to_owned();
+                let address = effect.address.as_ref().map_or_else(unresolved, ToString::to_string);
+                add(on, &effect.action.to_string(), &address, &effect.detail);
+            }
+        }
+    }
+    format!("\n{}", columns(&rows, ""))
 }
 
 /// One line without control characters: it contains text from manifests and stores.

@@ -1,0 +1,111 @@
+//! The part of the plan that covers PushSecrets.
+
+use coffer_providers::contract::Address;
+use coffer_runtime::api::{ApiError, NAMESPACES, SECRETS};
+use coffer_runtime::informer::Informer;
+use futures::StreamExt as _;
+use serde::Serialize;
+use serde_json::json;
+
+use super::list;
+use crate::object::kept;
+use crate::push_secret::{PUSH_SECRETS, PushSecret, rehearse};
+use crate::shared::{CLUSTER_SECRET_STORES, Shared};
+use crate::watches::{keep_namespace, keep_secret, keep_store};
+use crate::wire;
+
+/// What the operator would do at one address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum Action {
+    /// Nothing is there, and the value would be written.
+    Create,
+    /// The value there would be replaced.
+    Overwrite,
+    /// Nothing would be written, and that is not an error.
+    Skip,
+    /// A foreign value is there, so the push would fail.
+    Blocked,
+    /// The value would be deleted.
+    Delete,
+    /// A recorded value would stay in the store.
+    Leave,
+    /// A read or a template failed, or the result depends on a generator.
+    Unknown,
+}
+
+impl std::fmt::Display for Action {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(match self {
+            Self::Create => "create",
+            Self::Overwrite => "overwrite",
+            Self::Skip => "skip",
+            Self::Blocked => "blocked",
+            Self::Delete => "delete",
+            Self::Leave => "leave",
+            Self::Unknown => "unknown",
+        })
+    }
+}
+
+/// One effect of a push or a deletion.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct Effect {
+    /// What would happen.
+    pub action: Action,
+    /// `KIND/NAME`, or "" if it concerns the whole PushSecret.
+    pub store: String,
+    /// `REMOTE_KEY` or `REMOTE_KEY/PROPERTY`, or "" if it concerns no single entry.
+    pub entry: String,
+    /// The resolved address, if it is known.
+    pub address: Option<Address>,
+    /// The cause. May be empty.
+    pub detail: String,
+}
+
+/// The result for one PushSecret.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct PushEntry {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// What its next push would do, including the deletion of stale entries.
+    pub push: Vec<Effect>,
+    /// What deleting it now would do.
+    pub deletion: Vec<Effect>,
+}
+
+pub(super) async fn run(
+    shared: &Shared,
+    namespace: &str,
+    concurrent: usize,
+) -> Result<Vec<PushEntry>, ApiError> {
+    if !shared.options.push_secrets {
+        return Ok(Vec::new());
+    }
+    let cache = Informer::default();
+    let keep = |object: wire::Object| {
+        kept(
+            &json!({"metadata": object.metadata, "spec": object.spec, "status": object.status}),
+            PushSecret::parse,
+        )
+    };
+    match list(shared, &PUSH_SECRETS, namespace, &cache, keep).await {
+        // The CRD is optional.
+        Err(error) if error.is_not_found() => return Ok(Vec::new()),
+        result => result?,
+    }
+    let (objects, caches) = (cache.select("", |_, object| Some(object.clone())), &shared.caches);
+    if caches.namespaces.is_empty() && objects.iter().any(|object| object.uses_cluster_stores()) {
+        list(shared, &CLUSTER_SECRET_STORES, "", &caches.cluster_stores, keep_store).await?;
+        list(shared, &NAMESPACES, "", &caches.namespaces, keep_namespace).await?;
+        list(shared, &SECRETS, "", &caches.secrets, keep_secret).await?;
+    }
+    let entries =
+        futures::stream::iter(0..objects.len()).map(|index| rehearse(shared, &cache, &objects[index]));
+    Ok(entries.buffered(concurrent).collect().await)
+}

@@ -1,0 +1,127 @@
+//! Deletes the values of stale records, where there is proof.
+
+use coffer_providers::contract::SourceSecret;
+use coffer_runtime::events::Severity;
+use serde_json::json;
+
+use super::ledger::Record;
+use super::review::{self, Review, Verdict};
+use super::sync::{Attempt, summary};
+
+const LEFT: &str = "LeftInStore";
+const HANDED_OVER: &str = "HandedOver";
+
+/// The result of one cleanup. It does not cover what an earlier, completed one left.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cleared {
+    /// Every recorded value is gone.
+    Everything,
+    /// A value was left, is still wanted, or belongs to the operator of another class.
+    Partly,
+}
+
+impl Attempt<'_> {
+    /// Cleans up after a PushSecret that is being deleted, in the stores of this operator's class.
+    pub(super) async fn clean_up(&mut self) -> Result<Cleared, String> {
+        self.survey.locate_legacy().await;
+        let stale = self.survey.retire_except(&self.wanted);
+        let sources = review::last_sources(&self.survey, &stale).await;
+        let sources = sources.map_err(|error| deletion_failed(&with_override(&error)))?;
+        self.retract(&stale, &sources).await.map_err(|error| deletion_failed(&error))
+    }
+
+    pub(super) async fn retract(
+        &mut self,
+        stale: &[Record],
+        sources: &[SourceSecret],
+    ) -> Result<Cleared, String> {
+        let (controller, meta) = (self.controller, &self.survey.object.meta);
+        if !stale.is_empty() {
+            self.confirm().await?;
+        }
+        let review = Review::new(&self.survey, &controller.cache, sources, stale).await;
+        let (mut errors, mut left) = (Vec::new(), Vec::new());
+        for record in stale {
+            match self.retract_one(&review, record).await {
+                Ok(None) => {}
+                Ok(Some(event)) => left.push((record, event)),
+                Err(error) => errors.push(format!("{}: {error}", record.describe())),
+            }
+        }
+        // Records of values that stay are dropped last, so that a retry still knows about them.
+        summary(errors).map_err(|error| with_override(&error))?;
+        let everything =
+            left.is_empty() && self.survey.ledger.records().all(|it| self.wanted.contains(&it.key()));
+        for (record, (reason, why)) in left {
+            let message = format!("did not delete {}: {why}", record.describe());
+            tracing::info!(push_secret = %meta.key(), detail = message, "a pushed value stays in its store");
+            let severity = if reason == LEFT { Severity::Warning } else { Severity::Normal };
+            controller.event(meta, severity, reason, &message);
+            self.survey.ledger.remove(record);
+        }
+        Ok(if everything { Cleared::Everything } else { Cleared::Partly })
+    }
+
+    /// Records the successors, and makes sure that the decisions do not rest on an outdated spec or status.
+    async fn confirm(&mut self) -> Result<(), String> {
+        self.save(json!({})).await.map_err(|error| format!("could not update the status: {error}"))?;
+        self.journal.reload().await.map_err(|error| format!("could not read the PushSecret: {error}"))?;
+        if self.journal.current.meta.generation == self.survey.object.meta.generation {
+            Ok(())
+        } else {
+            Err("the PushSecret was edited meanwhile".to_owned())
+        }
+    }
+
+    /// Returns the reason and text of an event if the value stays and its record is to be dropped.
+    async fn retract_one(
+        &mut self,
+        review: &Review<'_>,
+        record: &Record,
+    ) -> Result<Option<(&'static str, String)>, String> {
+        let meta = &self.survey.object.meta;
+        let routes = self.survey.routes(record).await;
+        let (mut _guard, mut contested) = (None, false);
+        if let (Some(location), Ok([remote, ..])) = (&record.location, routes.as_deref()) {
+            _guard = Some(self.controller.locks.acquire(remote.lock_name(location)).await);
+            // A claim ends after its record has reached the cache, so claims must be read first.
+            contested = self.claimant.is_contested(location);
+        }
+        match review.verdict(&self.survey, record, &routes).await? {
+            Verdict::Forget => {}
+            Verdict::Leave(reason) => return Ok(Some((LEFT, reason.to_string()))),
+            Verdict::Shared(want) => {
+                let passed = self.journal.hand_over(record, &want).await;
+                passed
+                    .map_err(|error| format!("could not pass its receipt to another PushSecret: {error}"))?;
+                return Ok(Some((HANDED_OVER, want.describe(&meta.namespace))));
+            }
+            Verdict::Keep => return Ok(None),
+            Verdict::Delete(_) if contested => return Err("another PushSecret is writing to it".to_owned()),
+            Verdict::Delete(proof) => {
+                self.retracted = true;
+                let mut errors = Vec::new();
+                for remote in routes? {
+                    match remote.retract(&proof).await {
+                        Ok(()) => {
+                            errors.clear();
+                            break;
+                        }
+                        Err(error) => errors.push(error),
+                    }
+                }
+                summary(errors)?;
+            }
+        }
+        self.survey.ledger.remove(record);
+        Ok(None)
+    }
+}
+
+pub(super) fn deletion_failed(error: &str) -> String {
+    format!("Failed to Delete Secrets from Provider: {error}")
+}
+
+fn with_override(error: &str) -> String {
+    format!("{error}; to leave the values in the store, set spec.deletionPolicy to None")
+}

@@ -1,0 +1,117 @@
+//! Writes the status of a PushSecret without losing a record to an outdated cache or to another writer.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use coffer_runtime::api::ApiError;
+use serde_json::{Value as Json, json};
+
+use super::controller::{Controller, FINALIZER};
+use super::ledger::{Key, Ledger, Record};
+use super::review::Want;
+use super::{PUSH_SECRETS, PushSecret};
+use crate::object::{FIELD_MANAGER, merge_diff};
+
+/// Each conflict means another write to the object. After so many, the reconcile is retried instead.
+const CONFLICTS: usize = 5;
+
+pub(super) struct Journal<'a> {
+    controller: &'a Controller,
+    /// The newest version that the API server returned.
+    pub(super) current: Arc<PushSecret>,
+    /// The reconcile's own ledger at its last write.
+    base: Ledger,
+}
+
+impl<'a> Journal<'a> {
+    pub(super) fn new(controller: &'a Controller, current: Arc<PushSecret>) -> Self {
+        Self { controller, base: current.ledger.clone(), current }
+    }
+
+    /// Writes the changes to `ledger` since the last call, its records at `confirmed`, and `fields`.
+    pub(super) async fn save(
+        &mut self,
+        ledger: &Ledger,
+        confirmed: &BTreeSet<Key>,
+        fields: Json,
+    ) -> Result<(), ApiError> {
+        let mut conflicts = 0;
+        loop {
+            let mut merged = self.current.ledger.clone();
+            merged.merge(&self.base, ledger, confirmed);
+            match self.write(&merged, fields.clone()).await {
+                Err(error) if error.is_conflict() && conflicts < CONFLICTS => self.reload().await?,
+                result => return result.map(|()| self.base = ledger.clone()),
+            }
+            conflicts += 1;
+        }
+    }
+
+    /// Reads the object past the cache. Fails if it is gone or was recreated.
+    pub(super) async fn reload(&mut self) -> Result<(), ApiError> {
+        let meta = &self.current.meta;
+        let found = self.controller.shared.api.get::<Json>(&PUSH_SECRETS, &meta.key()).await?;
+        let found = found.filter(|found| found["metadata"]["uid"] == meta.uid.as_str()).ok_or_else(gone)?;
+        self.accept(&found);
+        Ok(())
+    }
+
+    pub(super) async fn keep_finalizer(&mut self) -> Result<(), ApiError> {
+        let (api, wanted) = (&self.controller.shared.api, self.current.deletes());
+        if let Some(written) = self.current.meta.set_finalizer(api, &PUSH_SECRETS, FINALIZER, wanted).await? {
+            self.accept(&written);
+        }
+        Ok(())
+    }
+
+    /// Passes `record` on to the PushSecret that still wants its address, so that the last one deletes the value.
+    /// A copy that stayed behind would outlive that value, and could then delete a foreign one.
+    pub(super) async fn hand_over(&self, record: &Record, want: &Want) -> Result<(), ApiError> {
+        let heir = self.controller.cache.get(&want.owner.meta.key());
+        let heir = heir.filter(|heir| heir.meta.uid == want.owner.meta.uid && !heir.meta.is_deleting());
+        let mut journal = Journal::new(self.controller, heir.ok_or_else(gone)?);
+        journal.keep_finalizer().await?;
+        let is_exact = record.location == want.record.location;
+        let entry = if is_exact { &want.record.entry } else { &record.entry };
+        let mut passed = Record::new(&want.record.store, entry, record.location.clone(), record.standing);
+        let mut ledger = journal.current.ledger.clone();
+        let known = ledger.get(&passed.key());
+        passed.stale = !is_exact && known.is_none_or(|known| known.stale);
+        passed.replica = record.replica;
+        if known.is_none_or(|known| known.standing < passed.standing) {
+            ledger.put(passed);
+        }
+        // A conflict is not retried here, because the heir may no longer be one.
+        journal.write(&ledger, json!({})).await?;
+        self.controller.enqueue(&journal.current);
+        Ok(())
+    }
+
+    async fn write(&mut self, ledger: &Ledger, mut status: Json) -> Result<(), ApiError> {
+        let (meta, old, new) =
+            (&self.current.meta, &self.current.status.synced_push_secrets, ledger.encode());
+        if *old != new {
+            status["syncedPushSecrets"] =
+                if new.is_empty() { Json::Null } else { merge_diff(&json!(old), &json!(new)) };
+        }
+        if status == json!({}) {
+            return Ok(());
+        }
+        let patch = json!({"metadata": {"uid": meta.uid, "resourceVersion": meta.resource_version}, "status": status});
+        let api = &self.controller.shared.api;
+        let written: Json =
+            api.merge_patch(&PUSH_SECRETS, &meta.key(), "status", &patch, FIELD_MANAGER).await?;
+        self.accept(&written);
+        Ok(())
+    }
+
+    fn accept(&mut self, object: &Json) {
+        if let Some(newer) = self.controller.write_through(&self.current, object) {
+            self.current = newer;
+        }
+    }
+}
+
+fn gone() -> ApiError {
+    ApiError { code: 404, reason: "NotFound".to_owned(), message: "the PushSecret was deleted".to_owned() }
+}

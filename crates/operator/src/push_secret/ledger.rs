@@ -1,0 +1,273 @@
+//! The records of what a PushSecret wrote, and their form in `status.syncedPushSecrets`. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_providers::contract::Address;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
+
+use super::ownership::Standing;
+use super::spec::{Entry, Pushed};
+
+/// The member of an entry's `metadata` that holds its records. Upstream's CRD keeps unknown fields only there.
+const RECORDS: &str = "coffer.dev/receipts";
+/// Half of etcd's 1.5 MiB for an object. The spec and `managedFields`, which repeats every key, need the rest.
+pub(super) const SIZE_LIMIT: usize = 768 * 1024;
+
+/// An address, with the provider that spelled it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Location {
+    pub(super) provider: String,
+    #[serde(flatten)]
+    pub(super) address: Address,
+}
+
+impl Location {
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        self.provider == other.provider && self.address.overlaps(&other.address)
+    }
+
+    /// Whether deleting this removes all of `other`.
+    pub(super) fn encloses(&self, other: &Self) -> bool {
+        self.overlaps(other) && (self.address.part.is_empty() || !other.address.part.is_empty())
+    }
+
+    /// Whether the two would overlap if their backends were two names of one server.
+    pub(super) fn may_alias(&self, other: &Self) -> bool {
+        let mut moved = other.clone();
+        moved.address.backend.clone_from(&self.address.backend);
+        self.overlaps(&moved)
+    }
+}
+
+/// What is known about one entry at one address.
+#[derive(Clone, PartialEq)]
+pub(super) struct Record {
+    /// `KIND/NAME`.
+    pub(super) store: String,
+    pub(super) entry: Entry,
+    /// `None` until a legacy entry is resolved.
+    pub(super) location: Option<Location>,
+    pub(super) standing: Standing,
+    /// The PushSecret no longer wants the address.
+    pub(super) stale: bool,
+    /// The address has the name of the source Secret, but was absent while the source existed.
+    pub(super) replica: bool,
+}
+
+/// Identifies a record. Records of one remote object are adjacent.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Key {
+    object: String,
+    location: Option<Location>,
+    store: String,
+    id: String,
+}
+
+impl Record {
+    pub(super) fn new(store: &str, entry: &Entry, location: Option<Location>, standing: Standing) -> Self {
+        Self {
+            store: store.to_owned(),
+            entry: entry.clone(),
+            location,
+            standing,
+            stale: false,
+            replica: false,
+        }
+    }
+
+    pub(super) fn key(&self) -> Key {
+        Key {
+            object: self.location.as_ref().map(|at| at.address.object.clone()).unwrap_or_default(),
+            location: self.location.clone(),
+            store: self.store.clone(),
+            id: self.entry.id(),
+        }
+    }
+
+    /// The address, or the entry's key while that is unknown.
+    pub(super) fn describe(&self) -> String {
+        self.location.as_ref().map_or_else(|| self.entry.id(), |at| at.address.to_string())
+    }
+
+    /// The bytes that it takes in the status as an entry of its own.
+    pub(super) fn size(&self) -> usize {
+        json!({self.entry.id(): encode_entry(&[self])}).to_string().len()
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    standing: Standing,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    address: Option<Location>,
+    /// Present if it differs from the entry that holds the record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    entry: Option<Entry>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    stale: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    replica: bool,
+}
+
+/// All records of one PushSecret.
+#[derive(Clone, Default)]
+pub(super) struct Ledger(BTreeMap<Key, Record>);
+
+impl Ledger {
+    /// An entry without records gets the standing `legacy`.
+    pub(super) fn decode(pushed: &Pushed, legacy: Standing) -> Self {
+        let mut ledger = Self::default();
+        for (store, entry) in pushed.iter().flat_map(|(store, all)| all.values().map(move |one| (store, one)))
+        {
+            let Some(stored) = entry.metadata.as_ref().and_then(|metadata| metadata.get(RECORDS)) else {
+                ledger.put(Record::new(store, entry, None, legacy));
+                continue;
+            };
+            let holder = without_records(entry);
+            let stored = Vec::<Stored>::deserialize(stored).unwrap_or_default();
+            if stored.is_empty() {
+                // Records that cannot be read permit nothing without an inspection.
+                ledger.put(Record::new(store, &holder, None, Standing::Uncertain));
+            }
+            for Stored { standing, address: location, entry, stale, replica } in stored {
+                let entry = entry.unwrap_or_else(|| holder.clone());
+                ledger.put(Record { store: store.clone(), entry, location, standing, stale, replica });
+            }
+        }
+        ledger
+    }
+
+    pub(super) fn encode(&self) -> Pushed {
+        let pushed = self.encode_unless(|_| false);
+        if json!(pushed).to_string().len() <= SIZE_LIMIT {
+            return pushed;
+        }
+        // A status from upstream may be too large to take a record for each entry.
+        self.encode_unless(|record| matches!(record.standing, Standing::Legacy | Standing::Inherited))
+    }
+
+    fn encode_unless(&self, stays_legacy: impl Fn(&Record) -> bool) -> Pushed {
+        let mut groups = BTreeMap::<(&str, String), Vec<&Record>>::new();
+        for record in self.records() {
+            groups.entry((&record.store, self.holder(record).entry.id())).or_default().push(record);
+        }
+        let mut pushed = Pushed::new();
+        for ((store, id), mut records) in groups {
+            records.sort_by_key(|record| record.stale);
+            let is_untouched = |only: &Record| only.location.is_none() && only.standing == Standing::Legacy;
+            let entry = match records[..] {
+                [only] if !only.stale && (is_untouched(only) || stays_legacy(only)) => only.entry.clone(),
+                _ => encode_entry(&records),
+            };
+            pushed.entry(store.to_owned()).or_default().insert(id, entry);
+        }
+        pushed
+    }
+
+    /// Upstream deletes every key that it does not want, so a stale record moves under the entry that it overlaps.
+    fn holder<'a>(&'a self, record: &'a Record) -> &'a Record {
+        let Some(location) = record.location.as_ref().filter(|_| record.stale) else { return record };
+        let is_holder = |other: &&Record| {
+            !other.stale
+                && other.store == record.store
+                && other.location.as_ref().is_some_and(|at| at.overlaps(location))
+        };
+        self.near(location).find(is_holder).unwrap_or(record)
+    }
+
+    /// The bytes that new records may take.
+    pub(super) fn room(&self) -> usize {
+        SIZE_LIMIT.saturating_sub(self.records().map(Record::size).sum())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn records(&self) -> impl Iterator<Item = &Record> {
+        self.0.values()
+    }
+
+    pub(super) fn get(&self, key: &Key) -> Option<&Record> {
+        self.0.get(key)
+    }
+
+    /// The records whose remote object has the name of that at `location`, in any backend.
+    pub(super) fn near(&self, location: &Location) -> impl Iterator<Item = &Record> + use<'_> {
+        let object = location.address.object.clone();
+        let from = self.0.range(Key { object: object.clone(), ..Key::default() }..);
+        from.take_while(move |(key, _)| key.object == object).map(|(_, record)| record)
+    }
+
+    /// The strongest record for `location`, through any store. What covers a whole secret covers its properties.
+    pub(super) fn best(&self, location: &Location) -> Option<&Record> {
+        let applies = |record: &&Record| {
+            let covers = |at: &Location| Standing::Legacy <= record.standing && at.encloses(location);
+            record.location.as_ref().is_some_and(|at| at == location || covers(at))
+        };
+        self.near(location).filter(applies).max_by_key(|record| record.standing)
+    }
+
+    /// Adds or replaces a record. It also replaces the unresolved form of the same entry.
+    pub(super) fn put(&mut self, record: Record) {
+        let unresolved = Key { object: String::new(), location: None, ..record.key() };
+        if self
+            .get(&unresolved)
+            .is_some_and(|old| old.entry == record.entry && old.standing <= record.standing)
+        {
+            self.0.remove(&unresolved);
+        }
+        self.0.insert(record.key(), record);
+    }
+
+    pub(super) fn remove(&mut self, record: &Record) {
+        self.0.remove(&record.key());
+    }
+
+    /// Marks the records for which `is_unwanted` holds as stale.
+    pub(super) fn retire(&mut self, is_unwanted: impl Fn(&Key, &Record) -> bool) {
+        for (key, record) in &mut self.0 {
+            record.stale = record.stale || is_unwanted(key, record);
+        }
+    }
+
+    /// Applies the changes from `base` to `new`, and the records at `confirmed`, without weakening a record that
+    /// another writer changed since `base`.
+    pub(super) fn merge(&mut self, base: &Self, new: &Self, confirmed: &BTreeSet<Key>) {
+        for key in base.0.keys().chain(new.0.keys().filter(|key| !base.0.contains_key(*key))) {
+            let [theirs, before, ours] =
+                [&*self, base, new].map(|ledger| ledger.get(key).map(|record| record.standing));
+            let unchanged = base.get(key) == new.get(key) && !confirmed.contains(key);
+            if unchanged || (theirs != before && ours < theirs) {
+                continue;
+            }
+            match new.get(key) {
+                Some(record) => self.put(record.clone()),
+                None => drop(self.0.remove(key)),
+            }
+        }
+    }
+}
+
+/// The entry of the first record, with all of them in its metadata.
+fn encode_entry(records: &[&Record]) -> Entry {
+    let mut holder = without_records(&records[0].entry);
+    let stored = records.iter().map(|record| Stored {
+        standing: record.standing,
+        address: record.location.clone(),
+        entry: (record.entry != holder).then(|| record.entry.clone()),
+        stale: record.stale,
+        replica: record.replica,
+    });
+    let stored = json!(stored.collect::<Vec<_>>());
+    holder.metadata.get_or_insert_with(|| json!({}))[RECORDS] = stored;
+    holder
+}
+
+/// The result's metadata is absent or an object with members.
+fn without_records(entry: &Entry) -> Entry {
+    let mut members = entry.metadata.as_ref().and_then(Json::as_object).cloned().unwrap_or_default();
+    members.remove(RECORDS);
+    Entry { metadata: (!members.is_empty()).then_some(Json::Object(members)), ..entry.clone() }
+}

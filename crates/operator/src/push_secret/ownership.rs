@@ -1,0 +1,220 @@
+//! Decides whether an address may be written or deleted. Pure; the controller and the plan share it.
+//!
+//! A push, by the strongest record for the address and by what the store has there:
+//!
+//! | Policy | Record | Absent | Marked | Equal | Foreign |
+//! |---|---|---|---|---|---|
+//! | Replace | a receipt or legacy | write | write | write | write |
+//! | Replace | intended or uncertain | create | write | write | block |
+//! | Replace | equal | create | write | skip | write |
+//! | Replace | skipped or none | create | write | skip | block |
+//! | IfNotExists | any | create | skip | skip | skip |
+//!
+//! The first row needs no read, and the adopt annotation selects it for every record under Replace.
+//!
+//! A stale record, by the first row that applies:
+//!
+//! | Case | Result |
+//! |---|---|
+//! | A wanted record of this PushSecret takes its place | forget |
+//! | It is skipped or equal | leave |
+//! | Its address overlaps a wanted one | keep, or hand over to the PushSecret that wants it |
+//! | A wanted address may be the same under another server name | leave |
+//! | It may be the source Secret | leave |
+//! | It is a receipt | delete |
+//! | The value is marked or equal | delete |
+//! | The value is absent | forget |
+//! | Otherwise | leave |
+
+use coffer_providers::contract::Found;
+use serde::{Deserialize, Serialize};
+
+use super::ledger::{Location, Record};
+use super::spec::{Entry, UpdatePolicy};
+
+/// How a PushSecret relates to an address, from the weakest claim to the strongest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Standing {
+    /// IfNotExists found a value there.
+    Skipped,
+    /// Replace found its own value there, without a marker, and wrote nothing.
+    Equal,
+    /// A legacy entry that IfNotExists may have skipped.
+    Uncertain,
+    /// The address was absent, and a write may have followed.
+    Intended,
+    /// Recorded without a receipt, by upstream or an earlier release.
+    Legacy,
+    /// Written where something was, or may have been.
+    Adopted,
+    /// Written under a legacy entry.
+    Inherited,
+    /// Written where nothing was.
+    Created,
+}
+
+impl Standing {
+    pub(super) fn is_receipt(self) -> bool {
+        Self::Adopted <= self
+    }
+}
+
+/// What the PushSecret permits.
+#[derive(Clone, Copy)]
+pub(super) struct Rules {
+    pub(super) policy: UpdatePolicy,
+    pub(super) adopt: bool,
+}
+
+/// What to do with one entry, and its standing afterwards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Record the intent durably, then write.
+    Create,
+    Write(Standing),
+    Skip(Standing),
+    Block,
+}
+
+impl Rules {
+    /// The step, if it does not depend on what the store has.
+    pub(super) fn without_reading(self, prior: Option<Standing>) -> Option<Step> {
+        match prior {
+            _ if self.policy == UpdatePolicy::IfNotExists => None,
+            Some(standing) if Standing::Legacy <= standing => Some(write(prior)),
+            _ => self.adopt.then(|| write(prior)),
+        }
+    }
+
+    pub(super) fn after_reading(self, prior: Option<Standing>, found: Found) -> Step {
+        use Standing::{Created, Equal, Intended, Skipped, Uncertain};
+        use UpdatePolicy::{IfNotExists, Replace};
+        match (self.policy, prior, found) {
+            (_, Some(standing), Found::Absent) if standing.is_receipt() => write(prior),
+            (_, _, Found::Absent) => Step::Create,
+            (IfNotExists, Some(Intended), Found::Equal | Found::Marked { equal: true }) => {
+                Step::Skip(Created)
+            }
+            (IfNotExists, _, _) => Step::Skip(prior.unwrap_or(Skipped)),
+            (Replace, _, Found::Marked { .. }) | (Replace, Some(Intended | Uncertain), Found::Equal) => {
+                write(prior)
+            }
+            (Replace, _, Found::Equal) => Step::Skip(Equal),
+            (Replace, Some(Equal), _) => write(prior),
+            (Replace, _, _) => Step::Block,
+        }
+    }
+}
+
+fn write(prior: Option<Standing>) -> Step {
+    Step::Write(match prior {
+        None | Some(Standing::Skipped | Standing::Equal | Standing::Adopted) => Standing::Adopted,
+        Some(Standing::Uncertain | Standing::Legacy | Standing::Inherited) => Standing::Inherited,
+        Some(Standing::Intended | Standing::Created) => Standing::Created,
+    })
+}
+
+/// Which PushSecret wants an address, relative to the one that cleans up.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Holder {
+    Itself,
+    SameNamespace,
+    OtherNamespace,
+}
+
+/// Why a value stays in its store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Reason {
+    #[error("this PushSecret did not write it")]
+    NotWritten,
+    #[error("it has no receipt, no marker and no equal value")]
+    Unproven,
+    #[error("it may be a value that is still pushed under another server name")]
+    Alias,
+    #[error("it may be the source Secret")]
+    Source,
+    #[error("its store now leads elsewhere")]
+    Moved,
+}
+
+/// What the wanted addresses mean for a stale record.
+pub(super) enum Fate<'a> {
+    Forget,
+    Leave(Reason),
+    /// It overlaps the wanted record with this index.
+    Wanted(usize),
+    Unwanted(Unwanted<'a>),
+}
+
+pub(super) fn fate<'a>(record: &'a Record, location: &'a Location, wanted: &[(Holder, &Record)]) -> Fate<'a> {
+    let find = |test: &dyn Fn(Holder, Standing, &Location) -> bool| {
+        wanted.iter().position(|(holder, other)| {
+            other.location.as_ref().is_some_and(|at| test(*holder, other.standing, at))
+        })
+    };
+    let unwritten = record.standing <= Standing::Equal;
+    let replaced = find(&|holder, standing, at| {
+        holder == Holder::Itself
+            && ((unwritten && at.overlaps(location))
+                || (at == location && record.standing <= standing)
+                || (standing.is_receipt() && at.encloses(location)))
+    });
+    if replaced.is_some() {
+        return Fate::Forget;
+    }
+    if unwritten {
+        return Fate::Leave(Reason::NotWritten);
+    }
+    if let Some(index) = find(&|_, _, at| at.overlaps(location)) {
+        return Fate::Wanted(index);
+    }
+    // Equal names in different backends are ordinary between tenants, so other namespaces raise no suspicion.
+    let was_occupied = |standing| matches!(standing, Standing::Adopted | Standing::Equal | Standing::Skipped);
+    let alias = find(&|holder, standing, at| {
+        holder != Holder::OtherNamespace
+            && at.may_alias(location)
+            && (was_occupied(standing) || was_occupied(record.standing))
+    });
+    if alias.is_some() { Fate::Leave(Reason::Alias) } else { Fate::Unwanted(Unwanted { record, location }) }
+}
+
+/// A record whose address nothing wants. Only [`fate`] creates one.
+pub(super) struct Unwanted<'a> {
+    record: &'a Record,
+    location: &'a Location,
+}
+
+impl Unwanted<'_> {
+    pub(super) fn needs_reading(&self) -> bool {
+        !self.record.standing.is_receipt()
+    }
+
+    /// The proof, or `None` if there is nothing to delete.
+    pub(super) fn prove(self, named_as_source: bool, found: Option<Found>) -> Result<Option<Proof>, Reason> {
+        match found {
+            Some(Found::Absent) => Ok(None),
+            _ if named_as_source && !self.record.replica => Err(Reason::Source),
+            _ if !self.needs_reading() || matches!(found, Some(Found::Marked { .. } | Found::Equal)) => {
+                Ok(Some(Proof { entry: self.record.entry.clone(), location: self.location.clone() }))
+            }
+            _ => Err(Reason::Unproven),
+        }
+    }
+}
+
+/// Permission to delete one address: this PushSecret wrote it, and nothing wants it.
+pub(super) struct Proof {
+    entry: Entry,
+    location: Location,
+}
+
+impl Proof {
+    pub(super) fn entry(&self) -> &Entry {
+        &self.entry
+    }
+
+    pub(super) fn location(&self) -> &Location {
+        &self.location
+    }
+}

@@ -1,0 +1,205 @@
+//! What a push and a deletion of one PushSecret would do, with the controller's own decisions. It writes nothing.
+
+use std::collections::BTreeSet;
+
+use coffer_providers::contract::{Found, SourceSecret};
+use coffer_runtime::informer::Informer;
+use tokio_util::sync::CancellationToken;
+
+use super::entries::Write;
+use super::ledger::{Key, Record};
+use super::ownership::{Rules, Standing, Step};
+use super::remote::Remote;
+use super::review::{self, Review, Verdict};
+use super::source::{self, Peeked};
+use super::spec::{Spec, store_id};
+use super::survey::Survey;
+use super::{ADOPT, PushSecret, interval};
+use crate::generator;
+use crate::plan::{Action, Effect, PushEntry};
+use crate::shared::Shared;
+
+const NOT_MANAGED: &str = "no store or generator of this operator's class is involved";
+
+pub(crate) async fn rehearse(
+    shared: &Shared,
+    cache: &Informer<PushSecret>,
+    object: &PushSecret,
+) -> PushEntry {
+    let stop = CancellationToken::new();
+    let survey = Survey::new(shared, object, &stop);
+    let mut rehearsal = Rehearsal { survey, cache, wanted: BTreeSet::new(), effects: Vec::new() };
+    rehearsal.survey.locate_legacy().await;
+    let recorded = rehearsal.survey.ledger.clone();
+    if !object.meta.is_deleting()
+        && let Err(error) = rehearsal.push().await
+    {
+        rehearsal.note(Action::Unknown, "", &error);
+    }
+    let push = std::mem::take(&mut rehearsal.effects);
+    rehearsal.survey.ledger = recorded;
+    rehearsal.delete().await;
+    let (namespace, name) = (object.meta.namespace.clone(), object.meta.name.clone());
+    PushEntry { namespace, name, push, deletion: rehearsal.effects }
+}
+
+struct Rehearsal<'a> {
+    survey: Survey<'a>,
+    cache: &'a Informer<PushSecret>,
+    wanted: BTreeSet<Key>,
+    effects: Vec<Effect>,
+}
+
+impl Rehearsal<'_> {
+    async fn push(&mut self) -> Result<(), String> {
+        let (shared, object) = (self.survey.shared, self.survey.object);
+        let spec = object.spec.as_ref().map_err(String::clone)?;
+        interval(spec)?;
+        let (stores, errors) = self.survey.stores(spec);
+        errors.iter().for_each(|error| self.note(Action::Unknown, "", error));
+        if stores.is_empty() && !errors.is_empty() {
+            return Ok(());
+        }
+        if stores.is_empty() || !self.owns_generator(spec).await? {
+            self.note(Action::Skip, "", NOT_MANAGED);
+            return Ok(());
+        }
+        let (sources, generated) = match source::peek(shared, &object.meta, &spec.selector).await? {
+            Peeked::Secrets(mut sources) => {
+                source::render(shared, &object.meta, spec, &mut sources).await??;
+                (sources, false)
+            }
+            Peeked::Generated => (vec![SourceSecret::default()], true),
+            Peeked::Absent if object.deletes() && !object.ledger.is_empty() => {
+                let stale = self.survey.retire_except(&self.wanted);
+                self.retract(&stale, &[]).await;
+                return Ok(());
+            }
+            Peeked::Absent => return Err("the source Secret does not exist".to_owned()),
+        };
+        if generated && !spec.data_to.is_empty() {
+            self.note(Action::Unknown, "", "the keys of dataTo are known only when the generator runs");
+        }
+        for store in &stores {
+            let id = store_id(&store.key);
+            for source in &sources {
+                match (self.survey.open(&id).await, self.survey.writes(spec, store, source)) {
+                    (Ok(remote), Ok(writes)) => {
+                        for write in &writes {
+                            let valid = if generated { Ok(()) } else { write.check_key() };
+                            self.write(&remote, (source, write), object.rules(spec), valid).await;
+                        }
+                    }
+                    (Err(error), _) | (_, Err(error)) => self.note(Action::Unknown, &id, &error),
+                }
+            }
+        }
+        let fails =
+            self.effects.iter().any(|effect| matches!(effect.action, Action::Blocked | Action::Unknown));
+        if object.deletes() && !fails && !sources.is_empty() {
+            let stale = self.survey.retire_except(&self.wanted);
+            self.retract(&stale, &sources).await;
+        }
+        Ok(())
+    }
+
+    async fn owns_generator(&self, spec: &Spec) -> Result<bool, String> {
+        let Some(reference) = &spec.selector.generator_ref else { return Ok(true) };
+        let shared = self.survey.shared;
+        Ok(generator::resolve(shared, &self.survey.object.meta.namespace, reference).await?.is_ours(shared))
+    }
+
+    async fn write(
+        &mut self,
+        remote: &Remote,
+        (source, write): (&SourceSecret, &Write<'_>),
+        rules: Rules,
+        valid: Result<(), String>,
+    ) {
+        let mut record = Record::new(&remote.id, &write.entry, None, Standing::Created);
+        let location = match valid.and(remote.locate(&write.entry).await) {
+            Ok(location) => location,
+            Err(error) => return self.add(Action::Unknown, &record, &error),
+        };
+        let prior = self.survey.ledger.best(&location).map(|prior| prior.standing);
+        record.location = Some(location);
+        // Unlike the controller, the plan reads even where it has a receipt, to report whether the value changes.
+        let found = remote.inspect(source, write).await;
+        let step = match (rules.without_reading(prior), &found) {
+            (Some(step), _) => step,
+            (None, Ok(found)) => rules.after_reading(prior, *found),
+            (None, Err(error)) => return self.add(Action::Unknown, &record, error),
+        };
+        let is_equal = matches!(found, Ok(Found::Equal | Found::Marked { equal: true }));
+        let (action, detail) = match step {
+            Step::Block => {
+                let detail =
+                    format!("it was not written by this PushSecret; {ADOPT}: \"true\" overwrites it");
+                return self.add(Action::Blocked, &record, &detail);
+            }
+            _ if matches!(found, Ok(Found::Absent)) => (Action::Create, ""),
+            Step::Skip(_) if is_equal => (Action::Skip, "it has the same value"),
+            Step::Skip(_) => (Action::Skip, "it exists"),
+            _ if is_equal => (Action::Overwrite, "with the same value"),
+            _ => (Action::Overwrite, ""),
+        };
+        if let Step::Write(standing) | Step::Skip(standing) = step {
+            record.standing = standing;
+        }
+        self.add(action, &record, detail);
+        self.wanted.insert(record.key());
+        self.survey.ledger.put(record);
+    }
+
+    async fn delete(&mut self) {
+        let stale = self.survey.retire_except(&BTreeSet::new());
+        let others: Vec<Record> = self
+            .survey
+            .ledger
+            .records()
+            .filter(|it| self.survey.is_other_class(&it.store))
+            .cloned()
+            .collect();
+        if !self.survey.object.deletes() {
+            for record in stale.iter().chain(&others) {
+                self.add(Action::Leave, record, "deletionPolicy is None");
+            }
+            return;
+        }
+        others.iter().for_each(|record| self.add(Action::Unknown, record, "its store has another class"));
+        match review::last_sources(&self.survey, &stale).await {
+            Ok(sources) => self.retract(&stale, &sources).await,
+            Err(error) => stale.iter().for_each(|record| self.add(Action::Unknown, record, &error)),
+        }
+    }
+
+    async fn retract(&mut self, stale: &[Record], sources: &[SourceSecret]) {
+        let review = Review::new(&self.survey, self.cache, sources, stale).await;
+        for record in stale {
+            let routes = self.survey.routes(record).await;
+            let (action, detail) = match review.verdict(&self.survey, record, &routes).await {
+                Ok(Verdict::Forget) => continue,
+                Ok(Verdict::Delete(_)) => (Action::Delete, String::new()),
+                Ok(Verdict::Leave(reason)) => (Action::Leave, reason.to_string()),
+                Ok(Verdict::Keep) => (Action::Leave, "a current entry overlaps it".to_owned()),
+                Ok(Verdict::Shared(want)) => {
+                    (Action::Leave, want.describe(&self.survey.object.meta.namespace))
+                }
+                Err(error) => (Action::Unknown, error),
+            };
+            self.add(action, record, &detail);
+        }
+    }
+
+    fn add(&mut self, action: Action, record: &Record, detail: &str) {
+        let address = record.location.as_ref().map(|at| at.address.clone());
+        let (store, entry, detail) = (record.store.clone(), record.entry.id(), detail.to_owned());
+        self.effects.push(Effect { action, store, entry, address, detail });
+    }
+
+    /// Adds an effect that concerns no single entry.
+    fn note(&mut self, action: Action, store: &str, detail: &str) {
+        let (store, detail) = (store.to_owned(), detail.to_owned());
+        self.effects.push(Effect { action, store, entry: String::new(), address: None, detail });
+    }
+}

@@ -1,0 +1,252 @@
+//! Gathers the evidence about stale records: what other PushSecrets want, and what the store has. It writes nothing.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use coffer_providers::contract::{Found, SourceSecret};
+use coffer_runtime::informer::Informer;
+
+use super::PushSecret;
+use super::entries::Write;
+use super::ledger::{Location, Record};
+use super::ownership::{self, Fate, Holder, Proof, Reason, Standing};
+use super::remote::{KUBERNETES, Remote};
+use super::source::{self, Peeked};
+use super::spec::{Entry, store_id};
+use super::survey::Survey;
+
+pub(super) enum Verdict {
+    /// The record stands for nothing, or another one has replaced it.
+    Forget,
+    Leave(Reason),
+    /// A current entry of this PushSecret needs some of the value.
+    Keep,
+    /// Another PushSecret needs some of the value.
+    Shared(Box<Want>),
+    Delete(Box<Proof>),
+}
+
+/// An address that another PushSecret wants.
+#[derive(Clone)]
+pub(super) struct Want {
+    pub(super) owner: Arc<PushSecret>,
+    pub(super) record: Record,
+}
+
+impl Want {
+    /// Does not reveal names from other namespaces.
+    pub(super) fn describe(&self, namespace: &str) -> String {
+        if self.owner.meta.namespace == namespace {
+            format!("PushSecret {} still wants it", self.owner.meta.name)
+        } else {
+            "a PushSecret in another namespace still wants it".to_owned()
+        }
+    }
+}
+
+pub(super) struct Review<'a> {
+    cache: &'a Informer<PushSecret>,
+    /// The sources of the PushSecret, after its template.
+    sources: &'a [SourceSecret],
+    /// What PushSecrets want that have not recorded it yet. Without a location, it could not be resolved.
+    unrecorded: Vec<Want>,
+}
+
+impl<'a> Review<'a> {
+    pub(super) async fn new(
+        survey: &Survey<'_>,
+        cache: &'a Informer<PushSecret>,
+        sources: &'a [SourceSecret],
+        stale: &[Record],
+    ) -> Self {
+        let meta = &survey.object.meta;
+        let keys: BTreeSet<&str> = stale.iter().map(|record| remote_key(&record.entry)).collect();
+        let is_related = |other: &PushSecret| {
+            let listed = other.spec.iter().flat_map(|spec| &spec.data);
+            let mut entries = listed.chain(other.ledger.records().map(|record| &record.entry));
+            other.meta.namespace == meta.namespace || entries.any(|entry| keys.contains(remote_key(entry)))
+        };
+        let pending = cache.select("", |_, other| {
+            let is_pending = !keys.is_empty() && is_rival(survey.object, other) && !other.is_recorded();
+            (is_pending && is_related(other)).then(|| other.clone())
+        });
+        let mut unrecorded = Vec::new();
+        for owner in pending {
+            let is_neighbour = owner.meta.namespace == meta.namespace;
+            let records = intentions(Survey::new(survey.shared, &owner, survey.stop), is_neighbour).await;
+            // A broken store in another namespace must not hold up this one.
+            let records = records.into_iter().filter(|record| is_neighbour || record.location.is_some());
+            unrecorded.extend(records.map(|record| Want { owner: owner.clone(), record }));
+        }
+        Self { cache, sources, unrecorded }
+    }
+
+    /// `routes` is the result of [`Survey::routes`], which matters only if the value could be deleted.
+    pub(super) async fn verdict(
+        &self,
+        survey: &Survey<'_>,
+        record: &Record,
+        routes: &Result<Vec<Arc<Remote>>, String>,
+    ) -> Result<Verdict, String> {
+        let Some(location) = &record.location else {
+            return Err(routes
+                .as_ref()
+                .err()
+                .cloned()
+                .unwrap_or_else(|| "its address is unknown".to_owned()));
+        };
+        let (others, namespace) = (self.wants(survey.object, location), &survey.object.meta.namespace);
+        let own =
+            survey.ledger.near(location).filter(|other| !other.stale && !survey.is_other_class(&other.store));
+        let mut wanted: Vec<(Holder, &Record)> = own.map(|other| (Holder::Itself, other)).collect();
+        let own = wanted.len();
+        for Want { owner, record } in &others {
+            let is_neighbour = owner.meta.namespace == *namespace;
+            wanted.push((if is_neighbour { Holder::SameNamespace } else { Holder::OtherNamespace }, record));
+        }
+        let unwanted = match ownership::fate(record, location, &wanted) {
+            Fate::Forget => return Ok(Verdict::Forget),
+            Fate::Leave(reason) => return Ok(Verdict::Leave(reason)),
+            Fate::Wanted(index) if index < own => return Ok(Verdict::Keep),
+            Fate::Wanted(index) => return Ok(Verdict::Shared(Box::new(others[index - own].clone()))),
+            Fate::Unwanted(unwanted) => unwanted,
+        };
+        let routes = routes.as_ref().map_err(String::clone)?;
+        let Some(remote) = routes.first() else { return Ok(Verdict::Leave(Reason::Moved)) };
+        let may_want = |want: &&Want| {
+            want.record.location.is_none() && remote_key(&want.record.entry) == remote_key(&record.entry)
+        };
+        if let Some(Want { owner, .. }) = self.unrecorded.iter().find(may_want) {
+            return Err(format!(
+                "PushSecret {} has the same remote key, and its store fails",
+                owner.meta.name
+            ));
+        }
+        let mut found = Ok(None);
+        for remote in routes.iter().take(if unwanted.needs_reading() { routes.len() } else { 0 }) {
+            found = self.inspect(survey, remote, record).await.map(Some);
+            if found.is_ok() {
+                break;
+            }
+        }
+        let named_as_source = self.sources.iter().any(|source| remote.is_named_as(&record.entry, source));
+        Ok(match unwanted.prove(named_as_source, found?) {
+            Ok(Some(proof)) => Verdict::Delete(Box::new(proof)),
+            Ok(None) => Verdict::Forget,
+            Err(reason) => Verdict::Leave(reason),
+        })
+    }
+
+    /// What other PushSecrets want of remote objects with the name of that at `location`.
+    fn wants(&self, object: &PushSecret, location: &Location) -> Vec<Want> {
+        let recorded = self.cache.select("", |_, owner| {
+            let records =
+                owner.ledger.near(location).filter(|record| !record.stale && is_rival(object, owner));
+            let wants: Vec<Want> =
+                records.map(|record| Want { owner: owner.clone(), record: record.clone() }).collect();
+            (!wants.is_empty()).then_some(wants)
+        });
+        let is_near = |want: &&Want| want.record.location.as_ref().is_some_and(|at| at.may_alias(location));
+        recorded.into_iter().flatten().chain(self.unrecorded.iter().filter(is_near).cloned()).collect()
+    }
+
+    /// Compares the remote value with what each source would put there.
+    async fn inspect(&self, survey: &Survey<'_>, remote: &Remote, record: &Record) -> Result<Found, String> {
+        let mut found = None;
+        for source in self.sources {
+            if let Some(write) = rebuild(survey, record, source)
+                && found.is_none_or(|found| found == Found::Foreign)
+            {
+                found = Some(remote.inspect(source, &write).await?);
+            }
+        }
+        let none = SourceSecret::default();
+        match found {
+            Some(found) => Ok(found),
+            None => remote.inspect(&none, &Write::new(&record.entry, &none.data)?).await,
+        }
+    }
+}
+
+/// The sources of a PushSecret that is being deleted, as far as the verdicts on `stale` depend on them.
+pub(super) async fn last_sources(survey: &Survey<'_>, stale: &[Record]) -> Result<Vec<SourceSecret>, String> {
+    let (shared, meta) = (survey.shared, &survey.object.meta);
+    let is_secret = |record: &Record| record.location.as_ref().is_some_and(|at| at.provider == KUBERNETES);
+    let needs_value = |record: &Record| Standing::Equal < record.standing && !record.standing.is_receipt();
+    if !stale.iter().any(|record| is_secret(record) || needs_value(record)) {
+        return Ok(Vec::new());
+    }
+    let Ok(spec) = &survey.object.spec else {
+        // Any Secret in the namespace may be the source.
+        return Ok(shared.caches.secrets.select(&meta.namespace, |key, _| {
+            Some(SourceSecret {
+                name: key.name.clone(),
+                namespace: key.namespace.clone(),
+                ..Default::default()
+            })
+        }));
+    };
+    let peeked = source::peek(shared, meta, &spec.selector).await;
+    let Peeked::Secrets(mut sources) =
+        peeked.map_err(|error| format!("could not get source secret: {error}"))?
+    else {
+        return Ok(Vec::new());
+    };
+    // A template that no longer renders leaves nothing to compare with.
+    if source::render(shared, meta, spec, &mut sources).await?.is_err() {
+        sources.iter_mut().for_each(|source| source.data.clear());
+    }
+    Ok(sources)
+}
+
+fn is_rival(object: &PushSecret, other: &PushSecret) -> bool {
+    other.meta.uid != object.meta.uid && !other.meta.is_deleting()
+}
+
+fn remote_key(entry: &Entry) -> &str {
+    &entry.route.remote_ref.remote_key
+}
+
+/// The write that `record` stands for, if `source` still has its key.
+fn rebuild<'s>(survey: &Survey<'_>, record: &Record, source: &'s SourceSecret) -> Option<Write<'s>> {
+    // Only the spec knows which keys a bundle of dataTo contains.
+    if record.entry.route.secret_key.is_empty()
+        && let Ok(spec) = &survey.object.spec
+        && let Some(store) = survey.shared.store(&survey.key_of(&record.store))
+        && let Ok(writes) = survey.writes(spec, &store, source)
+        && let Some(write) = writes.into_iter().find(|write| write.entry == record.entry)
+    {
+        return Some(write);
+    }
+    Write::new(&record.entry, &source.data).ok().filter(|write| write.check_key().is_ok())
+}
+
+/// What the next push of another PushSecret would record. Its source and template are used only for a neighbour
+/// in the same namespace; without them, only `data` and legacy entries are known.
+async fn intentions(mut survey: Survey<'_>, is_neighbour: bool) -> Vec<Record> {
+    let (shared, object) = (survey.shared, survey.object);
+    let unresolved = survey.ledger.records().filter(|record| record.location.is_none() && !record.stale);
+    let mut records: Vec<Record> = unresolved.cloned().collect();
+    if let Ok(spec) = &object.spec {
+        let mut sources = vec![SourceSecret::default()];
+        if is_neighbour {
+            match source::peek(shared, &object.meta, &spec.selector).await {
+                Ok(Peeked::Secrets(found)) => sources = found,
+                Ok(Peeked::Absent) => sources.clear(),
+                Ok(Peeked::Generated) | Err(_) => {}
+            }
+            // Keys that a failing template does not produce cannot be pushed.
+            let _ = source::render(shared, &object.meta, spec, &mut sources).await;
+        }
+        for store in survey.stores(spec).0 {
+            let id = store_id(&store.key);
+            let writes =
+                sources.iter().filter_map(|source| survey.writes(spec, &store, source).ok()).flatten();
+            records.extend(writes.map(|write| Record::new(&id, &write.entry, None, Standing::Intended)));
+        }
+    }
+    for record in &mut records {
+        record.location = survey.locate(&record.store, record).await.ok();
+    }
+    records
+}

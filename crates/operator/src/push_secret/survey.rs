@@ -1,0 +1,160 @@
+//! Resolves the stores, entries and addresses of one PushSecret. It writes nothing.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use coffer_providers::contract::SourceSecret;
+use tokio_util::sync::CancellationToken;
+
+use super::PushSecret;
+use super::entries::{self, Write};
+use super::ledger::{Key, Ledger, Location, Record};
+use super::remote::Remote;
+use super::spec::{Spec, StoreRef, store_id, store_key};
+use crate::shared::Shared;
+use crate::store::StoreKey;
+use crate::store::spec::Store;
+
+pub(super) struct Survey<'a> {
+    pub(super) shared: &'a Shared,
+    pub(super) object: &'a PushSecret,
+    pub(super) stop: &'a CancellationToken,
+    /// A working copy, which stays accurate when a step fails or is cancelled.
+    pub(super) ledger: Ledger,
+    remotes: HashMap<String, Result<Arc<Remote>, String>>,
+}
+
+impl<'a> Survey<'a> {
+    pub(super) fn new(shared: &'a Shared, object: &'a PushSecret, stop: &'a CancellationToken) -> Self {
+        Self { shared, object, stop, ledger: object.ledger.clone(), remotes: HashMap::new() }
+    }
+
+    /// The stores that this operator pushes to, and the errors of references that do not resolve.
+    pub(super) fn stores(&self, spec: &Spec) -> (Vec<Arc<Store>>, Vec<String>) {
+        let (mut stores, mut errors) = (BTreeMap::new(), Vec::new());
+        for reference in &spec.secret_store_refs {
+            match self.resolve(reference) {
+                Ok(found) => stores.extend(found.into_iter().map(|store| (store.key.clone(), store))),
+                Err(error) => errors.push(error),
+            }
+        }
+        let is_active = |store: &Arc<Store>| !store.deleting && self.shared.is_ours(store);
+        for (index, rule) in spec.data_to.iter().enumerate() {
+            if let Some(target @ StoreRef { name: None, .. }) = &rule.store_ref
+                && stores.values().any(is_active)
+                && !stores.values().any(|store| target.matches_labels(store))
+            {
+                errors.push(format!(
+                    "dataTo[{index}]: labelSelector does not match any store in secretStoreRefs"
+                ));
+            }
+        }
+        (stores.into_values().filter(is_active).collect(), errors)
+    }
+
+    fn resolve(&self, reference: &StoreRef) -> Result<Vec<Arc<Store>>, String> {
+        let (caches, namespace) = (&self.shared.caches, self.object.meta.namespace.as_str());
+        let Some(selector) = &reference.label_selector else {
+            let name = reference.name.as_ref().ok_or("refStore Name must be provided")?;
+            return Ok(vec![self.shared.existing_store(&store_key(
+                reference.is_cluster(),
+                namespace,
+                &name.0,
+            ))?]);
+        };
+        selector.valid().map_err(|error| format!("could not convert labels: {error}"))?;
+        let (cache, namespace) = if reference.is_cluster() {
+            (&caches.cluster_stores, "")
+        } else {
+            (&caches.secret_stores, namespace)
+        };
+        Ok(cache.select(namespace, |_, store| selector.matches(&store.labels).then(|| store.clone())))
+    }
+
+    /// The writes of one source to one store. This renders the rewrites of dataTo.
+    pub(super) fn writes<'s>(
+        &self,
+        spec: &Spec,
+        store: &Store,
+        source: &'s SourceSecret,
+    ) -> Result<Vec<Write<'s>>, String> {
+        let is_target = |target: &StoreRef| {
+            if target.name.is_some() { target.matches_name(store) } else { target.matches_labels(store) }
+        };
+        entries::expand(spec, &source.data, &is_target, &self.shared.engine)
+    }
+
+    pub(super) async fn open(&mut self, store: &str) -> Result<Arc<Remote>, String> {
+        if let Some(known) = self.remotes.get(store) {
+            return known.clone();
+        }
+        let key = self.key_of(store);
+        let remote = Remote::open(self.shared, &key, &self.object.meta.namespace, self.stop).await;
+        let failed = |error| format!("could not get secrets client for store {}: {error}", key.name);
+        let remote = remote.map(Arc::new).map_err(failed);
+        self.remotes.insert(store.to_owned(), remote.clone());
+        remote
+    }
+
+    /// Gives legacy entries their addresses. One that fails stays unresolved, and is reported if it is needed.
+    pub(super) async fn locate_legacy(&mut self) {
+        let is_due = |record: &&Record| record.location.is_none() && !self.is_other_class(&record.store);
+        let unresolved: Vec<Record> = self.ledger.records().filter(is_due).cloned().collect();
+        for record in unresolved {
+            if let Ok(location) = self.locate(&record.store, &record).await {
+                self.ledger.remove(&record);
+                let record = Record { location: Some(location), ..record };
+                if self.ledger.get(&record.key()).is_none_or(|known| known.standing < record.standing) {
+                    self.ledger.put(record);
+                }
+            }
+        }
+    }
+
+    /// Where `store` leads the entry of `record` now.
+    pub(super) async fn locate(&mut self, store: &str, record: &Record) -> Result<Location, String> {
+        self.open(store).await?.locate(&record.entry).await
+    }
+
+    /// The stores of this PushSecret that lead to the address of `record`. There are none if its own store leads
+    /// elsewhere, and it is an error if that is unknown.
+    pub(super) async fn routes(&mut self, record: &Record) -> Result<Vec<Arc<Remote>>, String> {
+        let listed = self.object.spec.iter().flat_map(|spec| self.stores(spec).0);
+        let mut stores: BTreeSet<String> = listed.map(|store| store_id(&store.key)).collect();
+        stores.extend(self.object.status.synced_push_secrets.keys().cloned());
+        stores.insert(record.store.clone());
+        let (mut routes, mut own_error) = (Vec::new(), None);
+        for store in stores {
+            match self.locate(&store, record).await {
+                Ok(location) if record.location.as_ref() == Some(&location) => {
+                    routes.push(self.open(&store).await?);
+                }
+                Err(error) if store == record.store => own_error = Some(error),
+                _ => {}
+            }
+        }
+        routes.sort_by_key(|remote| remote.id != record.store);
+        match own_error {
+            Some(error) if routes.is_empty() => Err(error),
+            _ => Ok(routes),
+        }
+    }
+
+    /// Marks the records of this operator's class as stale, except `wanted`. Returns the stale ones.
+    pub(super) fn retire_except(&mut self, wanted: &BTreeSet<Key>) -> Vec<Record> {
+        let mut ledger = std::mem::take(&mut self.ledger);
+        ledger.retire(|key, record| !wanted.contains(key) && !self.is_other_class(&record.store));
+        self.ledger = ledger;
+        let is_due = |record: &&Record| record.stale && !self.is_other_class(&record.store);
+        self.ledger.records().filter(is_due).cloned().collect()
+    }
+
+    pub(super) fn key_of(&self, store_id: &str) -> StoreKey {
+        let (kind, name) = store_id.split_once('/').unwrap_or_default();
+        store_key(kind == "ClusterSecretStore", &self.object.meta.namespace, name)
+    }
+
+    pub(super) fn is_other_class(&self, store_id: &str) -> bool {
+        self.shared.store(&self.key_of(store_id)).is_some_and(|store| !self.shared.is_ours(&store))
+    }
+}

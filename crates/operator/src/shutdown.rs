@@ -1,0 +1,27 @@
+//! The time that work in flight gets after SIGTERM.
+
+use std::time::Duration;
+
+use coffer_types::time::Clock;
+use tokio_util::sync::CancellationToken;
+
+/// The kubelet kills a pod 30 seconds after SIGTERM by default. The rest is for the Lease and the logouts.
+pub(crate) const GRACE: Duration = Duration::from_secs(20);
+
+/// Runs `work` to its end, or until `limit` after `stop`.
+pub(crate) async fn within<T>(
+    limit: Duration,
+    clock: &dyn Clock,
+    stop: &CancellationToken,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    let expired = async {
+        stop.cancelled().await;
+        clock.sleep(limit).await;
+    };
+    tokio::select! {
+        biased;
+        result = work => Some(result),
+        () = expired => None,
+    }
+}

@@ -1,0 +1,294 @@
+//! A PushSecret overwrites and deletes only what it wrote, and only if nothing wants it.
+
+use serde_json::{Value as Json, json};
+
+use crate::generators::Tokens;
+use crate::push_world::{PUSHES, Pushing, entries, legacy, push_secret};
+use crate::world::{STORES, seconds, with};
+use crate::writable::{Fault, Verb};
+
+const SYNCED: &str = "synced successfully";
+
+fn if_not_exists(data: &[&str]) -> Json {
+    with(push_secret(data), "updatePolicy", json!("IfNotExists"))
+}
+
+#[tokio::test]
+async fn a_skipped_value_is_never_deleted_or_overwritten() {
+    let test = Pushing::new();
+    test.backends.set("main/theirs", "", "x");
+    test.backends.set("main/same", "", "1");
+    test.start().await;
+    test.apply("p", if_not_exists(&["a>theirs", "a>same", "b>ours"])).await;
+    assert_eq!(test.standings("p"), "ours:created same:skipped theirs:skipped");
+    test.edit("p", "updatePolicy", json!("Replace")).await;
+    test.expect_message("p", "theirs at main exists and was not written by this PushSecret");
+    assert_eq!(test.finalize("p").await, "main/same=1 main/theirs=x");
+    test.expect_event("p", "did not delete theirs at main: this PushSecret did not write it");
+}
+
+#[tokio::test]
+async fn a_foreign_value_blocks_its_entry_until_it_is_adopted() {
+    let test = Pushing::new();
+    test.backends.set("main/theirs", "", "x");
+    test.start().await;
+    test.apply("p", push_secret(&["a>theirs", "b>ours"])).await;
+    test.expect_message("p", r#"add the annotation coffer.dev/adopt: "true""#);
+    assert_eq!(test.backends.shown(), "main/ours=2 main/theirs=x");
+
+    test.backends.fail(|call| if call.verb == Verb::Read { Fault::Rejected } else { Fault::None });
+    test.world
+        .api
+        .edit(PUSHES, "ns", "p", |p| p["metadata"]["annotations"] = json!({"coffer.dev/adopt": "true"}));
+    test.world.settle().await;
+    assert_eq!(test.standings("p"), "ours:created theirs:adopted");
+    assert_eq!(test.finalize("p").await, "");
+}
+
+#[tokio::test]
+async fn an_equal_value_may_be_overwritten_later_but_not_deleted_before() {
+    let test = Pushing::new();
+    test.backends.set("main/a", "", "1");
+    test.backends.set("main/b", "", "2");
+    test.start().await;
+    test.apply("p", push_secret(&["a>a", "b>b"])).await;
+    assert_eq!(test.standings("p"), "a:equal b:equal");
+    test.source("3");
+    test.world.pass(seconds(4000)).await;
+    assert_eq!(test.backends.shown(), "main/a=3 main/b=2");
+    assert_eq!(test.finalize("p").await, "main/b=2");
+}
+
+#[tokio::test]
+async fn a_receipt_is_in_upstreams_entry_and_saves_the_read() {
+    let test = Pushing::new();
+    test.start().await;
+    test.apply("p", push_secret(&["a>db#user"])).await;
+    let address = json!({"provider": "memory", "backend": "main", "object": "db", "part": "user"});
+    let entry = json!({
+        "match": {"secretKey": "a", "remoteRef": {"remoteKey": "db", "property": "user"}},
+        "conversionStrategy": "None",
+        "metadata": {"coffer.dev/receipts": [{"standing": "created", "address": address}]},
+    });
+    assert_eq!(test.get("p")["status"]["syncedPushSecrets"], json!({"SecretStore/s": {"db/user": entry}}));
+    test.backends.take();
+    test.world.pass(seconds(4000)).await;
+    assert_eq!(test.backends.take(), [Verb::Write]);
+}
+
+#[tokio::test]
+async fn swapping_the_store_deletes_only_in_another_backend() {
+    for (second, expected, finally) in [
+        (json!({}), "main/k=1", ""),
+        (json!({"backend": "other"}), "other/k=1", ""),
+        (json!({"alias": "second-name", "marker": true}), "main/k=1", ""),
+        // Equal, and therefore never written under its new name.
+        (json!({"alias": "second-name"}), "main/k=1", "main/k=1"),
+    ] {
+        let test = Pushing::new();
+        test.store("s", json!({"marker": second["marker"]}));
+        test.store("t", second.clone());
+        test.start().await;
+        test.apply("p", push_secret(&["a>k"])).await;
+        test.edit("p", "secretStoreRefs", json!([{"name": "t"}])).await;
+        test.expect_message("p", SYNCED);
+        assert_eq!(test.backends.shown(), expected, "{second}");
+        assert_eq!(test.backends.take().contains(&Verb::Delete), second["backend"].is_string(), "{second}");
+        assert_eq!(test.get("p")["status"]["syncedPushSecrets"]["SecretStore/s"], Json::Null);
+        assert_eq!(test.finalize("p").await, finally, "{second}");
+    }
+}
+
+#[tokio::test]
+async fn addresses_without_a_backend_are_comparable_only_within_one_store() {
+    let test = Pushing::new();
+    test.store("s", json!({"alias": ""}));
+    test.store("t", json!({"alias": "", "backend": "other"}));
+    test.backends.set("other/k", "", "x");
+    test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    test.edit("p", "secretStoreRefs", json!([{"name": "t"}])).await;
+    test.expect_message("p", "k at SecretStore/ns/t exists");
+    assert_eq!(test.finalize("p").await, "other/k=x");
+}
+
+#[tokio::test]
+async fn gaining_or_losing_a_property_deletes_nothing_that_is_wanted() {
+    let test = Pushing::new();
+    test.store("s", json!({"marker": true}));
+    test.start().await;
+    test.apply("p", push_secret(&["a>k#a"])).await;
+    test.edit("p", "data", entries(&[">k"])).await;
+    assert_eq!(test.standings("p"), "k:adopted");
+    test.edit("p", "data", entries(&["a>k#a"])).await;
+    // Upstream would delete the key `k` after a hand-back, so its receipt is under the wanted key.
+    assert_eq!(test.standings("p"), "k/a:adopted k/a:adopted");
+    test.expect_message("p", SYNCED);
+    assert!(!test.backends.take().contains(&Verb::Delete));
+    assert_eq!(test.backends.shown(), "main/k#a=1 main/k#b=2");
+    test.edit("p", "data", entries(&["a>next"])).await;
+    assert_eq!(test.backends.shown(), "main/next=1");
+}
+
+#[tokio::test]
+async fn a_wanted_value_that_a_deletion_took_along_is_restored() {
+    let test = Pushing::new();
+    test.store("t", json!({"alias": "second-name"}));
+    test.backends.set("main/k", "", "1");
+    test.start().await;
+    let mut object = with(legacy(push_secret(&["a>k"])), "secretStoreRefs", json!([{"name": "t"}]));
+    let stores = &mut object["status"]["syncedPushSecrets"];
+    stores["SecretStore/t"] = stores["SecretStore/s"].clone();
+    test.apply("p", object).await;
+    assert!(test.backends.take().contains(&Verb::Delete));
+    assert_eq!(test.backends.shown(), "main/k=1");
+}
+
+#[tokio::test]
+async fn a_store_that_leads_elsewhere_deletes_nothing_there() {
+    let test = Pushing::new();
+    test.backends.set("other/k", "", "x");
+    test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    test.store("s", json!({"backend": "other"}));
+    test.world.pass(seconds(4000)).await;
+    assert_eq!(test.finalize("p").await, "main/k=1 other/k=x");
+    test.expect_event("p", "did not delete k at main: its store now leads elsewhere");
+}
+
+#[tokio::test]
+async fn a_shared_value_goes_with_the_last_push_secret() {
+    for (second, order) in [
+        (push_secret(&["a>k#a"]), ["old", "new"]),
+        (push_secret(&["a>k#a"]), ["new", "old"]),
+        (if_not_exists(&["a>k#a"]), ["old", "new"]),
+        (if_not_exists(&[">k"]), ["old", "new"]),
+    ] {
+        let test = Pushing::new();
+        test.start().await;
+        test.apply("old", push_secret(&["a>k#a"])).await;
+        test.apply("new", second).await;
+        assert_eq!(test.finalize(order[0]).await, "main/k#a=1");
+        assert_eq!(test.finalize(order[1]).await, "");
+    }
+}
+
+#[tokio::test]
+async fn a_rename_while_the_operator_is_down_keeps_a_generated_value() {
+    let mut test = Pushing::new();
+    Tokens::install(&mut test.world);
+    let generated = json!({"generatorRef": {"kind": "Token", "name": "t"}});
+    let object = with(if_not_exists(&["token>k"]), "selector", generated);
+    let (stop, operator) = test.start().await;
+    test.apply("old", object.clone()).await;
+    stop.cancel();
+    operator.await.unwrap();
+    test.apply("renamed", object).await;
+    test.delete("old").await;
+    test.start().await;
+    test.world.pass(seconds(60)).await;
+    assert_eq!((test.get("old"), test.backends.shown()), (Json::Null, "main/k=1".to_owned()));
+    assert_eq!(test.finalize("renamed").await, "");
+}
+
+#[tokio::test]
+async fn legacy_entries_are_deleted_only_with_a_marker_or_an_equal_value() {
+    let test = Pushing::new();
+    for (path, value) in [("main/marked", "old"), ("main/equal", "1!"), ("main/theirs", "x")] {
+        test.backends.set(path, "", value);
+    }
+    test.backends.objects.lock().get_mut("main/marked").unwrap().marked = true;
+    let object = legacy(push_secret(&["t>marked", "t>equal", "t>theirs", "t>absent"]));
+    test.apply("p", with(object, "template", json!({"data": {"t": "{{ .a }}!"}}))).await;
+    test.delete("p").await;
+    test.backends.fail(|_| Fault::Unavailable);
+    test.start().await;
+    test.expect_message("p", "set spec.deletionPolicy to None");
+    test.backends.fail(|_| Fault::None);
+    test.world.pass(seconds(60)).await;
+    assert_eq!((test.get("p"), test.backends.shown()), (Json::Null, "main/theirs=x".to_owned()));
+    test.expect_event("p", "did not delete theirs at main: it has no receipt, no marker and no equal value");
+}
+
+#[tokio::test]
+async fn a_legacy_entry_permits_overwriting_unless_it_may_have_been_skipped() {
+    let skipped = "PushSecret synced successfully. Existing secrets in providers unchanged.";
+    for (message, expected, finally) in
+        [("PushSecret synced successfully", "main/k=1", ""), (skipped, "main/k=x", "main/k=x")]
+    {
+        let test = Pushing::new();
+        test.backends.set("main/k", "", "x");
+        let mut object = legacy(push_secret(&["a>k"]));
+        object["status"]["conditions"] = json!([{"type": "Ready", "status": "True", "message": message}]);
+        test.apply("p", object).await;
+        test.start().await;
+        test.world.pass(seconds(60)).await;
+        assert_eq!(test.backends.shown(), expected);
+        assert_eq!(test.finalize("p").await, finally);
+    }
+}
+
+/// The backend `ns` stands for the namespace of the source.
+fn kubernetes(test: &Pushing) {
+    test.world.api.put(
+        STORES,
+        "ns",
+        "s",
+        json!({"spec": {"provider": {"kubernetes": {"remoteNamespace": "ns"}}}}),
+    );
+}
+
+fn copy_source(test: &Pushing, path: &str) {
+    test.backends.set(path, "a", "1");
+    test.backends.set(path, "b", "2");
+}
+
+#[tokio::test]
+async fn remote_namespace_decides_what_is_deleted() {
+    let elsewhere = |namespace: &str| {
+        let mut data = entries(&[">source"]);
+        data[0]["metadata"] = json!({"spec": {"remoteNamespace": namespace}});
+        data
+    };
+    let test = Pushing::new();
+    kubernetes(&test);
+    copy_source(&test, "ns/source");
+    let source = test.backends.shown();
+    copy_source(&test, "orchard/source");
+    let object = with(push_secret(&[]), "data", elsewhere("orchard"));
+    test.apply("legacy", legacy(object.clone())).await;
+    test.delete("legacy").await;
+    test.start().await;
+    assert_eq!(test.backends.shown(), source);
+
+    test.apply("p", object).await;
+    test.edit("p", "data", elsewhere("park")).await;
+    assert_eq!(test.backends.shown(), format!("{source} park/source#a=1 park/source#b=2"));
+    assert_eq!(test.finalize("p").await, source);
+}
+
+#[tokio::test]
+async fn the_source_is_never_deleted_but_a_replica_with_its_name_is() {
+    let test = Pushing::new();
+    kubernetes(&test);
+    test.start().await;
+    test.apply("replica", push_secret(&[">source"])).await;
+    assert_eq!(test.finalize("replica").await, "");
+
+    copy_source(&test, "ns/source");
+    test.apply("p", legacy(push_secret(&[">source"]))).await;
+    assert_eq!(test.finalize("p").await, "ns/source#a=1 ns/source#b=2");
+    test.expect_event("p", "it may be the source Secret");
+}
+
+#[tokio::test]
+async fn a_deleted_source_removes_what_was_written_and_reports_the_rest() {
+    let test = Pushing::new();
+    test.backends.set("main/theirs", "", "x");
+    test.start().await;
+    test.apply("p", if_not_exists(&["a>theirs", "b>ours"])).await;
+    test.remove("/api/v1/namespaces/ns/secrets/source").await;
+    test.world.pass(seconds(8000)).await;
+    test.expect_message("p", "source secret deleted; some provider secrets were not deleted");
+    assert_eq!(test.backends.shown(), "main/theirs=x");
+}

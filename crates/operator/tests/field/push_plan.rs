@@ -1,0 +1,96 @@
+//! The rehearsal of PushSecrets.
+
+use coffer_operator::plan::{self, Effect};
+use http::Method;
+use kube::client::Body;
+use serde_json::json;
+
+use crate::generators::Tokens;
+use crate::push_world::{PUSHES, Pushing, entries, legacy, push_secret};
+use crate::world::with;
+use crate::writable::{Fault, Verb};
+
+fn shown(effects: &[Effect]) -> String {
+    let show = |effect: &Effect| format!("{} {}", effect.action, effect.entry).trim_end().to_owned();
+    effects.iter().map(show).collect::<Vec<_>>().join(", ")
+}
+
+#[tokio::test]
+async fn a_plan_predicts_each_push_and_deletion_without_writing() {
+    let mut test = Pushing::new();
+    let tokens = Tokens::install(&mut test.world);
+    test.source("hunter2");
+    for (path, value) in [("main/theirs", "x"), ("main/equal", "hunter2"), ("main/changed", "x")] {
+        test.backends.set(path, "", value);
+    }
+    let skipping = |object| with(object, "updatePolicy", json!("IfNotExists"));
+    let (stop, operator) = test.start().await;
+    test.apply("edited", push_secret(&["a>kept", "a>stale", "a>shared"])).await;
+    test.apply("retains", with(push_secret(&["a>shared"]), "deletionPolicy", json!("None"))).await;
+    stop.cancel();
+    operator.await.unwrap();
+    test.edit("edited", "data", entries(&["b>kept", "a>new"])).await;
+    test.apply("blocked", push_secret(&["a>theirs"])).await;
+    test.apply("legacy", skipping(legacy(push_secret(&["a>equal", "a>changed"])))).await;
+    test.apply("failing", push_secret(&["a>denied"])).await;
+    let generator = json!({"generatorRef": {"kind": "Token", "name": "t"}});
+    test.apply("generated", with(push_secret(&["token>token"]), "selector", generator)).await;
+    test.backends.fail(|call| if call.path == "main/denied" { Fault::Rejected } else { Fault::None });
+    test.backends.take();
+
+    let report = plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
+    let lines = report
+        .push_secrets
+        .iter()
+        .map(|it| format!("{}: {} | {}", it.name, shown(&it.push), shown(&it.deletion)));
+    let expected = [
+        "blocked: blocked theirs | ",
+        "edited: overwrite kept, create new, leave shared, delete stale | delete kept, leave shared, delete stale",
+        "failing: unknown denied | ",
+        "generated: create token | ",
+        "legacy: skip equal, skip changed | leave changed, delete equal",
+        "retains: skip shared | leave shared",
+    ];
+    assert_eq!(lines.collect::<Vec<_>>(), expected);
+    assert!(report.items.is_empty() && report.is_unchanged(), "both are about ExternalSecrets");
+    assert!(!json!(report).to_string().contains("hunter2"));
+    assert_eq!(
+        json!(report)["pushSecrets"][0]["push"][0]["address"],
+        json!({"backend": "main", "object": "theirs"})
+    );
+    assert!(test.backends.take().iter().all(|verb| *verb == Verb::Read));
+    assert!(test.world.api.take().iter().all(|seen| seen.client != "plan" || seen.method == Method::GET));
+    assert_eq!(tokens.0.lock().issued, 0);
+
+    test.start().await;
+    let after = "main/changed=x main/equal=hunter2 main/kept=2 main/new=hunter2 main/shared=hunter2 main/theirs=x main/token=1";
+    assert_eq!(test.backends.shown(), after);
+}
+
+#[tokio::test]
+async fn a_missing_crd_is_no_error_and_a_forbidden_list_is_unknown() {
+    let test = Pushing::new();
+    test.world.api.install(PUSHES, false);
+    let report = plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
+    assert_eq!(json!(report), json!({"items": [], "pushSecrets": []}));
+
+    let mut config = test.config("plan");
+    let client = config.client.clone();
+    let forbidding = tower::service_fn(move |request: http::Request<Body>| {
+        let client = client.clone();
+        async move {
+            if !request.uri().path().ends_with(PUSHES) {
+                return client.send(request).await;
+            }
+            let status = json!({"kind": "Status", "status": "Failure", "reason": "Forbidden", "message": "no", "code": 403});
+            Ok(http::Response::builder()
+                .status(403)
+                .body(Body::from(status.to_string().into_bytes()))
+                .unwrap())
+        }
+    });
+    config.client = kube::Client::new(forbidding, "default");
+    let report = plan::run(config, test.world.options.clone()).await.unwrap();
+    let unknown = report.push_secrets_unknown.unwrap();
+    assert!(unknown.starts_with("cannot list pushsecrets: "), "{unknown}");
+}

@@ -1,0 +1,149 @@
+//! The records of a PushSecret survive shutdowns, crashes, failing stores and other writers.
+
+use serde_json::{Value as Json, json};
+
+use crate::push_world::{PUSHES, Pushing, entries, legacy, push_secret};
+use crate::world::{STORES, seconds, with};
+use crate::writable::{Fault, Verb};
+
+fn on_write(test: &Pushing, path: &'static str, fault: Fault) {
+    test.backends
+        .fail(move |call| if call.verb == Verb::Write && call.path == path { fault } else { Fault::None });
+}
+
+#[tokio::test]
+async fn sigterm_records_the_call_in_flight_and_starts_no_other() {
+    for (takes, waits, expected) in [(5, 5, "1:created 2:created"), (999, 20, "1:created 2:intended")] {
+        let test = Pushing::new();
+        on_write(&test, "main/2", Fault::Slow(seconds(takes)));
+        let (stop, operator) = test.start().await;
+        test.apply("p", push_secret(&["a>1", "a>2", "a>3"])).await;
+        test.backends.take();
+        stop.cancel();
+        test.world.pass(seconds(waits)).await;
+        assert!(operator.is_finished());
+        assert_eq!(test.standings("p"), expected);
+        assert_eq!(test.backends.take(), []);
+        test.delete("p").await;
+        test.start().await;
+        assert_eq!((test.get("p"), test.backends.shown()), (Json::Null, String::new()));
+    }
+}
+
+#[tokio::test]
+async fn after_a_kill_an_intent_deletes_only_our_value() {
+    let test = Pushing::new();
+    on_write(&test, "main/1", Fault::Slow(seconds(999)));
+    let (_, operator) = test.start().await;
+    test.apply("p", push_secret(&["a>1", "a>2", "a>3"])).await;
+    operator.abort();
+    assert_eq!(test.standings("p"), "1:intended 2:intended 3:intended");
+    test.backends.set("main/2", "", "x");
+    test.delete("p").await;
+    test.start().await;
+    assert_eq!((test.get("p"), test.backends.shown()), (Json::Null, "main/2=x".to_owned()));
+}
+
+#[tokio::test]
+async fn a_write_whose_response_was_lost_is_still_cleaned_up() {
+    let test = Pushing::new();
+    on_write(&test, "main/k", Fault::Lost);
+    test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    test.expect_message("p", "timed out");
+    assert_eq!(test.finalize("p").await, "");
+}
+
+#[tokio::test]
+async fn a_value_that_appears_after_the_intent_is_not_overwritten() {
+    let test = Pushing::new();
+    on_write(&test, "main/1", Fault::Slow(seconds(5)));
+    test.start().await;
+    test.apply("p", push_secret(&["a>1", "a>2"])).await;
+    test.backends.set("main/2", "", "x");
+    test.world.pass(seconds(5)).await;
+    assert_eq!(test.standings("p"), "1:created");
+    assert_eq!(test.finalize("p").await, "main/2=x");
+}
+
+#[tokio::test]
+async fn failures_hold_back_deletions_but_no_other_write() {
+    let test = Pushing::new();
+    test.store("down", json!({"backend": "down"}));
+    test.start().await;
+    test.apply("p", push_secret(&["a>old"])).await;
+    test.backends.fail(|call| match (call.store.as_str(), call.path.as_str()) {
+        ("down", _) => Fault::Unavailable,
+        (_, "main/1") => Fault::Rejected,
+        _ => Fault::None,
+    });
+    test.world.api.edit(PUSHES, "ns", "p", |object| {
+        object["spec"]["secretStoreRefs"] = json!([{"name": "missing"}, {"name": "down"}, {"name": "s"}]);
+        object["spec"]["data"] = entries(&["a>1", "absent>2", "a>3", "a>4", "a>5", "a>6", "a>7"]);
+    });
+    test.world.settle().await;
+    assert_eq!(test.standings("p"), "3:created 4:created 5:created 6:created 7:created old:created");
+    assert!(test.backends.shown().contains("main/old=1"));
+    assert_eq!(test.backends.calls.lock().iter().filter(|call| call.store == "down").count(), 5);
+}
+
+#[tokio::test]
+async fn a_deletion_waits_for_its_store_or_uses_another_with_the_same_address() {
+    for (field, value, expected) in
+        [("deletionPolicy", json!("None"), "main/k=1"), ("secretStoreRefs", json!([{"name": "t"}]), "")]
+    {
+        let test = Pushing::new();
+        test.store("t", json!({}));
+        test.start().await;
+        test.apply("p", push_secret(&["a>k"])).await;
+        test.world.api.put(STORES, "ns", "s", json!({"spec": {"provider": {"acme": {}}}}));
+        test.world.settle().await;
+        test.delete("p").await;
+        test.expect_message("p", "k at main: could not get secrets client for store s");
+        test.expect_message("p", "set spec.deletionPolicy to None");
+        test.edit("p", field, value).await;
+        assert_eq!((test.get("p"), test.backends.shown()), (Json::Null, expected.to_owned()));
+    }
+}
+
+#[tokio::test]
+async fn a_receipt_that_arrives_during_a_push_is_not_lost() {
+    let test = Pushing::new();
+    test.store("t", json!({}));
+    on_write(&test, "main/slow", Fault::Slow(seconds(5)));
+    test.start().await;
+    test.apply("old", push_secret(&["a>k"])).await;
+    test.apply("new", with(push_secret(&["a>k", "b>slow"]), "secretStoreRefs", json!([{"name": "t"}]))).await;
+    assert_eq!(test.finalize("old").await, "main/k=1 main/slow=2");
+    test.world.pass(seconds(5)).await;
+    assert_eq!(test.standings("new"), "k:created slow:created");
+    assert_eq!(test.finalize("new").await, "");
+}
+
+/// Each key takes about 12 KiB with its record, and 8 KiB without.
+fn long_entries(count: usize) -> Json {
+    let data: Vec<String> = (0..count).map(|index| format!("a>{index:04000}")).collect();
+    push_secret(&data.iter().map(String::as_str).collect::<Vec<_>>())
+}
+
+#[tokio::test]
+async fn nothing_is_written_that_the_status_cannot_record() {
+    let test = Pushing::new();
+    test.start().await;
+    test.apply("p", long_entries(70)).await;
+    test.expect_message("p", "split this PushSecret");
+    let recorded = test.standings("p").split(' ').count();
+    assert!((60..70).contains(&recorded), "{recorded}");
+    assert_eq!(test.backends.objects.lock().len(), recorded);
+    assert_eq!(test.finalize("p").await, "");
+}
+
+#[tokio::test]
+async fn a_legacy_status_without_room_for_receipts_keeps_working() {
+    let test = Pushing::new();
+    test.start().await;
+    test.apply("p", legacy(long_entries(70))).await;
+    test.expect_message("p", "synced successfully");
+    assert_eq!((test.standings("p").as_str(), test.backends.objects.lock().len()), ("", 70));
+    assert_eq!(test.finalize("p").await, "");
+}

@@ -1,0 +1,249 @@
+//! A store in memory that accepts pushes, protects nothing, and fails or stalls on request.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use coffer_providers::contract::{
+    Address, Capabilities, Clients, Context, Destination, Found, Provider, ProviderContext, ProviderError,
+    Push, PushRef, Scope, SecretWriter, SecretsClient,
+};
+use coffer_types::time::Clock;
+use parking_lot::Mutex;
+use serde_json::Value as Json;
+
+/// A remote secret. A single value is the field "".
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Object {
+    pub(crate) fields: BTreeMap<String, String>,
+    pub(crate) marked: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verb {
+    Read,
+    Write,
+    Delete,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Call {
+    pub(crate) verb: Verb,
+    /// The name of the store.
+    pub(crate) store: String,
+    /// `BACKEND/OBJECT`.
+    pub(crate) path: String,
+}
+
+/// How one call goes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fault {
+    None,
+    /// A permanent error, without effect.
+    Rejected,
+    /// A transient error, without effect.
+    Unavailable,
+    /// It takes effect, but returns an error.
+    Lost,
+    /// It takes effect at once, and returns after this time.
+    Slow(Duration),
+}
+
+type Faults = Box<dyn FnMut(&Call) -> Fault + Send>;
+
+/// All backends.
+#[derive(Default)]
+pub(crate) struct Backends {
+    /// By `BACKEND/OBJECT`.
+    pub(crate) objects: Mutex<BTreeMap<String, Object>>,
+    pub(crate) calls: Mutex<Vec<Call>>,
+    faults: Mutex<Option<Faults>>,
+}
+
+impl Backends {
+    /// A provider with this key. Its spec has these fields, all optional:
+    ///
+    /// - `backend`: where the values are; `remoteNamespace`, in the spec or an entry's metadata, overrides it.
+    /// - `alias`: what addresses call the backend. "" imitates a third-party writer.
+    /// - `marker`: whether it marks what it writes.
+    pub(crate) fn provider(self: &Arc<Self>, key: &'static str) -> Arc<dyn Provider> {
+        Arc::new(Writable { key, backends: self.clone() })
+    }
+
+    /// Decides how each further call goes.
+    pub(crate) fn fail(&self, faults: impl FnMut(&Call) -> Fault + Send + 'static) {
+        *self.faults.lock() = Some(Box::new(faults));
+    }
+
+    /// Stores a value as a person would.
+    pub(crate) fn set(&self, path: &str, field: &str, value: &str) {
+        self.objects.lock().entry(path.to_owned()).or_default().fields.insert(field.into(), value.into());
+    }
+
+    /// Everything, as `PATH=VALUE` or `PATH#FIELD=VALUE`.
+    pub(crate) fn shown(&self) -> String {
+        let objects = self.objects.lock();
+        let fields = objects.iter().flat_map(|(path, object)| {
+            object
+                .fields
+                .iter()
+                .map(move |(field, value)| format!("{path}#{field}={value}").replace("#=", "="))
+        });
+        fields.collect::<Vec<_>>().join(" ")
+    }
+
+    /// The calls since the last time.
+    pub(crate) fn take(&self) -> Vec<Verb> {
+        self.calls.lock().drain(..).map(|call| call.verb).collect()
+    }
+}
+
+struct Writable {
+    key: &'static str,
+    backends: Arc<Backends>,
+}
+
+#[async_trait]
+impl Provider for Writable {
+    fn key(&self) -> &'static str {
+        self.key
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::WriteOnly
+    }
+
+    fn check(&self, _: &Json, _: &Scope) -> Result<Vec<String>, ProviderError> {
+        Ok(Vec::new())
+    }
+
+    async fn connect(
+        &self,
+        _: &Json,
+        scope: &Scope,
+        context: &Context,
+    ) -> Result<Arc<dyn SecretsClient>, ProviderError> {
+        crate::remote::Store(Arc::default()).connect(&Json::Null, scope, context).await
+    }
+
+    async fn open(&self, spec: &Json, context: &ProviderContext) -> Result<Clients, ProviderError> {
+        let mut clients = crate::remote::Store(Arc::default()).open(&Json::Null, context).await?;
+        clients.writer = Some(Arc::new(Writer {
+            backends: self.backends.clone(),
+            store: context.store_name().to_owned(),
+            spec: spec.clone(),
+            clock: context.clock().clone(),
+        }));
+        Ok(clients)
+    }
+}
+
+struct Writer {
+    backends: Arc<Backends>,
+    store: String,
+    spec: Json,
+    clock: Arc<dyn Clock>,
+}
+
+impl Writer {
+    fn backend<'a>(&'a self, to: &'a Destination) -> &'a str {
+        let overridden =
+            to.metadata.as_ref().and_then(|metadata| metadata["spec"]["remoteNamespace"].as_str());
+        overridden
+            .or(self.spec["remoteNamespace"].as_str())
+            .or(self.spec["backend"].as_str())
+            .unwrap_or("main")
+    }
+
+    /// Applies `effect` to the object at `to`. An object without fields does not exist.
+    async fn call<T>(
+        &self,
+        verb: Verb,
+        to: &Destination,
+        effect: impl FnOnce(&mut Object) -> T,
+    ) -> Result<T, ProviderError> {
+        let call =
+            Call { verb, store: self.store.clone(), path: format!("{}/{}", self.backend(to), to.remote.key) };
+        self.backends.calls.lock().push(call.clone());
+        let fault = self.backends.faults.lock().as_mut().map_or(Fault::None, |faults| faults(&call));
+        match fault {
+            Fault::Rejected => return Err(ProviderError::Auth("permission denied".to_owned())),
+            Fault::Unavailable => return Err(ProviderError::Retryable("unavailable".to_owned())),
+            Fault::None | Fault::Lost | Fault::Slow(_) => {}
+        }
+        let result = {
+            let mut objects = self.backends.objects.lock();
+            let result = effect(objects.entry(call.path).or_default());
+            objects.retain(|_, object| !object.fields.is_empty());
+            result
+        };
+        if let Fault::Slow(time) = fault {
+            self.clock.sleep(time).await;
+        }
+        if fault == Fault::Lost { Err(ProviderError::Retryable("timed out".to_owned())) } else { Ok(result) }
+    }
+}
+
+/// The fields that `push` writes, or `None` if its source lacks them.
+fn fields(push: &Push<'_>) -> Option<BTreeMap<String, String>> {
+    let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
+    if push.secret_key.is_empty() && push.remote.property.is_empty() {
+        return Some(
+            push.secret.data.iter().map(|(key, value)| (key.clone(), text(value.expose()))).collect(),
+        );
+    }
+    Some([(push.remote.property.clone(), text(push.value().ok()?.expose()))].into())
+}
+
+#[async_trait]
+impl SecretWriter for Writer {
+    async fn push(&self, push: &Push<'_>) -> Result<(), ProviderError> {
+        let write = |object: &mut Object| {
+            if push.remote.property.is_empty() {
+                object.fields.clear();
+            }
+            object.fields.extend(fields(push).unwrap());
+            object.marked = self.spec["marker"] == true;
+        };
+        self.call(Verb::Write, &push.destination(), write).await
+    }
+
+    async fn delete(&self, remote: &PushRef) -> Result<(), ProviderError> {
+        self.delete_at(&Destination::new(remote.clone(), "", None)).await
+    }
+
+    async fn exists(&self, remote: &PushRef) -> Result<bool, ProviderError> {
+        let exists = |object: &mut Object| {
+            object.fields.keys().any(|key| remote.property.is_empty() || *key == remote.property)
+        };
+        self.call(Verb::Read, &Destination::new(remote.clone(), "", None), exists).await
+    }
+
+    async fn address_of(&self, to: &Destination) -> Result<Address, ProviderError> {
+        let backend = self.spec["alias"].as_str().unwrap_or(self.backend(to));
+        Ok(Address::new(backend, &to.remote.key, &to.remote.property))
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found, ProviderError> {
+        let classify = |object: &mut Object| {
+            let mut stored = object.fields.clone();
+            stored.retain(|key, _| push.remote.property.is_empty() || *key == push.remote.property);
+            let equal = fields(push).as_ref() == Some(&stored);
+            match () {
+                () if stored.is_empty() => Found::Absent,
+                () if object.marked => Found::Marked { equal },
+                () if equal && self.spec["marker"] != true => Found::Equal,
+                () => Found::Foreign,
+            }
+        };
+        self.call(Verb::Read, &push.destination(), classify).await
+    }
+
+    async fn delete_at(&self, to: &Destination) -> Result<(), ProviderError> {
+        let property = &to.remote.property;
+        let delete =
+            |object: &mut Object| object.fields.retain(|key, _| !property.is_empty() && key != property);
+        self.call(Verb::Delete, to, delete).await
+    }
+}

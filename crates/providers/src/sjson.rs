@@ -1,5 +1,5 @@
-//! Sets a string in a JSON document as Go's sjson does. The rest of the text stays as it is,
-//! so Coffer and ESO push the same bytes.
+//! Sets, finds and removes a string in a JSON document, at a path of Go's sjson. Setting keeps the rest of
+//! the text as it is, so Coffer and ESO push the same bytes.
 
 use crate::contract::{Result, config};
 use crate::{go_json, json};
@@ -30,6 +30,89 @@ impl Step {
 /// Returns `document`, which is valid JSON or empty, with `value` at the dotted `path`.
 pub(crate) fn set(document: &str, path: &str, value: &str) -> Result<String> {
     replace(document, &steps(path)?, &quote(value))
+}
+
+/// What [`set`] would replace.
+pub(crate) enum Slot {
+    Vacant,
+    String(String),
+    /// A value of another type, at the path or on the way to it.
+    Other,
+}
+
+/// Finds what [`set`] would replace in `document`.
+pub(crate) fn slot(document: &str, path: &str) -> Result<Slot> {
+    let mut text = document;
+    for step in steps(path)? {
+        let child = match (json::members(text), json::items(text)) {
+            (Some(members), _) => {
+                members.into_iter().find(|(name, _)| *name == step.name).map(|(_, child)| child)
+            }
+            (_, Some(items)) => step.index().and_then(|index| items.get(index).copied()),
+            _ => return Ok(Slot::Other),
+        };
+        match child.map(|child| child.get()) {
+            None | Some("null") => return Ok(Slot::Vacant),
+            Some(child) => text = child,
+        }
+    }
+    Ok(json::string(text).map_or(Slot::Other, Slot::String))
+}
+
+/// What remains of a document after [`remove`].
+pub(crate) enum Rest {
+    /// The path held no string, so no push wrote it.
+    Unchanged,
+    Document(String),
+    Nothing,
+}
+
+/// Removes the string at `path`, and the containers that this leaves empty. Other values keep their text.
+pub(crate) fn remove(document: &str, path: &str) -> Result<Rest> {
+    Ok(without(document, &steps(path)?))
+}
+
+/// One spelling for all paths that lead to the same value.
+pub(crate) fn canonical(path: &str) -> Result<String> {
+    let escaped = |step: &Step| step.name.replace('\\', "\\\\").replace('.', "\\.");
+    Ok(steps(path)?.iter().map(escaped).collect::<Vec<_>>().join("."))
+}
+
+fn without(text: &str, steps: &[Step]) -> Rest {
+    let Some((step, rest)) = steps.split_first() else {
+        return if json::string(text).is_some() { Rest::Nothing } else { Rest::Unchanged };
+    };
+    if let Some(members) = json::members(text) {
+        let Some(index) = members.iter().position(|(name, _)| *name == step.name) else {
+            return Rest::Unchanged;
+        };
+        let mut entries: Vec<_> =
+            members.iter().map(|(name, value)| format!("{}:{value}", quote(name))).collect();
+        match without(members[index].1.get(), rest) {
+            Rest::Unchanged => return Rest::Unchanged,
+            Rest::Document(child) => entries[index] = format!("{}:{child}", quote(&step.name)),
+            Rest::Nothing => drop(entries.remove(index)),
+        }
+        return if entries.is_empty() {
+            Rest::Nothing
+        } else {
+            Rest::Document(format!("{{{}}}", entries.join(",")))
+        };
+    }
+    let mut items: Vec<_> = json::items(text).into_iter().flatten().map(ToString::to_string).collect();
+    let Some(index) = step.index().filter(|index| *index < items.len()) else { return Rest::Unchanged };
+    match without(&items[index], rest) {
+        Rest::Unchanged => return Rest::Unchanged,
+        Rest::Document(child) => items[index] = child,
+        Rest::Nothing if index + 1 == items.len() => drop(items.pop()),
+        // Closing the gap would move other items to the addresses of their neighbours.
+        Rest::Nothing => "null".clone_into(&mut items[index]),
+    }
+    if items.iter().all(|item| item == "null") {
+        Rest::Nothing
+    } else {
+        Rest::Document(format!("[{}]", items.join(",")))
+    }
 }
 
 fn steps(path: &str) -> Result<Vec<Step>> {

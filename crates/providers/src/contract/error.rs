@@ -55,7 +55,10 @@ pub(crate) fn parse<T: DeserializeOwned>(spec: &Json, prefix: &str) -> Result<T>
     serde_path_to_error::deserialize(spec).map_err(|error| invalid_field(prefix, &error))
 }
 
-fn invalid_field(prefix: &str, error: &serde_path_to_error::Error<serde_json::Error>) -> ProviderError {
+pub(super) fn invalid_field(
+    prefix: &str,
+    error: &serde_path_to_error::Error<serde_json::Error>,
+) -> ProviderError {
     let message = error.inner().to_string();
     let cause = if message.starts_with("missing field") || message.starts_with("unknown field") {
         message

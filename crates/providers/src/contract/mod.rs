@@ -11,6 +11,7 @@ mod backend;
 mod context;
 mod error;
 mod generator;
+mod lenient;
 mod ownership;
 mod provider;
 mod reader;

@@ -4,7 +4,7 @@ use coffer_types::SecretBytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::{Push, PushRef};
+use super::{Push, PushRef, Result, config};
 
 /// Everything in a PushSecret's entry that can decide where its value goes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -44,27 +44,42 @@ pub struct Address {
     /// The field that is written and deleted alone, or "" if a write replaces the whole secret.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub part: String,
+    /// The account, for a backend on which only some stores name theirs. "" may be any account.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub account: String,
+    /// A digest of settings that may or may not select another object. A deletion requires the same one,
+    /// but another one does not prove that the object differs.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub fingerprint: String,
 }
 
 impl Address {
     /// An address from its three components.
     pub fn new(backend: impl Into<String>, object: impl Into<String>, part: impl Into<String>) -> Self {
-        Self { backend: backend.into(), object: object.into(), part: part.into() }
+        Self { backend: backend.into(), object: object.into(), part: part.into(), ..Self::default() }
     }
 
-    /// Whether deleting one of the two would remove some of the other.
+    /// Whether deleting one of the two could remove some of the other.
     pub fn overlaps(&self, other: &Self) -> bool {
+        let may_match = |one: &str, other: &str| one.is_empty() || other.is_empty() || one == other;
         (&self.backend, &self.object) == (&other.backend, &other.object)
-            && (self.part.is_empty() || other.part.is_empty() || self.part == other.part)
+            && may_match(&self.part, &other.part)
+            && may_match(&self.account, &other.account)
     }
 }
 
 impl std::fmt::Display for Address {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.part.as_str() {
-            "" => write!(formatter, "{} at {}", self.object, self.backend),
-            part => write!(formatter, "{} (property {part}) at {}", self.object, self.backend),
+            "" => write!(formatter, "{} at {}", self.object, self.backend)?,
+            part => write!(formatter, "{} (property {part}) at {}", self.object, self.backend)?,
         }
+        for (name, value) in [("account", &self.account), ("fingerprint", &self.fingerprint)] {
+            if !value.is_empty() {
+                write!(formatter, " {name}={value}")?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -88,19 +103,27 @@ pub enum Found {
 impl Found {
     /// Classifies `stored` for a store that has no marker and keeps [`Push::value`] as it is.
     pub(crate) fn by_value(push: &Push<'_>, stored: Option<&[u8]>) -> Self {
-        match stored {
-            None => Self::Absent,
-            Some(stored) if push.would_write(stored) => Self::Equal,
-            Some(_) => Self::Foreign,
-        }
+        Self::by_encoding(push, stored, push.value())
     }
-}
 
-impl Push<'_> {
-    /// Whether `stored` is this push's value. A source that is gone or empty equals nothing.
-    pub(crate) fn would_write(&self, stored: &[u8]) -> bool {
-        !self.secret.data.is_empty()
-            && self.value().is_ok_and(|value| value == SecretBytes::from(stored.to_vec()))
+    /// Like [`Self::by_value`], for a store to which `push` would write `encoded`.
+    pub(crate) fn by_encoding(push: &Push<'_>, stored: Option<&[u8]>, encoded: Result<SecretBytes>) -> Self {
+        let Some(stored) = stored else { return Self::Absent };
+        Self::present(push, encoded.is_ok_and(|value| value == SecretBytes::from(stored.to_vec())))
+    }
+
+    /// Classifies a value that exists. A source that is gone or empty equals nothing.
+    pub(crate) fn present(push: &Push<'_>, equal: bool) -> Self {
+        if equal && !push.secret.data.is_empty() { Self::Equal } else { Self::Foreign }
+    }
+
+    /// Turns a classification by value into one for a store that has a marker.
+    pub(crate) fn with_marker(self, marked: bool) -> Self {
+        match self {
+            Self::Absent => Self::Absent,
+            _ if marked => Self::Marked { equal: self == Self::Equal },
+            _ => Self::Foreign,
+        }
     }
 }
 
@@ -118,5 +141,13 @@ impl Receipt {
     /// Rebuilds a receipt from its stored form.
     pub fn new(address: Address, destination: Destination) -> Self {
         Self { address, destination }
+    }
+
+    /// Fails unless `current`, the address to which the entry resolves now, is the recorded one.
+    pub(crate) fn confirm(&self, current: &Address) -> Result<()> {
+        if *current != self.address {
+            return Err(config(format!("the store now leads to {current}, not to {}", self.address)));
+        }
+        Ok(())
     }
 }

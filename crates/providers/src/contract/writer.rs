@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 
-use super::{Address, Destination, Found, Receipt, Result, SecretMap, config, parse};
+use super::{Address, Destination, Found, Receipt, Result, SecretMap, config, lenient, parse};
 use crate::go_json;
 
 const METADATA_API_VERSION: &str = "kubernetes.external-secrets.io/v1alpha1";
@@ -57,10 +57,7 @@ pub trait SecretWriter: Send + Sync {
 
     /// Deletes what `receipt` records. Fails if its entry now resolves to another address.
     async fn retract(&self, receipt: &Receipt) -> Result<()> {
-        let address = self.address_of(&receipt.destination).await?;
-        if address != receipt.address {
-            return Err(config(format!("the store now leads to {address}, not to {}", receipt.address)));
-        }
+        receipt.confirm(&self.address_of(&receipt.destination).await?)?;
         self.delete_at(&receipt.destination).await
     }
 }
@@ -72,6 +69,13 @@ pub struct PushRef {
     pub key: String,
     /// The property within it, or "".
     pub property: String,
+}
+
+impl PushRef {
+    /// The destination of an entry that has no metadata.
+    pub(crate) fn destination(&self) -> Destination {
+        Destination::new(self.clone(), "", None)
+    }
 }
 
 /// The Secret that a PushSecret reads, after templating.
@@ -137,7 +141,7 @@ impl Destination {
         if kind != METADATA_KIND {
             return Err(config(format!("unexpected kind {kind:?}, expected {METADATA_KIND:?}")));
         }
-        if spec.is_null() { Ok(T::default()) } else { parse(&spec, &prefix) }
+        if spec.is_null() { Ok(T::default()) } else { lenient::parse(&spec, &prefix) }
     }
 }
 

@@ -9,7 +9,10 @@ use futures::{StreamExt as _, stream};
 use serde::de::IgnoredAny;
 use serde_json::Value as Json;
 
-use crate::contract::{Document, Find, ProviderError, RemoteRef, Result, Scope, SecretMap, config};
+use crate::contract::{
+    Document, Find, Found, ProviderError, Push, RemoteRef, Result, Scope, SecretMap, config,
+};
+use crate::sjson::{Rest, Slot};
 use crate::strategies::compile_name;
 use crate::{go_json, json, property, sjson};
 
@@ -71,6 +74,15 @@ pub(super) fn utf8(value: &SecretBytes) -> Result<&str> {
         .map_err(|_| config("the value is not valid UTF-8 and cannot be stored as a string"))
 }
 
+/// [`Push::value`] for stores that encode a whole Secret with HTML escapes, and only if it is text.
+pub(super) fn text_value(push: &Push<'_>) -> Result<SecretBytes> {
+    if !push.secret_key.is_empty() {
+        return push.value();
+    }
+    push.secret.data.values().try_for_each(|value| utf8(value).map(drop))?;
+    Ok(go_json::object(&push.secret.data, true))
+}
+
 pub(super) fn is_json(value: &SecretBytes) -> bool {
     serde_json::from_slice::<IgnoredAny>(value.expose()).is_ok()
 }
@@ -120,6 +132,34 @@ pub(super) fn with_property(
         return Err(config("pushing a property requires a json secret"));
     }
     Ok(sjson::set(if current.is_some() { text } else { "" }, path, utf8(&value)?)?.into())
+}
+
+/// The part of an address that [`with_property`] writes.
+pub(super) fn property_part(path: &str) -> Result<String> {
+    if path.is_empty() { Ok(String::new()) } else { sjson::canonical(path) }
+}
+
+/// Classifies by value what [`with_property`] would replace in `current` with `value`.
+pub(super) fn inspect_property(
+    push: &Push<'_>,
+    current: Option<&SecretBytes>,
+    value: Result<SecretBytes>,
+) -> Result<Found> {
+    let path = &push.remote.property;
+    if path.is_empty() {
+        return Ok(Found::by_encoding(push, current.map(SecretBytes::expose), value));
+    }
+    let Some(current) = current.filter(|current| !current.is_empty()) else { return Ok(Found::Absent) };
+    Ok(match sjson::slot(utf8(current).unwrap_or_default(), path)? {
+        Slot::Vacant => Found::Absent,
+        Slot::String(stored) => Found::by_encoding(push, Some(stored.as_bytes()), value),
+        Slot::Other => Found::Foreign,
+    })
+}
+
+/// What remains of `current` without the value that [`with_property`] wrote at `path`, which is not empty.
+pub(super) fn without_property(current: Option<&SecretBytes>, path: &str) -> Result<Rest> {
+    sjson::remove(current.and_then(|current| utf8(current).ok()).unwrap_or_default(), path)
 }
 
 /// Rejects a `find` that has neither a name nor tags.

@@ -47,6 +47,7 @@ pub mod infisical;
 pub mod keeper;
 #[cfg(feature = "kubernetes")]
 pub mod kubernetes;
+mod location;
 #[cfg(any(feature = "beyondtrust", feature = "secretserver"))]
 mod multipart;
 #[cfg(feature = "nebiusmysterybox")]

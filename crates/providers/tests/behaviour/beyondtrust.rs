@@ -41,7 +41,7 @@ impl Subject for Api {
     }
 
     fn features(&self) -> &'static [Feature] {
-        &[Feature::Read, Feature::Empty, Feature::Login]
+        &[Feature::Read, Feature::Empty, Feature::Login, Feature::Opaque]
     }
 
     fn spec(&self) -> Json {
@@ -52,6 +52,17 @@ impl Subject for Api {
         let mut mock = self.server.mock();
         mock.secrets.insert(format!("db/{name}"), ("Text", value.to_vec()));
         mock.accounts.insert(name.to_owned(), String::from_utf8_lossy(value).into_owned());
+    }
+
+    fn stored(&self, name: &str) -> Option<Vec<u8>> {
+        let mock = self.server.mock();
+        ["apps", "db"]
+            .iter()
+            .find_map(|folder| Some(mock.secrets.get(&format!("{folder}/{name}"))?.1.clone()))
+    }
+
+    fn metadata(&self, name: &str) -> Option<Json> {
+        Some(json!({"secret_type": "text", "title": name, "folder_name": "apps"}))
     }
 
     fn reference(&self, name: &str) -> RemoteRef {
@@ -79,7 +90,7 @@ async fn passes_the_suite_for_secrets_with_an_api_key() {
 
 #[tokio::test]
 async fn passes_the_suite_for_managed_accounts_with_oauth() {
-    let mut api = api("MANAGED_ACCOUNT", "");
+    let mut api = api("MANAGED_ACCOUNT", "3.1");
     let secret = api.world.secret("safe", "secret", BeyondTrust::SECRET);
     api.spec["auth"] = json!({"clientId": {"value": BeyondTrust::ID}, "clientSecret": {"secretRef": secret}});
     suite::run(&api.world, &api).await;

@@ -1,12 +1,12 @@
 //! The Bitwarden provider against a mock SDK server.
 
-use coffer_providers::contract::{Clients, Find};
+use coffer_providers::contract::{Clients, Find, Found};
 use coffer_sim::mocks::{Bitwarden, MockServer, Response};
 use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
 use crate::suite;
-use crate::world::{World, read, remote_ref, shown};
+use crate::world::{Entry, World, read, remote_ref, shown};
 
 struct Sidecar {
     world: World,
@@ -90,5 +90,34 @@ async fn extract_formats_values_as_upstream() {
         server.mock().set("document", &text);
         let members = clients.reader.get_secret_map(&remote_ref("document", "")).await;
         assert_eq!(members.map(|members| shown(&members)).unwrap_or_default(), expected, "{text}");
+    }
+}
+
+#[tokio::test]
+async fn a_push_to_an_id_changes_and_deletes_only_that_secret() {
+    let (Sidecar { server, .. }, clients) = start().await;
+    let id = server.mock().set("db", "old");
+    let entry = Entry::new(&clients, &id, "");
+    assert_eq!(entry.inspect(b"new").await, Ok(Found::Foreign));
+    let receipt = entry.deliver(b"new").await.unwrap();
+    assert_eq!(Entry::new(&clients, "db", "").address().await.unwrap(), receipt.address);
+    assert_eq!((read(&clients, "db", "").await.unwrap().as_str(), server.mock().secrets.len()), ("new", 1));
+    for _ in 0..2 {
+        entry.writer.retract(&receipt).await.unwrap();
+        assert!(server.mock().secrets.is_empty());
+    }
+}
+
+#[tokio::test]
+async fn the_note_selects_among_secrets_of_one_name() {
+    let (Sidecar { server, .. }, clients) = start().await;
+    server.mock().set("db", "theirs");
+    let entry = Entry::new(&clients, "db", "").with_metadata(json!({"note": "pushed"}));
+    assert_eq!(entry.inspect(b"ours").await, Ok(Found::Foreign));
+    let receipt = entry.deliver(b"ours").await.unwrap();
+    assert!(!receipt.address.overlaps(&Entry::new(&clients, "db", "").address().await.unwrap()));
+    for _ in 0..2 {
+        entry.writer.retract(&receipt).await.unwrap();
+        assert_eq!(read(&clients, "db", "").await.unwrap(), "theirs");
     }
 }

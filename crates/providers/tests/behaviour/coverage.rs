@@ -32,6 +32,30 @@ fn every_store_runs_the_suite() {
     assert_eq!(Vec::from_iter(keys.filter(|key| !tested.contains(*key))), [""; 0], "these have no subject");
 }
 
+/// Adds the files below `path` that implement `SecretWriter`, with their text from there on.
+fn add_writers(path: &Path, writers: &mut Vec<(String, String)>) {
+    if path.is_dir() {
+        path.read_dir().unwrap().for_each(|entry| add_writers(&entry.unwrap().path(), writers));
+    } else if let Some((_, rest)) =
+        std::fs::read_to_string(path).unwrap_or_default().split_once("impl SecretWriter")
+    {
+        writers.push((path.display().to_string(), rest.to_owned()));
+    }
+}
+
+#[test]
+fn every_writer_resolves_addresses_and_inspects_them() {
+    let mut writers = Vec::new();
+    add_writers(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/stores"), &mut writers);
+    // `openBao` implements the trait only to reject every write.
+    writers.retain(|(file, _)| !file.ends_with("open_bao/mod.rs"));
+    let pushing =
+        catalog::stores().into_iter().filter(|entry| entry.operations.contains(&catalog::Operation::Push));
+    assert!(pushing.count() <= writers.len());
+    writers.retain(|(_, source)| !source.contains("fn address_of(") || !source.contains("fn inspect("));
+    assert_eq!(Vec::from_iter(writers.iter().map(|(file, _)| file)), [""; 0], "these keep a default method");
+}
+
 // Not a unit test: the registry would compile every provider into that binary too.
 #[test]
 fn everything_that_is_built_in_is_listed_with_its_witness() {

@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
 use crate::suite;
-use crate::world::{World, read, shown};
+use crate::world::{Entry, World, read, shown};
 
 struct Api {
     world: World,
@@ -93,4 +93,15 @@ async fn find_transforms_the_config_and_never_returns_it_empty() {
         reader.get_all_secrets(&Find::default()).await.unwrap_err();
         assert_eq!(shown(&reader.get_all_secrets(&Find::default()).await.unwrap()), expected);
     }
+}
+
+#[tokio::test]
+async fn a_service_token_resolves_to_its_config_once_per_connection() {
+    let api = with_token(Doppler::TOKEN);
+    let entry = async |spec| Entry::new(&api.world.open("doppler", &spec).await.unwrap(), "A", "ignored");
+    let implicit = entry(json!({"auth": api.auth})).await;
+    assert_eq!(implicit.address().await.unwrap(), entry(api.spec()).await.address().await.unwrap());
+    api.world.network.reset();
+    assert!(implicit.address().await.unwrap().backend.ends_with("workplace=acme project=shop config=prd"));
+    assert!(api.world.network.reset().is_empty());
 }

@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
 use crate::suite;
-use crate::world::{World, push, push_ref, read, remote_ref, shown};
+use crate::world::{Entry, World, push, push_ref, read, remote_ref, shown};
 
 struct Api(World, MockServer<Dvls>);
 
@@ -22,7 +22,7 @@ impl Subject for Api {
 
     /// The suite's pushes create secrets, which this provider never does.
     fn features(&self) -> &'static [Feature] {
-        &[Feature::Read, Feature::Absent, Feature::Login]
+        &[Feature::Read, Feature::Absent, Feature::Login, Feature::Retract]
     }
 
     fn spec(&self) -> Json {
@@ -34,6 +34,17 @@ impl Subject for Api {
 
     fn seed(&self, name: &str, value: &[u8]) {
         self.1.mock().add("", name, "Default", &json!({"password": String::from_utf8_lossy(value)}));
+    }
+
+    fn stored(&self, name: &str) -> Option<Vec<u8>> {
+        let mock = self.1.mock();
+        let password =
+            mock.entries.values().find(|entry| entry["name"] == name)?["data"]["password"].as_str();
+        password.filter(|password| !password.is_empty()).map(Vec::from)
+    }
+
+    fn prepare_push(&self, name: &str) {
+        self.seed(name, b"");
     }
 
     fn expire_tokens(&self) {
@@ -86,10 +97,13 @@ async fn pushes_change_only_the_password_of_an_existing_entry() {
     expected["data"]["password"] = "new".into();
     assert_eq!(api.1.mock().entries[&id], expected);
     let writer = clients.writer.as_ref().unwrap();
-    for exists in [true, false] {
-        assert_eq!(writer.exists(&remote).await, Ok(exists));
-        writer.delete(&remote).await.unwrap();
-    }
+    let receipt = Entry::new(&clients, "db", "").deliver(b"new").await.unwrap();
+    assert_eq!(Entry::new(&clients, &id, "").address().await.unwrap(), receipt.address);
+    writer.retract(&receipt).await.unwrap();
+    expected["data"]["password"] = "".into();
+    assert_eq!(api.1.mock().entries[&id], expected);
+    api.1.mock().entries.clear();
+    writer.retract(&receipt).await.unwrap();
     assert!(push(&clients, &remote, b"new").await.unwrap_err().to_string().contains("must exist"));
     assert_eq!(api.1.unknown(), [""; 0]);
 }

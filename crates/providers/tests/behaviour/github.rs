@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
 use crate::suite;
-use crate::world::{World, push, push_ref};
+use crate::world::{Entry, World, push, push_ref};
 
 struct Installation {
     world: World,
@@ -36,7 +36,7 @@ impl Subject for Installation {
     }
 
     fn features(&self) -> &'static [Feature] {
-        &[Feature::Push, Feature::Exists, Feature::Delete, Feature::Login]
+        &[Feature::Push, Feature::Exists, Feature::Delete, Feature::Login, Feature::Opaque]
     }
 
     fn spec(&self) -> Json {
@@ -91,4 +91,14 @@ async fn missing_access_is_not_a_missing_secret() {
     hidden.delete(&remote).await.unwrap_err();
     let other_app = github.open_with("appID", json!(12)).await.writer.unwrap();
     assert!(matches!(other_app.exists(&remote).await, Err(ProviderError::Auth(_))));
+}
+
+#[tokio::test]
+async fn addresses_ignore_case_and_differ_by_scope() {
+    let github = Installation::new("repository");
+    let address = async |repository: &str, key| {
+        Entry::new(&github.open_with("repository", repository.into()).await, key, "").address().await.unwrap()
+    };
+    assert_eq!(address("Shop", "key").await, address("shop", "KEY").await);
+    assert!(!address("shop", "key").await.overlaps(&address("", "key").await));
 }

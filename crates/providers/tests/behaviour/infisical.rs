@@ -209,22 +209,25 @@ async fn an_unknown_project_or_a_hidden_value_is_an_error() {
 #[tokio::test]
 async fn properties_are_pushed_and_deleted_in_place() {
     let api = Api::new();
-    api.set("/A", r#"{"z":1.50,"list":[1,2]}"#);
+    api.set("/A", r#"{"z":1.50,"list":["a","b"]}"#);
     let clients = api.open().await.unwrap();
     push(&clients, &push_ref("A", r"db.a\.b"), b"v").await.unwrap();
     let writer = clients.writer.as_ref().unwrap();
     for (property, rest) in [
-        ("missing", r#"{"z":1.50,"list":[1,2],"db":{"a.b":"v"}}"#),
-        ("list.0", r#"{"z":1.50,"list":[2],"db":{"a.b":"v"}}"#),
-        (r"db.a\.b", r#"{"z":1.50,"list":[2],"db":{}}"#),
-        ("db", r#"{"z":1.50,"list":[2]}"#),
-        ("z", r#"{"list":[2]}"#),
+        ("missing", r#"{"z":1.50,"list":["a","b"],"db":{"a.b":"v"}}"#),
+        // A push writes only strings, so these are not its values.
+        ("db", r#"{"z":1.50,"list":["a","b"],"db":{"a.b":"v"}}"#),
+        ("z", r#"{"z":1.50,"list":["a","b"],"db":{"a.b":"v"}}"#),
+        ("list.0", r#"{"z":1.50,"list":[null,"b"],"db":{"a.b":"v"}}"#),
+        (r"db.a\.b", r#"{"z":1.50,"list":[null,"b"]}"#),
+        ("list.1", r#"{"z":1.50}"#),
     ] {
         writer.delete(&push_ref("A", property)).await.unwrap();
         assert_eq!(read(&clients, "A", "").await.unwrap(), rest);
     }
-    writer.delete(&push_ref("A", "list")).await.unwrap();
-    assert_eq!(api.stored("A"), None);
+    push(&clients, &push_ref("B", "a.b"), b"v").await.unwrap();
+    writer.delete(&push_ref("B", "a.b")).await.unwrap();
+    assert_eq!(api.stored("B"), None);
 }
 
 #[tokio::test]

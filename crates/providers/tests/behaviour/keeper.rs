@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use coffer_providers::contract::{Clients, ProviderError, PushRef, RemoteRef};
+use coffer_providers::contract::{Clients, Find, ProviderError, PushRef, RemoteRef};
 use coffer_sim::mocks::keeper::Keeper;
 use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
 use crate::suite;
-use crate::world::{World, push, push_ref, read, remote_ref, shown};
+use crate::world::{Entry, World, push, push_ref, read, remote_ref, shown};
 
 const HOST: &str = "keeper.test";
 
@@ -41,7 +41,7 @@ impl Subject for Vault {
 
     fn features(&self) -> &'static [Feature] {
         use Feature::*;
-        if self.by_title { &[Read, Empty, Find, Push, Exists, Delete] } else { &[Read, Empty] }
+        if self.by_title { &[Read, Empty, Find, Push, Exists, Delete] } else { &[Read, Empty, Retract] }
     }
 
     fn spec(&self) -> Json {
@@ -141,8 +141,8 @@ async fn pushes_add_fields_and_leave_other_record_types_alone() {
     push(&clients, &remote, b"denied").await.unwrap_err();
     writer.delete(&remote).await.unwrap_err();
     vault.server.mock().read_only = false;
-    for _ in 0..2 {
-        writer.delete(&remote).await.unwrap();
+    for remote in [&remote, &remote, &push_ref("app/login", "")] {
+        writer.delete(remote).await.unwrap();
     }
     assert_eq!(read(&clients, "app", "password").await.unwrap(), "foreign");
 }
@@ -179,4 +179,52 @@ async fn a_wrong_configuration_fails() {
         let error = result.await.unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
+}
+
+#[tokio::test]
+async fn a_record_is_deleted_only_with_the_last_of_its_content() {
+    let vault = vault(true);
+    let clients = vault.open().await;
+    let mut receipts = Vec::new();
+    for key in ["app/password", "app/token", "noted/token"] {
+        receipts.push(Entry::new(&clients, key, "").deliver(b"v").await.unwrap());
+    }
+    vault.server.mock().records.values_mut().find(|record| record.data["title"] == "noted").unwrap().data["notes"] =
+        "kept".into();
+    let writer = clients.writer.as_ref().unwrap();
+    writer.retract(&receipts[1]).await.unwrap();
+    assert_eq!(
+        shown(&clients.reader.get_secret_map(&remote_ref("app", "")).await.unwrap()),
+        json!({"password": "v"})
+    );
+    writer.retract(&receipts[0]).await.unwrap();
+    writer.retract(&receipts[2]).await.unwrap();
+    let rest = Json::from_iter(vault.server.mock().records.values().map(|record| record.data.clone()));
+    assert_eq!(
+        rest,
+        json!([{"title": "noted", "type": "externalSecrets", "notes": "kept", "fields": [], "custom": []}])
+    );
+}
+
+#[tokio::test]
+async fn a_folders_key_decrypts_a_flat_record_and_a_bad_record_fails_alone() {
+    let vault = vault(true);
+    for name in ["good", "flat", "bad"] {
+        vault.seed(name, name.as_bytes());
+    }
+    vault.server.mock().records.get_mut(&Keeper::uid("flat")).unwrap().flatten();
+    vault.server.mock().records.get_mut(&Keeper::uid("bad")).unwrap().corrupt();
+    let clients = vault.open().await;
+    for (key, value) in [("good", "good"), ("flat", "flat"), (Keeper::uid("flat").as_str(), "flat")] {
+        assert_eq!(read(&clients, key, "password").await.unwrap(), value);
+    }
+    for key in ["bad", Keeper::uid("bad").as_str()] {
+        assert!(read(&clients, key, "password").await.unwrap_err().to_string().contains("cannot decrypt"));
+    }
+    let find = Find { name: Some(".".to_owned()), ..Find::default() };
+    assert_eq!(
+        Vec::from_iter(clients.reader.get_all_secrets(&find).await.unwrap().into_keys()),
+        ["flat", "good"]
+    );
+    push(&clients, &push_ref("new/password", ""), b"v").await.unwrap();
 }

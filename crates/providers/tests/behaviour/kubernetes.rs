@@ -1,14 +1,14 @@
 //! The `kubernetes` store against kube-apiserver.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use coffer_providers::contract::{Clients, Find, ProviderError, Push, RemoteRef, SourceSecret};
+use coffer_providers::contract::{Clients, Find, Found, ProviderError, Push, RemoteRef, SourceSecret};
 use coffer_providers::registry;
 use coffer_sim::peers::{ApiserverOptions, Etcd, KubeApiserver};
 use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
 use crate::suite;
-use crate::world::{NAMESPACE, World, push, push_ref, read, remote_ref, scope, shown, strings};
+use crate::world::{Entry, NAMESPACE, World, push, push_ref, read, remote_ref, scope, shown, strings};
 
 /// One test, because starting the server takes longer than all the checks.
 #[tokio::test]
@@ -28,6 +28,8 @@ async fn passes_the_suite_and_follows_esos_rules() {
     each_credential_works(&remote).await;
     labels_are_merged_extracted_and_searched(&remote, &clients).await;
     only_a_cluster_store_pushes_to_another_namespace(&remote, &clients).await;
+    the_namespace_of_the_metadata_applies_to_every_operation(&remote).await;
+    a_whole_secret_is_equal_only_to_the_same_data(&remote, &clients).await;
     find_pages_past_large_secrets(&remote, &clients).await;
     #[cfg(feature = "crd")]
     crate::crd::passes_the_suite_and_follows_esos_rules(&remote.server).await;
@@ -106,6 +108,31 @@ async fn only_a_cluster_store_pushes_to_another_namespace(remote: &Remote, clien
     let clients = registry::store("kubernetes").unwrap().open(&remote.admin_spec(), &context).await.unwrap();
     push_whole(&clients, options).await.unwrap();
     assert_eq!(remote.kubectl("get secret whole -n default -o name").trim(), "secret/whole");
+}
+
+async fn the_namespace_of_the_metadata_applies_to_every_operation(remote: &Remote) {
+    remote.seed("twin", b"theirs");
+    let context = remote.world.context_for(scope(true, NAMESPACE));
+    let clients = registry::store("kubernetes").unwrap().open(&remote.admin_spec(), &context).await.unwrap();
+    let plain = Entry::new(&clients, "twin", "value");
+    let entry = plain.clone().with_metadata(json!({"remoteNamespace": "default"}));
+    assert_eq!(entry.inspect(b"ours").await, Ok(Found::Absent));
+    let receipt = entry.deliver(b"ours").await.unwrap();
+    assert!(!receipt.address.overlaps(&plain.address().await.unwrap()));
+    assert_eq!(entry.inspect(b"ours").await, Ok(Found::Equal));
+    entry.writer.retract(&receipt).await.unwrap();
+    assert_eq!(remote.kubectl("get secret twin -n default --ignore-not-found"), "");
+    assert_eq!(remote.stored("twin").unwrap(), b"theirs");
+}
+
+/// The operator relies on this to recognize a push that leads to its own source.
+async fn a_whole_secret_is_equal_only_to_the_same_data(remote: &Remote, clients: &Clients) {
+    remote.seed("self", b"v");
+    let mut entry = Entry::new(clients, "self", "");
+    entry.destination.secret_key.clear();
+    assert_eq!(entry.inspect(b"v").await, Ok(Found::Equal));
+    push(clients, &push_ref("self", "more"), b"v").await.unwrap();
+    assert_eq!(entry.inspect(b"v").await, Ok(Found::Foreign));
 }
 
 async fn find_pages_past_large_secrets(remote: &Remote, clients: &Clients) {

@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
 use crate::suite;
-use crate::world::{World, push, push_ref, read};
+use crate::world::{Entry, World, push, push_ref, read};
 
 struct Api {
     world: World,
@@ -144,4 +144,40 @@ async fn reads_fail_without_a_request() {
 
 fn key(vault: &str, name: &str) -> (String, String) {
     (vault.to_owned(), name.to_owned())
+}
+
+/// The expected strings are those of sigs.k8s.io/yaml, which formats floats with 32 bits.
+#[tokio::test]
+async fn scalars_in_metadata_become_strings() {
+    let api = Api::default();
+    let entry = Entry::new(&api.world.open("ngrok", &api.spec()).await.unwrap(), "db", "");
+    for (tag, expected) in [
+        (json!(1234), "1234"),
+        (json!(true), "true"),
+        (json!(1.5), "1.5"),
+        (json!(1_234_567.5), "1.2345675e+06"),
+        (json!(0.00001), "1e-05"),
+        (json!(null), ""),
+    ] {
+        entry.clone().with_metadata(json!({"metadata": {"tag": tag}})).deliver(b"v").await.unwrap();
+        let stored: Json =
+            api.server.mock().secrets[&key("shop", "db")]["metadata"].as_str().unwrap().parse().unwrap();
+        assert_eq!(stored["tag"], expected);
+    }
+    let error =
+        entry.with_metadata(json!({"metadata": {"tag": ["canary"]}})).deliver(b"v").await.unwrap_err();
+    assert!(error.to_string().ends_with("metadata.tag: expected a string"), "{error}");
+}
+
+#[tokio::test]
+async fn a_receipt_does_not_apply_to_a_new_vault_of_the_same_name() {
+    let api = Api::default();
+    let entry = Entry::new(&api.world.open("ngrok", &api.spec()).await.unwrap(), "db", "");
+    let receipt = entry.deliver(b"v").await.unwrap();
+    let page = json!({"vaults": [{"id": "vault_other", "name": "shop"}]});
+    api.world.network.inject(0..1, Ok(Response::json(200, &page)));
+    for expected in ["was replaced", "now leads to"] {
+        let error = entry.writer.retract(&receipt).await.unwrap_err();
+        assert!(error.to_string().contains(expected), "{error}");
+    }
 }

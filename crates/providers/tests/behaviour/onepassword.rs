@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
 use crate::suite;
-use crate::world::{World, push, push_ref, read, remote_ref, shown};
+use crate::world::{Entry, World, push, push_ref, read, remote_ref, shown};
 
 const FIRST: &str = OnePassword::VAULTS[0];
 const SECOND: &str = OnePassword::VAULTS[1];
@@ -119,4 +119,27 @@ async fn concurrent_pushes_keep_the_rest_of_an_item() {
     clients.writer.as_ref().unwrap().delete(&password).await.unwrap();
     assert_eq!(fields().await, json!({"user": "ada", "host": "h"}));
     assert_eq!(server.mock().item("db").unwrap()["unknown"], "kept");
+}
+
+#[tokio::test]
+async fn the_address_follows_the_item_and_an_item_with_a_url_is_kept() {
+    let (Connect { server, .. }, clients) = start().await;
+    let entry = Entry::new(&clients, "db", "").with_metadata(json!({"vault": OnePassword::id(SECOND)}));
+    let receipt = entry.deliver(b"v").await.unwrap();
+    assert!(receipt.address.backend.ends_with(&OnePassword::id(SECOND)));
+    let id = server.mock().item("db").unwrap()["id"].as_str().unwrap().to_owned();
+    let by_id = Entry::new(&clients, &id, "password").deliver(b"v").await.unwrap();
+    assert_eq!(by_id.address, receipt.address);
+
+    let shadow = server.mock().add(FIRST, "db", &[("password", "theirs")]);
+    entry.writer.retract(&receipt).await.unwrap_err();
+    for _ in 0..2 {
+        entry.writer.retract(&by_id).await.unwrap();
+    }
+    assert_eq!(read(&clients, &shadow, "").await.unwrap(), "theirs");
+
+    let receipt = Entry::new(&clients, "site", "").deliver(b"v").await.unwrap();
+    server.mock().item("site").unwrap()["urls"] = json!([{"href": "https://shop.test"}]);
+    entry.writer.retract(&receipt).await.unwrap();
+    assert_eq!(server.mock().item("site").unwrap()["fields"], json!([]));
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_providers::contract::{
-    Clients, Environment as _, Find, ProcessEnvironment, ProviderError, Push, SecretMap, SourceSecret,
+    Clients, Environment as _, Find, Found, ProcessEnvironment, ProviderError, Push, SecretMap, SourceSecret,
 };
 use coffer_providers::stores::onepassword_sdk::{Core, OnePasswordSdk, Reply};
 use coffer_sim::mocks::onepassword_sdk::MockCore;
@@ -13,7 +13,9 @@ use coffer_types::SecretBytes;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
-use crate::world::{World, push, push_ref, read, remote_ref, shown, strings};
+use crate::subject::{Feature, Subject};
+use crate::suite;
+use crate::world::{Entry, World, push, push_ref, read, remote_ref, shown, strings};
 
 type Outcome = Result<Reply, ProviderError>;
 
@@ -253,4 +255,50 @@ async fn only_a_large_read_may_exceed_the_limit_of_credentials() {
     assert_eq!(environment.read_large_file(path, size).await.unwrap().len() as u64, size);
     assert!(environment.read_large_file(path, size - 1).await.is_err());
     assert!(environment.read_file(path).await.is_err());
+}
+
+impl Subject for TestCore {
+    fn key(&self) -> &'static str {
+        "onepasswordSDK"
+    }
+
+    fn features(&self) -> &'static [Feature] {
+        &[Feature::Retract]
+    }
+
+    fn spec(&self) -> Json {
+        json!({"vault": "shop"})
+    }
+
+    fn seed(&self, name: &str, value: &[u8]) {
+        self.mock.lock().add(name, &[("password", str::from_utf8(value).unwrap())], &[]);
+    }
+
+    fn stored(&self, name: &str) -> Option<Vec<u8>> {
+        let mock = self.mock.lock();
+        Some(
+            mock.items.iter().find(|item| item["title"] == name)?["fields"][0]["value"]
+                .as_str()
+                .unwrap()
+                .into(),
+        )
+    }
+}
+
+#[tokio::test]
+async fn passes_the_ownership_checks() {
+    let (world, core, clients) = setup(json!({"vault": "shop"})).await;
+    suite::ownership(&world, &core, clients).await;
+}
+
+#[tokio::test]
+async fn a_whole_secret_is_retracted_and_an_item_with_a_website_is_kept() {
+    let (_world, core, clients) = setup(json!({"vault": "shop"})).await;
+    let mut entry = Entry::new(&clients, "whole", "ignored");
+    entry.destination.secret_key.clear();
+    let receipt = entry.deliver(b"v").await.unwrap();
+    assert_eq!((receipt.address.part.as_str(), entry.inspect(b"v").await), ("", Ok(Found::Equal)));
+    core.mock.lock().items[2]["websites"] = json!([{"url": "https://shop.test"}]);
+    entry.writer.retract(&receipt).await.unwrap();
+    assert_eq!(core.mock.lock().items[2]["fields"], json!([]));
 }

@@ -109,3 +109,18 @@ async fn a_push_fills_an_empty_definition_but_not_a_changed_one() {
     api.world.network.inject(0..1, Ok(Response::new(200, "values: {}").header("etag", "old")));
     assert!(push(&clients, &remote, b"v").await.unwrap_err().to_string().contains("409"));
 }
+
+#[tokio::test]
+async fn only_an_error_among_the_diagnostics_fails_a_push() {
+    let api = with_token();
+    let clients = api.world.open("pulumi", &api.spec()).await.unwrap();
+    let warning = json!({"summary": "unknown field", "severity": "warning"});
+    for (diagnostics, succeeds) in [
+        (json!([warning]), true),
+        (json!([warning, {"severity": "error"}]), false),
+        (json!([{"summary": "older servers send no severity"}]), false),
+    ] {
+        api.world.network.inject(1..2, Ok(Response::json(200, &json!({"diagnostics": diagnostics}))));
+        assert_eq!(push(&clients, &push_ref("a", ""), b"v").await.is_ok(), succeeds, "{diagnostics}");
+    }
+}

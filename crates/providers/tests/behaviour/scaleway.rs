@@ -1,13 +1,13 @@
 //! The Scaleway provider against a mock API.
 
-use coffer_providers::contract::{Find, ProviderError, RemoteRef};
+use coffer_providers::contract::{Find, Found, ProviderError, RemoteRef};
 use coffer_sim::mocks::scaleway::Scaleway;
 use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
 use crate::suite;
-use crate::world::{World, push, push_ref, read, remote_ref, shown};
+use crate::world::{Entry, World, push, push_ref, read, remote_ref, shown};
 
 struct Project {
     world: World,
@@ -107,4 +107,21 @@ async fn find_reads_all_pages_and_skips_secrets_without_an_enabled_version() {
     assert_eq!(shown(&reader.get_all_secrets(&find).await.unwrap()), expected);
     project.world.network.inject(1..2, Ok(Response::json(200, &json!({"secrets": [], "total_count": 61}))));
     reader.get_all_secrets(&find).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn a_property_is_merged_and_removed_alone() {
+    let project = project();
+    project.seed("db", br#"{"user":"ada","port":1.50}"#);
+    project.seed("plain", b"text");
+    let clients = project.world.open("scaleway", &project.spec()).await.unwrap();
+    let entry = Entry::new(&clients, "name:db", "tls.key");
+    let receipt = entry.deliver(b"v").await.unwrap();
+    assert_eq!(project.stored("db").unwrap(), br#"{"user":"ada","port":1.50,"tls":{"key":"v"}}"#);
+    assert_eq!(Entry::new(&clients, "path:/app/db", r"tls.\key").address().await.unwrap(), receipt.address);
+    entry.writer.retract(&receipt).await.unwrap();
+    assert_eq!(project.stored("db").unwrap(), br#"{"user":"ada","port":1.50}"#);
+    for (key, property) in [("name:plain", "a"), ("name:db", "port"), ("name:db", "user.first")] {
+        assert_eq!(Entry::new(&clients, key, property).inspect(b"v").await, Ok(Found::Foreign), "{property}");
+    }
 }

@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
 use crate::suite;
-use crate::world::{World, push, push_ref, read, remote_ref, shown};
+use crate::world::{Entry, World, push, push_metadata, push_ref, read, remote_ref, shown};
 
 struct Api {
     world: World,
@@ -40,7 +40,7 @@ impl Subject for Api {
     /// Creating a secret needs metadata, which the suite's pushes lack.
     fn features(&self) -> &'static [Feature] {
         use Feature::*;
-        if self.spec["token"].is_null() { &[Read, Empty, Login] } else { &[Read, Empty] }
+        if self.spec["token"].is_null() { &[Read, Empty, Login, Retract] } else { &[Read, Empty, Retract] }
     }
 
     fn spec(&self) -> Json {
@@ -51,6 +51,14 @@ impl Subject for Api {
         let mut mock = self.server.mock();
         mock.secrets.retain(|_, secret| secret.name != name);
         mock.add(1, name, [b"", value, b""]);
+    }
+
+    fn stored(&self, name: &str) -> Option<Vec<u8>> {
+        Some(self.server.mock().secrets.values().find(|secret| secret.name == name)?.values[1].clone())
+    }
+
+    fn metadata(&self, _: &str) -> Option<Json> {
+        Some(push_metadata(json!({"folderId": 1, "secretTemplateId": 6})))
     }
 
     fn reference(&self, name: &str) -> RemoteRef {
@@ -112,7 +120,7 @@ async fn keys_are_ids_paths_or_names_on_any_page() {
 }
 
 #[tokio::test]
-async fn pushes_change_one_field_and_deletes_remove_the_secret() {
+async fn pushes_and_deletes_change_one_field_and_the_last_takes_the_secret() {
     let api = api("");
     let (clients, remote) = (api.open().await, push_ref("db", ""));
     push(&clients, &remote, b"needs metadata").await.unwrap_err();
@@ -125,9 +133,11 @@ async fn pushes_change_one_field_and_deletes_remove_the_secret() {
     create(&clients, "folderId:5/file", "key-file", "pem").await.unwrap();
     assert_eq!(read(&clients, "/5/file", "key-file").await.unwrap(), "pem");
     let writer = clients.writer.unwrap();
+    writer.delete(&remote).await.unwrap();
+    assert_eq!(api.server.mock().secrets[&1].values, ["", "new", ""].map(str::as_bytes));
     for exists in [true, false] {
         assert_eq!(writer.exists(&remote).await, Ok(exists));
-        writer.delete(&remote).await.unwrap();
+        writer.delete(&push_ref("db", "password")).await.unwrap();
     }
     assert_eq!(api.server.unknown(), [""; 0]);
 }
@@ -208,4 +218,36 @@ async fn a_platform_may_redirect_the_health_check_of_a_server() {
     api.world.network.inject(0..1, Err(HttpsError::Redirect(302)));
     api.seed("db", b"word");
     assert_eq!(read(&api.open().await, "db", "password").await.unwrap(), "word");
+}
+
+#[tokio::test]
+async fn a_new_secret_is_on_the_site_of_the_metadata_or_on_the_first() {
+    let api = api("");
+    let clients = api.open().await;
+    for (name, site, expected) in [("default", 0, 1), ("chosen", 3, 3)] {
+        let mut spec = json!({"folderId": 4, "secretTemplateId": 6});
+        if site > 0 {
+            spec["siteId"] = site.into();
+        }
+        Entry::new(&clients, name, "").with_metadata(spec).deliver(b"v").await.unwrap();
+        let created = api.server.requests().into_iter().rfind(|exchange| exchange.request.method == "POST");
+        assert_eq!(created.unwrap().request.json()["SiteID"], expected);
+    }
+}
+
+#[tokio::test]
+async fn the_folder_of_the_metadata_selects_what_is_deleted() {
+    let api = api("");
+    api.server.mock().add(5, "db", [b"", b"theirs", b""]);
+    let clients = api.open().await;
+    let entry =
+        Entry::new(&clients, "db", "Password").with_metadata(json!({"folderId": 4, "secretTemplateId": 6}));
+    let receipt = entry.deliver(b"ours").await.unwrap();
+    for key in ["2", "/4/db", "folderId:4/db"] {
+        assert_eq!(Entry::new(&clients, key, "password").address().await.unwrap(), receipt.address, "{key}");
+    }
+    for _ in 0..2 {
+        entry.writer.retract(&receipt).await.unwrap();
+        assert_eq!(Vec::from_iter(api.server.mock().secrets.values().map(|secret| secret.folder)), [5]);
+    }
 }

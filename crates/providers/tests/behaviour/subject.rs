@@ -24,6 +24,10 @@ pub(crate) enum Feature {
     Exists,
     /// Deletes pushed values.
     Delete,
+    /// Removes what a receipt records, although the checks of [`Feature::Delete`] do not fit.
+    Retract,
+    /// Has no marker and cannot read a pushed value, which is therefore `Foreign`.
+    Opaque,
     /// Neither overwrites nor deletes a secret that it did not create.
     Ownership,
     /// Logs in again after [`Subject::expire_tokens`].
@@ -51,7 +55,7 @@ pub(crate) trait Subject {
     /// Creates or replaces a value without using the provider.
     fn seed(&self, name: &str, value: &[u8]);
 
-    /// Reads a value without using the provider. Required with [`Feature::Push`].
+    /// Reads a value without using the provider. Required if the store can push.
     fn stored(&self, name: &str) -> Option<Vec<u8>> {
         panic!("cannot inspect {name}")
     }
@@ -71,6 +75,14 @@ pub(crate) trait Subject {
         let reference = self.reference(name);
         push_ref(&reference.remote.key, &reference.property)
     }
+
+    /// The metadata that a push to [`Subject::destination`] needs.
+    fn metadata(&self, _name: &str) -> Option<Json> {
+        None
+    }
+
+    /// Creates what a push to `name` needs, for a store that cannot create secrets.
+    fn prepare_push(&self, _name: &str) {}
 
     /// The search for the names that contain `part`.
     fn find(&self, part: &str) -> Find {

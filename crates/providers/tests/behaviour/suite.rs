@@ -1,5 +1,9 @@
 //! The checks that every store passes, selected by its features.
 
+// Other test targets include this file by its path, so the module needs an explicit one.
+#[path = "ownership.rs"]
+mod ownership;
+
 use std::cell::Cell;
 use std::fmt::Debug;
 use std::time::Duration;
@@ -39,6 +43,12 @@ pub(crate) async fn run(world: &World, subject: &dyn Subject) {
     }
     let clients = suite.open().await;
     assert!(matches!(clients.reader.validate().await.unwrap(), Validation::Ready | Validation::Unknown));
+    assert!(
+        clients.writer.is_none()
+            || listed.operations.contains(&Operation::Push)
+            || subject.key() == "openBao",
+        "the catalog lacks Push"
+    );
     suite.shared = suite.has(Feature::SlowLogin).then_some(clients);
     if suite.has(Feature::Read) {
         suite.values_are_read_exactly().await;
@@ -55,6 +65,10 @@ pub(crate) async fn run(world: &World, subject: &dyn Subject) {
     }
     if suite.has(Feature::Ownership) {
         suite.foreign_secrets_are_kept().await;
+    }
+    // No feature selects this check, so no writer can leave it out.
+    if listed.operations.contains(&Operation::Push) {
+        suite.only_what_was_delivered_is_retracted().await;
     }
     if suite.has(Feature::Login) {
         suite.an_expired_token_is_replaced().await;
@@ -84,6 +98,15 @@ pub(crate) async fn faulty_write(
         write().await
     };
     Suite::new(world, subject).under_each_fault(what, prepared).await;
+}
+
+/// Runs the ownership checks on `clients`, for a store that the rest of the suite cannot open.
+#[allow(dead_code, reason = "other test targets include this file and do not call it")]
+pub(crate) async fn ownership(world: &World, subject: &dyn Subject, clients: Clients) {
+    subject.seed("existing", VALUE);
+    Suite { shared: Some(clients), ..Suite::new(world, subject) }
+        .only_what_was_delivered_is_retracted()
+        .await;
 }
 
 struct Suite<'a> {

@@ -1,13 +1,13 @@
 //! The webhook provider and generator against a mock key-value service.
 
-use coffer_providers::contract::{Clients, ProviderError};
+use coffer_providers::contract::{Clients, Found, ProviderError};
 use coffer_providers::registry;
 use coffer_sim::mocks::{Fault, MockServer, Request, Response, Webhook};
 use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
 use crate::suite;
-use crate::world::{World, push, push_ref, read, remote_ref, shown, strings};
+use crate::world::{Entry, World, push, push_ref, read, remote_ref, shown, strings};
 
 struct Service {
     world: World,
@@ -181,4 +181,35 @@ async fn the_generator_returns_the_selected_object_and_never_retries() {
     service.world.network.inject(0..1, Ok(Response::new(503, "")));
     assert!(generate().await.is_err());
     assert_eq!(shown(&generate().await.unwrap().data), json!({"user": "ada", "ttl": "1.5"}));
+}
+
+#[tokio::test]
+async fn an_endpoint_that_may_not_read_is_never_empty() {
+    let service = Service::new("bearer");
+    for changes in [json!({"method": "POST"}), json!({"method": "GET"}), json!({"url": service.url("fixed")})]
+    {
+        assert_eq!(
+            Entry::new(&service.open(changes).await, "new", "").inspect(b"v").await,
+            Ok(Found::Foreign)
+        );
+    }
+    assert!(service.server.requests().is_empty());
+}
+
+#[tokio::test]
+async fn addresses_follow_the_variables_that_the_url_uses() {
+    let service = Service::new("bearer");
+    let entry =
+        async |url: &str, key| Entry::new(&service.open(json!({"url": service.url(url)})).await, key, "");
+    assert_eq!(
+        entry("fixed", "a").await.address().await.unwrap(),
+        entry("fixed", "b").await.address().await.unwrap()
+    );
+    let keyed = entry("{{ .remoteRef.remoteKey }}-{{ .remoteRef.secretKey }}", "a").await;
+    let receipt = keyed.deliver(b"v").await.unwrap();
+    assert!(service.stored("a-value").is_some());
+    let moved = entry("other/{{ .remoteRef.remoteKey }}-{{ .remoteRef.secretKey }}", "a").await;
+    moved.writer.retract(&receipt).await.unwrap_err();
+    keyed.writer.retract(&receipt).await.unwrap();
+    assert_eq!(service.stored("a-value"), None);
 }

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_providers::contract::{
-    Access, Ambient, Calls, Clients, Context, ProviderContext, ProviderError, Push, PushRef, RemoteKey,
-    RemoteRef, Scope, SecretMap, ServiceAccount, SourceSecret, StaticEnvironment,
+    Access, Address, Ambient, Calls, Clients, Context, Destination, Found, ProviderContext, ProviderError,
+    Push, PushRef, Receipt, RemoteKey, RemoteRef, Scope, SecretMap, SecretWriter, ServiceAccount,
+    SourceSecret, StaticEnvironment,
 };
 use coffer_providers::registry;
 use coffer_runtime::clock::SystemClock;
@@ -179,10 +180,57 @@ pub(crate) fn push_ref(key: &str, property: &str) -> PushRef {
 
 /// Pushes one value.
 pub(crate) async fn push(clients: &Clients, remote: &PushRef, value: &[u8]) -> Result<(), ProviderError> {
-    let data = SecretMap::from([("value".to_owned(), value.to_vec().into())]);
-    let secret = SourceSecret { namespace: NAMESPACE.to_owned(), data, ..SourceSecret::default() };
-    let push = Push { secret: &secret, secret_key: "value", remote, metadata: None };
+    let push = Push { secret: &source(value), secret_key: "value", remote, metadata: None };
     clients.writer.as_ref().unwrap().push(&push).await
+}
+
+/// An entry of a PushSecret whose source has one key.
+#[derive(Clone)]
+pub(crate) struct Entry {
+    pub(crate) writer: Arc<dyn SecretWriter>,
+    pub(crate) destination: Destination,
+}
+
+impl Entry {
+    pub(crate) fn new(clients: &Clients, key: &str, property: &str) -> Self {
+        let destination = Destination::new(push_ref(key, property), "value", None);
+        Self { writer: clients.writer.clone().unwrap(), destination }
+    }
+
+    /// Sets the `spec` of a PushSecretMetadata.
+    #[allow(dead_code, reason = "other test targets include this file and do not call it")]
+    pub(crate) fn with_metadata(mut self, spec: Json) -> Self {
+        self.destination.metadata = Some(push_metadata(spec));
+        self
+    }
+
+    pub(crate) async fn address(&self) -> Result<Address, ProviderError> {
+        self.writer.address_of(&self.destination).await
+    }
+
+    pub(crate) async fn inspect(&self, value: &[u8]) -> Result<Found, ProviderError> {
+        self.writer.inspect(&self.push(&source(value))).await
+    }
+
+    pub(crate) async fn deliver(&self, value: &[u8]) -> Result<Receipt, ProviderError> {
+        self.writer.deliver(&self.push(&source(value))).await
+    }
+
+    pub(crate) fn push<'a>(&'a self, secret: &'a SourceSecret) -> Push<'a> {
+        let Destination { remote, secret_key, metadata, .. } = &self.destination;
+        Push { secret, secret_key, remote, metadata: metadata.as_ref() }
+    }
+}
+
+/// A PushSecretMetadata.
+pub(crate) fn push_metadata(spec: Json) -> Json {
+    json!({"apiVersion": "kubernetes.external-secrets.io/v1alpha1", "kind": "PushSecretMetadata", "spec": spec})
+}
+
+/// A source whose only key is `value`.
+pub(crate) fn source(value: &[u8]) -> SourceSecret {
+    let data = SecretMap::from([("value".to_owned(), value.to_vec().into())]);
+    SourceSecret { namespace: NAMESPACE.to_owned(), data, ..SourceSecret::default() }
 }
 
 /// Reads one value as text.

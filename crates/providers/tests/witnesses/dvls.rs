@@ -28,11 +28,16 @@ async fn the_sdk_and_coffer_send_the_same_requests() {
     let (clients, remote) = (world.open("dvls", &spec).await.unwrap(), push_ref("eu/db", ""));
     push(&clients, &remote, b"new").await.unwrap();
     assert_eq!(read(&clients, "eu/db", "").await.unwrap(), "new");
-    clients.writer.unwrap().delete(&remote).await.unwrap();
 
     let [expected, sent] = [witnessed, server].map(|server| {
         let describe = |Exchange { request, .. }| request.summary();
-        server.requests().into_iter().map(describe).collect::<BTreeSet<_>>()
+        // Coffer deletes no entry.
+        server
+            .requests()
+            .into_iter()
+            .filter(|exchange| exchange.request.method != "DELETE")
+            .map(describe)
+            .collect::<BTreeSet<_>>()
     });
     assert_eq!(sent, expected);
 }

@@ -36,7 +36,7 @@ async fn the_sdk_and_coffer_send_the_same_requests() {
         writer.push(&push).await.unwrap();
     }
     assert_eq!(read(&clients, "db", "password").await.unwrap(), "new");
-    writer.delete(&push_ref("1", "")).await.unwrap();
+    writer.delete(&push_ref("1", "password")).await.unwrap();
 
     let [expected, sent] = [witnessed, server].map(|server| {
         assert_eq!(server.unknown(), [""; 0]);
@@ -44,7 +44,8 @@ async fn the_sdk_and_coffer_send_the_same_requests() {
         let describe = |Exchange { request, .. }| match request.header("content-type").split_once("boundary=")
         {
             Some((_, boundary)) => request.summary().replace(boundary, "BOUNDARY"),
-            None => request.summary(),
+            // The SDK's program leaves the site at 0, which a real server rejects.
+            None => request.summary().replace(r#""SiteID":0"#, r#""SiteID":1"#),
         };
         server.requests().into_iter().map(describe).collect::<BTreeSet<_>>()
     });

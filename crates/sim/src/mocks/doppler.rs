@@ -43,6 +43,9 @@ impl Doppler {
             Some(_) => return None,
         };
         let names = request.parameter("secrets");
+        if names.as_deref() == Some("DOPPLER_PROJECT,DOPPLER_CONFIG") {
+            return Some(Response::json(200, &json!({"DOPPLER_PROJECT": "shop", "DOPPLER_CONFIG": "prd"})));
+        }
         let selected =
             |name: &str| names.as_ref().is_none_or(|names| names.split(',').any(|one| one == name));
         let secrets = self.secrets.iter().filter(|(name, _)| selected(name));
@@ -86,6 +89,7 @@ impl Mock for Doppler {
             _ if differs("project", "shop") || differs("config", "prd") => {
                 Some(error(404, "Could not find requested config"))
             }
+            ("GET", "/v3/me") => Some(Response::json(200, &json!({"workplace": {"slug": "acme"}}))),
             ("GET", "/v3/projects") => {
                 Some(Response::json(200, &json!({"success": true, "projects": [{"slug": "shop"}]})))
             }

@@ -43,6 +43,8 @@ pub struct Record {
     /// Increases with each update.
     pub revision: i64,
     key: Vec<u8>,
+    /// Wraps `key` instead of the key of the record's parent.
+    wrapping_key: Option<[u8; 32]>,
 }
 
 impl Keeper {
@@ -87,7 +89,10 @@ impl Keeper {
             let selected = self.records.iter().filter(|(uid, record)| {
                 record.direct == direct && requested.is_none_or(|uids| uids.contains(&json!(uid)))
             });
-            selected.map(|(uid, record)| record.sealed(uid, parent_key, origin)).collect()
+            let sealed = |(uid, record): (&String, &Record)| {
+                record.sealed(uid, record.wrapping_key.as_ref().map_or(parent_key, |key| &key[..]), origin)
+            };
+            selected.map(sealed).collect()
         };
         let folder = json!({"folderUid": Self::FOLDER, "folderKey": seal_text(&APP_KEY, &FOLDER_KEY), "records": records(false, &FOLDER_KEY)});
         json!({"encryptedAppKey": null, "records": records(true, &APP_KEY), "folders": [folder], "warnings": null})
@@ -124,8 +129,18 @@ impl Keeper {
 }
 
 impl Record {
+    /// Lists the record outside the folder, but still wraps its key with the folder's.
+    pub fn flatten(&mut self) {
+        (self.direct, self.wrapping_key) = (true, Some(FOLDER_KEY));
+    }
+
+    /// Wraps the record's key with one that the application does not have.
+    pub fn corrupt(&mut self) {
+        self.wrapping_key = Some([0; 32]);
+    }
+
     fn new(data: Value, key: Vec<u8>) -> Self {
-        Self { data, files: BTreeMap::new(), direct: false, revision: 1, key }
+        Self { data, files: BTreeMap::new(), direct: false, revision: 1, key, wrapping_key: None }
     }
 
     fn sealed(&self, uid: &str, parent_key: &[u8], origin: &str) -> Value {

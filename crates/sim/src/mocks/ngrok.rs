@@ -52,7 +52,14 @@ impl Mock for Ngrok {
             _ if request.header("ngrok-version") != "2" => None,
             _ if request.bearer() != Self::API_KEY => Some(error(403, "The API key is invalid.")),
             ("GET", "/vaults") => page(request, "vaults", VAULTS.map(vault).into()),
-            ("GET", "/vault_secrets") => page(request, "secrets", self.secrets.keys().map(secret).collect()),
+            ("GET", "/vault_secrets") => {
+                let listed = self.secrets.iter().map(|(key, fields)| {
+                    let mut listed = secret(key);
+                    listed["metadata"] = fields["metadata"].clone();
+                    listed
+                });
+                page(request, "secrets", listed.collect())
+            }
             ("POST", "/vault_secrets") => {
                 strict::fields(
                     request,

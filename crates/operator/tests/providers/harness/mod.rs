@@ -1,5 +1,6 @@
 //! Plays each scenario once per operator and compares the observations.
 
+mod adoption;
 mod operator;
 mod recording;
 mod sandbox;

@@ -33,6 +33,7 @@ pub(crate) fn scenario() -> Scenario {
         r#"state WHOLE=|"WHOLE":"#,
         "Coffer pushes a whole Secret as JSON; upstream pushes an empty value",
     );
+    scenario.differs(r"^coffer: request GET \S+/v3/me\b", "Coffer records the workplace of a pushed secret");
     scenario.differs_in_validation_reason();
     scenario
 }

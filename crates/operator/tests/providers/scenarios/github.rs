@@ -28,7 +28,9 @@ pub(crate) fn scenario() -> Scenario {
     scenario.get("fails-read", json!({"key": "PRIVATE"}));
     scenario.push("whole", "", json!({"remoteKey": "WHOLE"}));
     scenario.push("private", "password", json!({"remoteKey": "private"}));
+    scenario.adopt();
     scenario.push("selected", "password", json!({"remoteKey": "SELECTED"}));
+    scenario.adopt();
     scenario.differs(
         "^coffer: request POST enterprise.test",
         "2.9 logs in at the Enterprise server; 0.16.2 at github.com",

@@ -47,6 +47,10 @@ pub(crate) fn scenario() -> Scenario {
         // 0.16.2 cannot delete.
         scenario.push(name, secret_key, json!({"remoteKey": name}))["deletionPolicy"] = json!("None");
     }
+    scenario.differs(
+        r"^coffer: request GET \S*/bearer/(single|whole)",
+        "Coffer checks for a foreign value before its first push",
+    );
     scenario.differs("capabilities", "2.9 reports ReadWrite; 0.16.2 ReadOnly");
     scenario
 }

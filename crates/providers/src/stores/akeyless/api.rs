@@ -18,6 +18,8 @@ pub(super) struct Api {
     pub(super) spec: Spec,
     context: ProviderContext,
     session: TokenCache<Session>,
+    /// Held during a write, so that writes of two properties do not overwrite each other.
+    pub(super) writing: tokio::sync::Mutex<()>,
 }
 
 #[derive(Clone, PartialEq)]
@@ -40,7 +42,7 @@ impl Api {
         login::resolve(&spec.auth, context).await?;
         let tls = Tls { authority: spec.trust.authority(context).await?, identity: None };
         let (http, session) = (context.http(LABEL, tls.into())?, TokenCache::new(context.clock().clone()));
-        Ok(Self { http, spec, context: context.clone(), session })
+        Ok(Self { http, spec, context: context.clone(), session, writing: tokio::sync::Mutex::default() })
     }
 
     /// Sends an empty command to the configured URL.

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
+use coffer_types::SecretBytes;
 use serde_json::json;
 
-use super::api::{Api, Item};
+use super::api::{Api, Item, origin};
 use super::reader::STATIC_SECRET;
-use crate::contract::{Push, PushRef, Result, SecretWriter, config};
+use crate::contract::{Address, Destination, Found, Push, PushRef, Result, SecretWriter, config};
 use crate::stores::cloud::utf8;
+use crate::stores::location::backend;
 use crate::{go_json, json};
 
 /// Marks the items that a push created. Only those are deleted.
@@ -20,19 +22,14 @@ type Members = BTreeMap<String, String>;
 #[async_trait]
 impl SecretWriter for Api {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let PushRef { key, property } = push.remote;
-        let values = match property.as_str() {
-            "" => push.secret.data.clone(),
-            _ => [(property.clone(), push.value()?)].into(),
-        };
+        let (key, pushed) = (&push.remote.key, pushed_members(push)?);
+        let _writing = self.writing.lock().await;
         let current = match self.describe(key).await? {
             Some(item) => Some(self.members(key, &item).await?),
             None => None,
         };
         let mut members = current.clone().unwrap_or_default();
-        for (name, value) in values {
-            members.insert(name, go_json::string(utf8(&value)?.as_bytes(), true));
-        }
+        members.extend(pushed);
         match current {
             Some(current) if current == members => Ok(()),
             Some(_) => self.update(key, &members).await,
@@ -44,7 +41,7 @@ impl SecretWriter for Api {
     }
 
     async fn delete(&self, PushRef { key, property }: &PushRef) -> Result<()> {
-        let is_managed = |item: &Item| item.item_tags.iter().flatten().any(|tag| tag == MANAGED_TAG);
+        let _writing = self.writing.lock().await;
         let Some(item) = self.describe(key).await?.filter(is_managed) else { return Ok(()) };
         if !property.is_empty() {
             let mut members = self.members(key, &item).await?;
@@ -62,6 +59,30 @@ impl SecretWriter for Api {
             item => Ok(item.is_some()),
         }
     }
+
+    async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
+        let backend = backend("akeyless", &origin(self.spec.url())?, &[]);
+        Ok(Address::new(backend, format!("/{}", remote.key.trim_start_matches('/')), &remote.property))
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        let PushRef { key, property } = push.remote;
+        let Some(item) = self.describe(key).await? else { return Ok(Found::Absent) };
+        if item.item_type != STATIC_SECRET {
+            return Ok(Found::Foreign);
+        }
+        let found = match parse(&self.content(key, STATIC_SECRET, 0).await?) {
+            None => Found::Foreign,
+            Some(members) if !property.is_empty() && !members.contains_key(property) => Found::Absent,
+            Some(members) => {
+                let is_stored =
+                    |pushed: Members| pushed.iter().all(|(name, value)| members.get(name) == Some(value));
+                Found::present(push, pushed_members(push).is_ok_and(is_stored))
+            }
+        };
+        // A push may change an untagged item, where only the value is evidence.
+        Ok(if is_managed(&item) { found.with_marker(true) } else { found })
+    }
 }
 
 impl Api {
@@ -69,17 +90,34 @@ impl Api {
         if item.item_type != STATIC_SECRET {
             return Err(config(format!("cannot push to {key}: it is not a static secret")));
         }
-        let content = self.content(key, STATIC_SECRET, 0).await?;
-        let canonical = json::canonical(utf8(&content)?, json::Numbers::Raw, true).unwrap_or_default();
-        let members = json::members(&canonical);
-        let members =
-            members.ok_or_else(|| config("failed to unmarshal remote secret: invalid JSON format"))?;
-        Ok(members.into_iter().map(|(name, value)| (name, value.to_string())).collect())
+        parse(&self.content(key, STATIC_SECRET, 0).await?)
+            .ok_or_else(|| config("failed to unmarshal remote secret: invalid JSON format"))
     }
 
     async fn update(&self, key: &str, members: &Members) -> Result<()> {
         self.call("update-secret-val", json!({"name": key, "value": encode(members)})).await.map(drop)
     }
+}
+
+fn is_managed(item: &Item) -> bool {
+    item.item_tags.iter().flatten().any(|tag| tag == MANAGED_TAG)
+}
+
+/// The members that a push merges into its item.
+fn pushed_members(push: &Push<'_>) -> Result<Members> {
+    let values = match push.remote.property.as_str() {
+        "" => push.secret.data.clone(),
+        property => [(property.to_owned(), push.value()?)].into(),
+    };
+    values
+        .into_iter()
+        .map(|(name, value)| Ok((name, go_json::string(utf8(&value)?.as_bytes(), true))))
+        .collect()
+}
+
+fn parse(content: &SecretBytes) -> Option<Members> {
+    let canonical = json::canonical(utf8(content).ok()?, json::Numbers::Raw, true)?;
+    Some(json::members(&canonical)?.into_iter().map(|(name, value)| (name, value.to_string())).collect())
 }
 
 fn encode(members: &Members) -> String {

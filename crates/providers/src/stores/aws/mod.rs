@@ -1,6 +1,7 @@
 //! AWS Secrets Manager, Parameter Store and Certificate Manager.
 
 mod certificate_manager;
+mod names;
 mod parameter_store;
 mod secrets_manager;
 mod spec;
@@ -10,6 +11,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use certificate_manager::CertificateManager;
+use names::Names;
 use parameter_store::ParameterStore;
 use secrets_manager::SecretsManager;
 use serde_json::Value as Json;
@@ -49,7 +51,7 @@ impl StoreBackend for Aws {
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
-        let service = service(&spec);
+        let (service, names) = (service(&spec), Names::new(&spec, context));
         let identity = Identity {
             tags: session_tags(&spec, context)?,
             region: spec.region,
@@ -62,15 +64,15 @@ impl StoreBackend for Aws {
         };
         let session = Session::open(context, identity).await;
         let session = Arc::new(session.map_err(|error| error.context("unable to create session"))?);
-        let (api, prefix) = (Api::new(session.clone(), service)?, spec.prefix);
+        let api = Api::new(session.clone(), service)?;
         Ok(match spec.service {
             StoreService::SecretsManager => {
-                Clients::read_write(SecretsManager::new(api, prefix, spec.secrets_manager, context))
+                Clients::read_write(SecretsManager::new(api, names, spec.secrets_manager, context))
             }
-            StoreService::ParameterStore => Clients::read_write(ParameterStore { api, prefix }),
+            StoreService::ParameterStore => Clients::read_write(ParameterStore { api, names }),
             StoreService::CertificateManager => {
                 let tagging = Api::new(session, Service::TAGGING)?;
-                Clients::read_write(CertificateManager::new(api, tagging, prefix, context))
+                Clients::read_write(CertificateManager::new(api, tagging, names, context))
             }
         })
     }

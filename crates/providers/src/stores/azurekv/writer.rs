@@ -11,9 +11,10 @@ use serde_json::{Value as Json, json};
 use super::client::{Client, Kind, Object};
 use super::jwk;
 use crate::client::Method;
-use crate::contract::{Push, PushRef, Result, SecretWriter, config};
+use crate::contract::{Address, Destination, Found, Push, PushRef, Result, SecretWriter, config};
 use crate::credentials::azure::certificates;
 use crate::stores::cloud::{self, Tags};
+use crate::stores::location::backend;
 
 const NOT_MANAGED: &str = "not managed by external-secrets";
 
@@ -30,20 +31,28 @@ impl SecretWriter for Client {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let (object, value, metadata) =
             (Object::parse(&push.remote.key)?, push.value()?, push.metadata_spec::<Metadata>()?);
-        let tags = cloud::managed_tags(&metadata.tags)?;
+        let declared_tags = cloud::managed_tags(&metadata.tags)?;
         let current = self.get(object, "").await?;
         if !current.as_ref().is_none_or(is_managed) {
             return Err(config(format!("cannot get {} {}: {NOT_MANAGED}", object.names().noun, object.name)));
         }
         let (current, path) = (current.unwrap_or_default(), object.path()?);
         let (call, method, path, change) = match object.kind {
-            Kind::Secret => ("SetSecret", Method::PUT, path, secret_change(&current, &value, &metadata)?),
+            Kind::Secret => (
+                "SetSecret",
+                Method::PUT,
+                path,
+                secret_change(&current, &value, &metadata, self.context.clock().now())?,
+            ),
             Kind::Key => ("ImportKey", Method::PUT, path, key_change(&current, &value)?),
             Kind::Certificate => {
                 ("ImportCertificate", Method::POST, path + "/import", certificate_change(&current, &value)?)
             }
         };
         let Some(mut body) = change else { return Ok(()) };
+        // A new version starts without tags, so those that others added are copied.
+        let mut tags = cloud::tags_of(&current["tags"]);
+        tags.extend(declared_tags);
         body["tags"] = json!(tags);
         self.call(call, self.request(method, &path).json(&body)).await.map(drop)
     }
@@ -65,6 +74,23 @@ impl SecretWriter for Client {
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
         Ok(self.get(Object::parse(&remote.key)?, "").await?.is_some())
     }
+
+    /// Key Vault ignores the case of names.
+    async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
+        let path = Object::parse(&remote.key)?.path()?.to_lowercase();
+        Ok(Address::new(backend("azurekv", &self.spec.vault_url, &[]), path, ""))
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        let object = Object::parse(&push.remote.key)?;
+        let Some(current) = self.get(object, "").await? else { return Ok(Found::Absent) };
+        let equal = push.value().is_ok_and(|value| match object.kind {
+            Kind::Secret => cloud::utf8(&value).is_ok_and(|value| current["value"] == value),
+            Kind::Key => key_change(&current, &value) == Ok(None),
+            Kind::Certificate => certificate_change(&current, &value) == Ok(None),
+        });
+        Ok(Found::present(push, equal).with_marker(is_managed(&current)))
+    }
 }
 
 fn is_managed(bundle: &Json) -> bool {
@@ -72,7 +98,12 @@ fn is_managed(bundle: &Json) -> bool {
 }
 
 /// The request body, or `None` if `current` needs no new version.
-fn secret_change(current: &Json, value: &SecretBytes, metadata: &Metadata) -> Result<Option<Json>> {
+fn secret_change(
+    current: &Json,
+    value: &SecretBytes,
+    metadata: &Metadata,
+    now: Timestamp,
+) -> Result<Option<Json>> {
     let mut body = json!({"value": cloud::utf8(value)?, "attributes": {"enabled": true}});
     if !metadata.expiration_date.is_empty() {
         let expiry: Timestamp = metadata.expiration_date.parse().map_err(|_| {
@@ -81,6 +112,11 @@ fn secret_change(current: &Json, value: &SecretBytes, metadata: &Metadata) -> Re
             )
         })?;
         body["attributes"]["exp"] = json!(expiry.as_second());
+    } else if let Some(expiry) = current["attributes"]["exp"].as_i64()
+        // A new value must not start out expired.
+        && (now.as_second() < expiry || current["value"] == body["value"])
+    {
+        body["attributes"]["exp"] = json!(expiry);
     }
     let wanted_type = Some(metadata.content_type.as_str()).filter(|name| !name.is_empty());
     if let Some(content_type) = wanted_type.or(current["contentType"].as_str()) {

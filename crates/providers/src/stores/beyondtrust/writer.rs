@@ -6,10 +6,11 @@ use serde_json::{Value as Json, json};
 
 use super::api::{Api, listed, titled};
 use crate::client::Method;
-use crate::contract::{Push, PushRef, Result, SecretWriter, config, parse};
+use crate::contract::{Address, Destination, Found, Push, PushRef, Result, SecretWriter, config, parse};
 use crate::credentials::identifiers::is_uuid;
 use crate::https::segment;
 use crate::stores::cloud::{or, string, utf8};
+use crate::stores::location::backend;
 use crate::stores::multipart::Form;
 
 const NIL_UUID: &str = "00000000-0000-0000-0000-000000000000";
@@ -32,11 +33,16 @@ struct Metadata {
     urls: Vec<Json>,
 }
 
+impl Metadata {
+    fn of(metadata: Option<&Json>) -> Result<Self> {
+        parse(metadata.ok_or_else(|| config("a push requires metadata"))?, "invalid metadata")
+    }
+}
+
 #[async_trait]
 impl SecretWriter for Api {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let metadata = push.metadata.ok_or_else(|| config("a push requires metadata"))?;
-        let (metadata, value): (Metadata, _) = (parse(metadata, "invalid metadata")?, push.value()?);
+        let (metadata, value) = (Metadata::of(push.metadata)?, push.value()?);
         let (kind, fields) = match or(&metadata.secret_type, "CREDENTIAL").to_uppercase().as_str() {
             "CREDENTIAL" => ("", json!({"Username": metadata.username, "Password": utf8(&value)?})),
             "TEXT" => ("/text", json!({"Text": utf8(&value)?, "FolderId": NIL_UUID})),
@@ -76,13 +82,30 @@ impl SecretWriter for Api {
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
-        let request = self.request(Method::GET, "secrets-safe/secrets");
-        let request = request.query("title", &remote.key).query("decrypt", "false");
-        Ok(titled(&self.send("SearchSecrets", request).await?, &remote.key)?.is_some())
+        self.has_title(&remote.key).await
+    }
+
+    /// The metadata alone decides where a push goes.
+    async fn address_of(&self, destination: &Destination) -> Result<Address> {
+        let Metadata { title, folder_name, .. } = Metadata::of(destination.metadata.as_ref())?;
+        let backend = backend("beyondtrust", &self.server.api_url, &[("folder", folder_name.trim())]);
+        Ok(Address::new(backend, title.trim().to_lowercase(), ""))
+    }
+
+    /// The search covers all folders and returns no values.
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        let title = Metadata::of(push.metadata)?.title;
+        Ok(if self.has_title(&title).await? { Found::Foreign } else { Found::Absent })
     }
 }
 
 impl Api {
+    async fn has_title(&self, title: &str) -> Result<bool> {
+        let request = self.request(Method::GET, "secrets-safe/secrets");
+        let request = request.query("title", title).query("decrypt", "false");
+        Ok(titled(&self.send("SearchSecrets", request).await?, title)?.is_some())
+    }
+
     /// Adds what all types of secret have in common. The signed-in user is the first owner.
     fn details(&self, metadata: &Metadata, mut body: Json) -> Result<Json> {
         let user = self.user.lock().clone();

@@ -8,12 +8,15 @@ use serde_json::{Value as Json, json};
 use super::{Spec, extract};
 use crate::client::{HttpClient, Method, Request, Response, Tls};
 use crate::contract::{
-    Document, Find, ProviderContext, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result, SecretMap,
-    SecretWriter, SecretsClient, Validation, config,
+    Address, Destination, Document, Find, Found, ProviderContext, ProviderError, Push, PushRef, Receipt,
+    RemoteKey, RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
 use crate::credentials::Trust;
-use crate::stores::cloud::utf8;
+use crate::stores::cloud::{or, utf8};
+use crate::stores::location::{backend, fingerprint, retract_if_present};
 
+/// The API that the SDK server calls by default.
+const DEFAULT_API: &str = "https://api.bitwarden.com";
 /// The server's errors are free text, so only these phrases are repeated.
 const KNOWN_CAUSES: [&str; 5] =
     ["failed to login", "invalid_client", "403 Forbidden", "404 Not Found", "429 Too Many Requests"];
@@ -30,6 +33,8 @@ pub(super) struct Client {
 #[serde(rename_all = "camelCase")]
 struct Secret {
     id: String,
+    #[serde(default)]
+    key: String,
     value: String,
     #[serde(default)]
     note: String,
@@ -84,9 +89,9 @@ impl Client {
     }
 
     /// The project's secrets with this name. A listing does not show projects.
-    async fn named(&self, name: &str) -> Result<Vec<Secret>> {
+    async fn named(&self, entries: Vec<Entry>, name: &str) -> Result<Vec<Secret>> {
         let mut secrets = Vec::new();
-        for entry in self.list().await? {
+        for entry in entries {
             if entry.key == name {
                 secrets.push(self.get(&entry.id).await?);
             }
@@ -99,7 +104,10 @@ impl Client {
         if is_uuid(key) {
             return self.get(key).await.map(Some);
         }
-        let mut secrets = self.named(key).await?;
+        self.unique(self.named(self.list().await?, key).await?, key)
+    }
+
+    fn unique(&self, mut secrets: Vec<Secret>, key: &str) -> Result<Option<Secret>> {
         if secrets.len() > 1 {
             return Err(config(format!(
                 "more than one secret found for project {} with key {key}",
@@ -107,6 +115,35 @@ impl Client {
             )));
         }
         Ok(secrets.pop())
+    }
+
+    /// The secret that a push to `destination` changes, and the others that have its name. A key is an ID only
+    /// if a secret has that ID.
+    async fn target(&self, destination: &Destination) -> Result<(Option<Secret>, Vec<Secret>)> {
+        let (key, entries) = (&destination.remote.key, self.list().await?);
+        if key.is_empty() {
+            return Err(config("remote key must be defined"));
+        }
+        if let Some(entry) =
+            entries.iter().find(|entry| is_uuid(key) && canonical_id(&entry.id) == canonical_id(key))
+        {
+            return Ok((Some(self.get(&entry.id).await?), Vec::new()));
+        }
+        let named = self.named(entries, key).await?.into_iter();
+        let (matching, others) = named.partition(|secret| secret.note == wanted_note(destination));
+        Ok((self.unique(matching, key)?, others))
+    }
+
+    async fn remove(&self, secret: Option<Secret>) -> Result<()> {
+        let Some(Secret { id, .. }) = secret else { return Ok(()) };
+        let response = self.send("DeleteSecret", Method::DELETE, "secret", json!({"ids": [id]})).await?;
+        match response.json::<Entries>()?.data.as_slice() {
+            [Entry { error: None, .. }] => Ok(()),
+            [Entry { error: Some(message), .. }] => {
+                Err(response.error(message).context("error deleting secret"))
+            }
+            _ => Err(response.malformed()),
+        }
     }
 }
 
@@ -151,20 +188,21 @@ impl SecretsClient for Client {
 #[async_trait]
 impl SecretWriter for Client {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let (key, value) = (&push.remote.key, push.value()?);
-        if key.is_empty() {
-            return Err(config("remote key must be defined"));
-        }
-        let note = push.metadata.and_then(note).unwrap_or_default();
+        let (destination, value) = (push.destination(), push.value()?);
         let mut body = json!({
-            "key": key, "value": utf8(&value)?, "note": note,
-            "organizationId": self.spec.organization, "projectIds": [self.spec.project],
+            "key": push.remote.key,
+            "value": utf8(&value)?,
+            "note": wanted_note(&destination),
+            "organizationId": self.spec.organization,
+            "projectIds": [self.spec.project],
         });
         let _writing = self.writing.lock().await;
-        let (call, method) = match self.named(key).await?.into_iter().find(|secret| secret.note == note) {
+        let (call, method) = match self.target(&destination).await?.0 {
             Some(secret) if secret.value.as_bytes() == value.expose() => return Ok(()),
-            Some(secret) => {
-                body["id"] = secret.id.into();
+            // A secret that was found by ID keeps its name, note and project.
+            Some(Secret { id, key, note, project_id, .. }) => {
+                (body["id"], body["key"], body["note"]) = (id.into(), key.into(), note.into());
+                body["projectIds"] = project_id.into_iter().collect();
                 ("UpdateSecret", Method::PUT)
             }
             None => ("CreateSecret", Method::POST),
@@ -173,19 +211,53 @@ impl SecretWriter for Client {
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
-        let Some(Secret { id, .. }) = self.lookup(&remote.key).await? else { return Ok(()) };
-        let response = self.send("DeleteSecret", Method::DELETE, "secret", json!({"ids": [id]})).await?;
-        match response.json::<Entries>()?.data.as_slice() {
-            [Entry { error: None, .. }] => Ok(()),
-            [Entry { error: Some(message), .. }] => {
-                Err(response.error(message).context("error deleting secret"))
-            }
-            _ => Err(response.malformed()),
-        }
+        // Without the metadata, the note is unknown.
+        let (secret, others) = self.target(&remote.destination()).await?;
+        self.remove(self.unique(secret.into_iter().chain(others).collect(), &remote.key)?).await
+    }
+
+    async fn delete_at(&self, destination: &Destination) -> Result<()> {
+        self.remove(self.target(destination).await?.0).await
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
-        Ok(self.lookup(&remote.key).await?.is_some())
+        let (secret, others) = self.target(&remote.destination()).await?;
+        Ok(secret.is_some() || !others.is_empty())
+    }
+
+    async fn address_of(&self, destination: &Destination) -> Result<Address> {
+        let key = &destination.remote.key;
+        let found = if is_uuid(key) { self.target(destination).await?.0 } else { None };
+        let (project, name, note) = match &found {
+            Some(secret) => {
+                (secret.project_id.as_deref().unwrap_or_default(), &secret.key, secret.note.as_str())
+            }
+            None => (self.spec.project.as_str(), key, wanted_note(destination)),
+        };
+        let object = if note.is_empty() {
+            name.clone()
+        } else {
+            format!("{name} (note {})", fingerprint(note.as_bytes()))
+        };
+        // The project is part of the object, because an ID can name a secret of any project.
+        let backend = backend(
+            "bitwarden",
+            or(&self.spec.api_url, DEFAULT_API),
+            &[("organization", &self.spec.organization.to_lowercase())],
+        );
+        Ok(Address::new(backend, format!("{}/{object}", project.to_lowercase()), ""))
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        let (secret, others) = self.target(&push.destination()).await?;
+        // A second secret with the name would make the first unreadable by name.
+        let secret = secret.as_ref().or(others.first());
+        Ok(Found::by_value(push, secret.map(|secret| secret.value.as_bytes())))
+    }
+
+    async fn retract(&self, receipt: &Receipt) -> Result<()> {
+        let by_id = is_uuid(&receipt.destination.remote.key);
+        retract_if_present(self, receipt, |address| by_id && address.backend == receipt.address.backend).await
     }
 }
 
@@ -203,6 +275,14 @@ fn failure(response: &Response) -> ProviderError {
 /// `note` at any depth, which covers plain metadata and PushSecretMetadata.
 fn note(metadata: &Json) -> Option<&str> {
     metadata["note"].as_str().or_else(|| metadata.as_object()?.values().find_map(note))
+}
+
+fn wanted_note(destination: &Destination) -> &str {
+    destination.metadata.as_ref().and_then(note).unwrap_or_default()
+}
+
+fn canonical_id(id: &str) -> String {
+    id.replace('-', "").to_lowercase()
 }
 
 fn is_uuid(key: &str) -> bool {

@@ -13,7 +13,8 @@ use super::spec::{Oidc, Spec, default_expiration};
 use crate::client::{HttpClient, Method, Options, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::credentials::TokenCache;
-use crate::stores::cloud::utf8;
+use crate::stores::cloud::{string, utf8};
+use crate::stores::location::backend;
 use crate::stores::support::{basic_auth, expiring_token, send_with_token};
 
 /// The most responses that one store keeps for conditional requests.
@@ -27,6 +28,7 @@ pub(super) struct Api {
     token: TokenCache,
     /// Downloads by their parameters. Each use is confirmed by the server, so nothing invalidates them.
     downloads: Mutex<HashMap<String, Arc<Response>>>,
+    backend: tokio::sync::OnceCell<String>,
 }
 
 impl Api {
@@ -39,6 +41,7 @@ impl Api {
             context: context.clone(),
             token: TokenCache::new(context.clock().clone()),
             downloads: Mutex::default(),
+            backend: tokio::sync::OnceCell::new(),
         };
         api.token.get(api.login()).await?;
         Ok(api)
@@ -78,6 +81,27 @@ impl Api {
 
     pub(super) async fn check_token(&self) -> Result<()> {
         confirm(&self.send("ListProjects", self.request(Method::GET, "projects")).await?, "projects")
+    }
+
+    /// The backend of addresses. The token decides the workplace, and a service token also the config.
+    pub(super) async fn backend(&self) -> Result<&String> {
+        let identify = || async {
+            let caller: Json = self.send("GetMe", self.request(Method::GET, "me")).await?.json()?;
+            let (mut project, mut config) = (self.spec.project.clone(), self.spec.config.clone());
+            if project.is_empty() || config.is_empty() {
+                let reserved = [("secrets", "DOPPLER_PROJECT,DOPPLER_CONFIG")];
+                let names: Json = self.download(&reserved, "application/json").await?.json()?;
+                project = string(&names, "DOPPLER_PROJECT")?.to_owned();
+                config = string(&names, "DOPPLER_CONFIG")?.to_owned();
+            }
+            let workplace = string(&caller["workplace"], "slug")?;
+            Ok(backend(
+                "doppler",
+                &self.base,
+                &[("workplace", workplace), ("project", &project), ("config", &config)],
+            ))
+        };
+        self.backend.get_or_try_init(identify).await
     }
 
     fn location(&self) -> [(&str, &str); 2] {

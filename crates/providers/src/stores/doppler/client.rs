@@ -9,8 +9,8 @@ use serde_json::json;
 use super::api::Api;
 use crate::client::Response;
 use crate::contract::{
-    Document, Find, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter,
-    SecretsClient, Validation,
+    Address, Destination, Document, Find, Found, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result,
+    SecretMap, SecretWriter, SecretsClient, Validation,
 };
 use crate::stores::cloud::{members, name_pattern, utf8};
 use crate::stores::support::is_html;
@@ -70,6 +70,15 @@ impl SecretWriter for Api {
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
         Ok(self.whole_config("", "").await?.contains_key(&remote.key))
+    }
+
+    async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
+        Ok(Address::new(self.backend().await?, &remote.key, ""))
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        let secrets = self.whole_config("", "").await?;
+        Ok(Found::by_value(push, secrets.get(&push.remote.key).map(SecretBytes::expose)))
     }
 }
 

@@ -15,7 +15,7 @@ use crate::stores::support::is_html;
 
 pub(super) struct Api {
     http: HttpClient,
-    base: String,
+    pub(super) base: String,
     key: SecretBytes,
     secret: SecretBytes,
     token: TokenCache,

@@ -1,4 +1,4 @@
-//! Reading, updating and deleting credential entries.
+//! Reading credential entries, and setting and clearing their passwords.
 
 use async_trait::async_trait;
 use coffer_types::SecretBytes;
@@ -7,11 +7,12 @@ use serde_json::{Value as Json, json};
 use super::api::{Api, Location, uuid};
 use crate::client::Method;
 use crate::contract::{
-    Document, Find, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter,
-    SecretsClient, Validation, config,
+    Address, Destination, Document, Find, Found, ProviderError, Push, PushRef, Receipt, RemoteKey, RemoteRef,
+    Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
 use crate::https::segment;
 use crate::stores::cloud::{malformed, or, string, utf8};
+use crate::stores::location::{backend, retract_if_present};
 
 /// The properties of a credential entry, each with its member of `data`.
 fn properties(entry: &Json) -> Option<&'static [(&'static str, &'static str)]> {
@@ -76,7 +77,7 @@ impl Api {
         }
     }
 
-    /// The entry to change or delete. One with a similar name does not count.
+    /// The entry to change. One with a similar name does not count.
     async fn target(&self, key: &str) -> Result<(Location, Json)> {
         self.read(key, ProviderError::NotFound).await
     }
@@ -139,26 +140,52 @@ impl SecretWriter for Api {
         }
     }
 
+    /// A push never creates an entry, so only its password is removed.
     async fn delete(&self, remote: &PushRef) -> Result<()> {
-        // Reading first keeps a UUID from deleting a folder or another type of entry.
-        let delete = async {
-            self.entry("DeleteEntry", Method::DELETE, &self.target(&remote.key).await?.0, None).await
-        };
-        is_present(delete.await).map(drop)
+        is_present(self.set_password(&remote.key, "").await).map(drop)
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
         is_present(self.target(&remote.key).await)
+    }
+
+    async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
+        let canonical = |id: &str| id.replace('-', "").to_lowercase();
+        let (vault, entry) = match self.locate(&remote.key).await {
+            Ok(Some(Location { vault, entry })) => (vault, canonical(&entry)),
+            // A push to a missing entry fails, so no receipt has this address.
+            Ok(None) | Err(ProviderError::NotFound) => {
+                (self.vault.clone().unwrap_or_default(), remote.key.clone())
+            }
+            Err(error) => return Err(error),
+        };
+        Ok(Address::new(backend("dvls", &self.base, &[("vault", &canonical(&vault))]), entry, ""))
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        let entry = match self.target(&push.remote.key).await {
+            Err(ProviderError::NotFound) => return Ok(Found::Absent),
+            target => target?.1,
+        };
+        if !has_password(&entry) {
+            return Ok(Found::Foreign);
+        }
+        let password = entry["data"]["password"].as_str().filter(|password| !password.is_empty());
+        Ok(Found::by_value(push, password.map(str::as_bytes)))
+    }
+
+    async fn retract(&self, receipt: &Receipt) -> Result<()> {
+        retract_if_present(self, receipt, |address| address.backend == receipt.address.backend).await
     }
 }
 
 impl Api {
     async fn set_password(&self, key: &str, password: &str) -> Result<()> {
         let (location, mut entry) = self.target(key).await?;
-        if !matches!(entry["subType"].as_str(), Some("Default" | "AccessCode")) {
+        if !has_password(&entry) {
             return Err(config(format!("cannot set secret for credential subtype {}", entry["subType"])));
         }
-        if entry["data"]["password"] == password {
+        if entry["data"]["password"].as_str().unwrap_or_default() == password {
             return Ok(());
         }
         entry["data"]["password"] = password.into();
@@ -175,4 +202,8 @@ fn is_present<T>(result: Result<T>) -> Result<bool> {
         Err(ProviderError::NotFound) => Ok(false),
         result => result.map(|_| true),
     }
+}
+
+fn has_password(entry: &Json) -> bool {
+    matches!(entry["subType"].as_str(), Some("Default" | "AccessCode"))
 }

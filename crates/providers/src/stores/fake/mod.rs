@@ -11,9 +11,11 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::contract::{
-    Calls, Capabilities, Clients, Document, Find, Maintenance, ProviderContext, ProviderError, Push, PushRef,
-    RemoteKey, RemoteRef, Scope, SecretMap, SecretWriter, SecretsClient, StoreBackend, Validation, config,
+    Address, Calls, Capabilities, Clients, Destination, Document, Find, Found, Maintenance, ProviderContext,
+    ProviderError, Push, PushRef, RemoteKey, RemoteRef, Scope, SecretMap, SecretWriter, SecretsClient,
+    StoreBackend, Validation, config,
 };
+use crate::stores::location::backend;
 use crate::{json, property, strategies};
 
 /// The provider.
@@ -171,6 +173,21 @@ impl SecretWriter for Client {
 
     async fn exists(&self, remote: &PushRef) -> Result<bool, ProviderError> {
         Ok(self.is_in_spec(&remote.key) || self.pushed.get(&remote.key).is_some())
+    }
+
+    async fn address_of(&self, destination: &Destination) -> Result<Address, ProviderError> {
+        let Pushed { namespace, store } = &self.pushed;
+        let backend = backend("fake", "", &[("namespace", namespace), ("store", store)]);
+        Ok(Address::new(backend, &destination.remote.key, ""))
+    }
+
+    /// Only pushes write the values that are not in the spec, so they count as marked.
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found, ProviderError> {
+        if self.is_in_spec(&push.remote.key) {
+            return Ok(Found::Foreign);
+        }
+        let stored = self.pushed.get(&push.remote.key);
+        Ok(Found::by_value(push, stored.as_ref().map(SecretBytes::expose)).with_marker(true))
     }
 }
 

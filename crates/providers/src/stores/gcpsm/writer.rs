@@ -3,13 +3,16 @@
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use coffer_types::SecretBytes;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::client::{Client, is_missing, resource, succeeded};
 use crate::client::{Method, Request};
-use crate::contract::{Push, PushRef, RemoteRef, Result, SecretWriter, config};
+use crate::contract::{Address, Destination, Found, Push, PushRef, RemoteRef, Result, SecretWriter, config};
+use crate::sjson::Rest;
 use crate::stores::cloud::{self, MANAGED_BY, MANAGER, Tags, tags_of};
+use crate::stores::location::backend;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
@@ -35,7 +38,14 @@ impl SecretWriter for Client {
         let _writing = self.writing.lock().await;
         match self.secret(key).await? {
             None => self.create(key, &metadata).await?,
-            Some(secret) if property.is_empty() => self.update(key, &secret, metadata).await?,
+            Some(secret) if property.is_empty() => {
+                // An entry without metadata says nothing about labels and annotations.
+                if push.metadata.is_none_or(Json::is_null) {
+                    metadata.labels.extend(tags_of(&secret["labels"]));
+                    metadata.annotations = tags_of(&secret["annotations"]);
+                }
+                self.update(key, &secret, metadata).await?;
+            }
             // As in ESO, a property may be added to any secret, and that does not adopt it.
             Some(_) => {}
         }
@@ -45,16 +55,23 @@ impl SecretWriter for Client {
             return Ok(());
         }
         let data = cloud::with_property(current.as_ref().map(|current| &*current.content), property, value)?;
-        let request = Request::post(format!("{}:addVersion", self.url(key)?))
-            .json(&json!({"payload": {"data": STANDARD.encode(data)}}));
-        resource(&self.send("AddSecretVersion", request).await?).map(drop)
+        self.add_version(key, data).await
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
+        let _writing = self.writing.lock().await;
         let secret = self.secret(&remote.key).await?;
         let Some(secret) = secret.filter(|secret| cloud::is_managed(&tags_of(&secret["labels"]))) else {
             return Ok(());
         };
+        if !remote.property.is_empty() {
+            let current = self.access(&remote.key, "latest", false).await?.map(|current| current.content);
+            match cloud::without_property(current.as_deref(), &remote.property)? {
+                Rest::Unchanged => return Ok(()),
+                Rest::Document(rest) => return self.add_version(&remote.key, rest.into()).await,
+                Rest::Nothing => {}
+            }
+        }
         let etag = secret["etag"].as_str().unwrap_or_default();
         let request = Request::new(Method::DELETE, self.url(&remote.key)?).query("etag", etag);
         let response = self.send("DeleteSecret", request).await?;
@@ -64,9 +81,36 @@ impl SecretWriter for Client {
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
         Ok(self.access(&remote.key, "latest", true).await?.is_some())
     }
+
+    async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
+        Ok(Address::new(
+            backend("gcpsm", &self.secrets, &[]),
+            &remote.key,
+            cloud::property_part(&remote.property)?,
+        ))
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        let PushRef { key, property } = push.remote;
+        let Some(secret) = self.secret(key).await? else { return Ok(Found::Absent) };
+        let marked = cloud::is_managed(&tags_of(&secret["labels"]));
+        if !marked && property.is_empty() {
+            return Ok(Found::Foreign);
+        }
+        let current = self.access(key, "latest", true).await?.map(|current| current.content);
+        let found = cloud::inspect_property(push, current.as_deref(), push.value())?;
+        // A property of an unmarked secret has only its value as evidence.
+        Ok(if marked { found.with_marker(true) } else { found })
+    }
 }
 
 impl Client {
+    async fn add_version(&self, key: &str, data: SecretBytes) -> Result<()> {
+        let request = Request::post(format!("{}:addVersion", self.url(key)?))
+            .json(&json!({"payload": {"data": STANDARD.encode(data)}}));
+        resource(&self.send("AddSecretVersion", request).await?).map(drop)
+    }
+
     async fn create(&self, key: &str, metadata: &Metadata) -> Result<()> {
         let topics: Json = metadata.topics.iter().map(|name| json!({"name": name})).collect();
         let mut secret =

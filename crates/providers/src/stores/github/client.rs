@@ -11,8 +11,12 @@ use serde_json::{Value as Json, json};
 use super::Spec;
 use super::app::{App, expect};
 use crate::client::{Method, PAGE_LIMIT, Response};
-use crate::contract::{ProviderContext, ProviderError, Push, PushRef, Result, SecretWriter, Validation};
+use crate::contract::{
+    Address, Destination, Found, ProviderContext, ProviderError, Push, PushRef, Result, SecretWriter,
+    Validation,
+};
 use crate::https::segment;
+use crate::stores::location::backend;
 use crate::stores::write_only::{self, WriteOnly};
 
 pub(super) struct Client {
@@ -147,6 +151,17 @@ impl SecretWriter for Client {
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
         Ok(self.secret(&remote.key).await?.is_some())
+    }
+
+    /// GitHub ignores the case of all names.
+    async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
+        let url = format!("{}/{}", self.spec.api_url(), self.collection.to_lowercase());
+        Ok(Address::new(backend("github", &url, &[]), remote.key.to_uppercase(), ""))
+    }
+
+    /// GitHub has no marker and returns no values.
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        Ok(if self.exists(push.remote).await? { Found::Foreign } else { Found::Absent })
     }
 }
 

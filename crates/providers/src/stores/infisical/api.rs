@@ -11,12 +11,16 @@ use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::credentials::TokenCache;
 use crate::credentials::oauth::{Grant, lifetime_until};
 use crate::https::segment;
+use crate::stores::location::KnownId;
 
 pub(super) struct Api {
     http: HttpClient,
     pub(super) spec: Spec,
     context: ProviderContext,
     token: TokenCache,
+    pub(super) project: KnownId,
+    /// Held during a write, so that writes of two properties do not overwrite each other.
+    pub(super) writing: tokio::sync::Mutex<()>,
 }
 
 #[derive(Deserialize)]
@@ -46,7 +50,14 @@ impl Api {
     pub(super) async fn new(spec: Spec, context: &ProviderContext) -> Result<Self> {
         let tls = Tls { authority: spec.trust.authority(context).await?, identity: None };
         let (http, token) = (context.http(LABEL, tls.into())?, TokenCache::new(context.clock().clone()));
-        let api = Self { http, spec, context: context.clone(), token };
+        let api = Self {
+            http,
+            spec,
+            context: context.clone(),
+            token,
+            project: KnownId::default(),
+            writing: tokio::sync::Mutex::default(),
+        };
         api.token.get(api.login()).await?;
         Ok(api)
     }

@@ -6,20 +6,22 @@ use serde_json::{Value as Json, json};
 
 use super::api::{Api, is_absent, success};
 use crate::client::Method;
-use crate::contract::{ProviderError, Push, PushRef, Result, SecretWriter, config};
+use crate::contract::{
+    Address, Destination, Found, ProviderError, Push, PushRef, Result, SecretWriter, config,
+};
 use crate::https::segment;
-use crate::stores::cloud::{utf8, with_property};
-use crate::{go_json, json, property};
+use crate::sjson::Rest;
+use crate::stores::cloud::{
+    inspect_property, property_part, text_value, utf8, with_property, without_property,
+};
+use crate::stores::location::backend;
+use crate::{json, property};
 
 #[async_trait]
 impl SecretWriter for Api {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let value = if push.secret_key.is_empty() {
-            push.secret.data.values().try_for_each(|value| utf8(value).map(drop))?;
-            go_json::object(&push.secret.data, true)
-        } else {
-            push.value()?
-        };
+        let value = text_value(push)?;
+        let _writing = self.writing.lock().await;
         let current = self.current(push.remote).await?;
         let value = with_property(current.as_ref(), &push.remote.property, value)?;
         match current {
@@ -30,16 +32,13 @@ impl SecretWriter for Api {
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
+        let _writing = self.writing.lock().await;
         let Some(current) = self.current(remote).await? else { return Ok(()) };
         if !remote.property.is_empty() {
-            if !has_property(&current, remote)? {
-                return Ok(());
-            }
-            let rest = without(utf8(&current)?, &remote.property).ok_or_else(|| {
-                config(format!("cannot delete property {:?}: it is not a plain path", remote.property))
-            })?;
-            if rest != "{}" {
-                return self.write(Method::PATCH, &remote.key, Some(&rest)).await;
+            match without_property(Some(&current), &remote.property)? {
+                Rest::Unchanged => return Ok(()),
+                Rest::Document(rest) => return self.write(Method::PATCH, &remote.key, Some(&rest)).await,
+                Rest::Nothing => {}
             }
         }
         self.write(Method::DELETE, &remote.key, None).await
@@ -50,6 +49,24 @@ impl SecretWriter for Api {
             Some(current) if !remote.property.is_empty() => has_property(&current, remote),
             current => Ok(current.is_some()),
         }
+    }
+
+    /// Slugs repeat across organizations, so the address has the project's ID.
+    async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
+        let ((folder, _), project) = (self.locate(&remote.key)?, self.project.get(self.project_id()).await?);
+        let scope =
+            [("project", project.as_str()), ("environment", &self.spec.secrets_scope.environment_slug)];
+        let name = remote.key.rsplit('/').next().unwrap_or_default();
+        let path = format!("{}/{name}", folder.trim_end_matches('/'));
+        Ok(Address::new(
+            backend("infisical", &self.spec.api_url(), &scope),
+            path,
+            property_part(&remote.property)?,
+        ))
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        inspect_property(push, self.current(push.remote).await?.as_ref(), text_value(push))
     }
 }
 
@@ -101,7 +118,9 @@ impl Api {
         }
         let response = success(response)
             .map_err(|error| error.context(&format!("no Infisical project found for slug {slug:?}")))?;
-        response.json::<Json>()?["id"].as_str().map(str::to_owned).ok_or_else(|| response.malformed())
+        let id =
+            response.json::<Json>()?["id"].as_str().map(str::to_owned).ok_or_else(|| response.malformed())?;
+        self.project.confirm("project", &id).map(|()| id)
     }
 }
 
@@ -110,43 +129,4 @@ fn has_property(value: &SecretBytes, remote: &PushRef) -> Result<bool> {
         return Err(config(format!("secret {:?} value is not a JSON object", remote.key)));
     }
     Ok(property::get(utf8(value)?, &remote.property)?.is_some())
-}
-
-/// `document` without the member or item at the dotted `path`. The remaining values keep their text.
-fn without(document: &str, path: &str) -> Option<String> {
-    const MAX_DEPTH: usize = 128;
-    let (mut steps, mut characters) = (vec![String::new()], path.chars());
-    while let Some(character) = characters.next() {
-        match character {
-            '.' => steps.push(String::new()),
-            '\\' => steps.last_mut()?.extend(characters.next()),
-            _ => steps.last_mut()?.push(character),
-        }
-    }
-    remove(document, Some(&steps).filter(|steps| steps.len() <= MAX_DEPTH)?)
-}
-
-fn remove(document: &str, steps: &[String]) -> Option<String> {
-    let (step, rest) = steps.split_first()?;
-    // Each entry is its `"name":` prefix, which is empty in an array, and its value.
-    let (mut entries, index, [open, close]): (Vec<(String, String)>, usize, _) = match json::members(document)
-    {
-        Some(members) => {
-            let entries =
-                members.iter().map(|(name, value)| (format!("{}:", json!(name)), value.to_string()));
-            (entries.collect(), members.iter().position(|(name, _)| name == step)?, ['{', '}'])
-        }
-        None => {
-            let entries = json::items(document)?.into_iter().map(|item| (String::new(), item.to_string()));
-            (entries.collect(), step.parse().ok()?, ['[', ']'])
-        }
-    };
-    let (_, value) = entries.get_mut(index)?;
-    if rest.is_empty() {
-        entries.remove(index);
-    } else {
-        *value = remove(value, rest)?;
-    }
-    let entries: Vec<String> = entries.into_iter().map(|(prefix, value)| prefix + &value).collect();
-    Some(format!("{open}{}{close}", entries.join(",")))
 }

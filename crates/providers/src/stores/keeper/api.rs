@@ -40,7 +40,7 @@ pub(super) struct Api {
     pub(super) app_key: SecretBytes,
     /// The public key of the application's owner, who must be able to read new records.
     pub(super) owner_key: Option<SecretBytes>,
-    host: String,
+    pub(super) host: String,
     client_id: String,
     signer: EcdsaKeyPair,
     /// Replaces the published keys, in an isolated deployment.

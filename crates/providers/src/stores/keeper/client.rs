@@ -10,10 +10,11 @@ use super::api::Api;
 use super::content::{Content, Values};
 use super::vault::{Record, is_uid};
 use crate::contract::{
-    Document, Find, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter,
-    SecretsClient, Validation, config,
+    Address, Destination, Document, Find, Found, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result,
+    SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
 use crate::stores::cloud::{malformed, name_pattern, utf8};
+use crate::stores::location::{backend, fingerprint};
 
 /// Pushes create records of this type, and change no others.
 const PUSHED_TYPE: &str = "externalSecrets";
@@ -26,15 +27,21 @@ pub(super) struct Client {
 #[async_trait]
 impl SecretsClient for Client {
     async fn fetch(&self, RemoteKey { key, .. }: &RemoteKey) -> Result<Document> {
-        let mut found = None;
+        let (mut found, mut failure) = (None, None);
         if is_uid(key) {
-            found = self.api.list(&[key]).await?.records.into_iter().find(|record| record.uid == *key);
+            let vault = self.api.list(&[key]).await?;
+            (found, failure) = (vault.records.into_iter().find(|record| record.uid == *key), vault.failure);
         }
         if found.is_none() && self.spec.get_by_title_fallback {
-            found = unique(self.api.list(&[]).await?.records, key)?;
+            let vault = self.api.list(&[]).await?;
+            (found, failure) = (unique(vault.records, key)?, vault.failure);
         }
         // Not `NotFound`: upstream applies no deletion policy to this provider.
-        let record = found.ok_or_else(|| ProviderError::Retryable(format!("no record {key:?} found")))?;
+        let missing = format!("no record {key:?} found");
+        let record = found.ok_or_else(|| match failure {
+            Some(error) => error.context(&format!("{missing} among those that can be read")),
+            None => ProviderError::Retryable(missing),
+        })?;
         let content = self.api.content(&record).await?;
         Ok(Document::new(content.encode_to_vec().into()).with_version(record.revision.to_string()))
     }
@@ -93,16 +100,44 @@ impl SecretWriter for Client {
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
-        match Target::parse(remote)?.record(self.api.list(&[]).await?.records)? {
-            Some(record) => self.api.delete(&record).await,
-            None => Ok(()),
+        let target = Target::parse(remote)?;
+        let Some(mut record) = target.record(self.api.list(&[]).await?.records)? else { return Ok(()) };
+        let Some(position) = target.position(&record.data) else { return Ok(()) };
+        let fields = list_mut(&mut record.data[target.section()])?;
+        // A push writes only the first value of a field.
+        let values = list_mut(&mut fields[position]["value"])?;
+        match &mut values[..] {
+            [first, _, ..] => *first = "".into(),
+            _ => drop(fields.remove(position)),
         }
+        if is_empty(&record) { self.api.delete(&record).await } else { self.api.update(&record).await }
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
         let target = Target::parse(remote)?;
         let record = target.record(self.api.list(&[]).await?.records)?;
         Ok(record.is_some_and(|record| target.position(&record.data).is_some()))
+    }
+
+    /// A title is searched in all that the application can see, so `folderID` does not select the record.
+    /// The application's key stays the same for all its devices.
+    async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
+        let target = Target::parse(remote)?;
+        let backend = backend("keeper", &format!("https://{}", self.api.host), &[]);
+        let address = Address::new(backend, target.title, target.standard.unwrap_or(target.label));
+        Ok(Address { fingerprint: fingerprint(self.api.app_key.expose()), ..address })
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        let (target, records) = (Target::parse(push.remote)?, self.api.list(&[]).await?.records);
+        let is_taken = records.iter().any(|record| record.title() == target.title);
+        let Some(record) = target.record(records)? else {
+            // A second record with the title would make the first unreadable by title.
+            return Ok(if is_taken { Found::Foreign } else { Found::Absent });
+        };
+        let Some(position) = target.position(&record.data) else { return Ok(Found::Absent) };
+        let stored = record.data[target.section()][position]["value"][0].as_str().unwrap_or_default();
+        Ok(Found::by_value(push, Some(stored.as_bytes())).with_marker(true))
     }
 }
 
@@ -160,6 +195,16 @@ impl<'a> Target<'a> {
         }
         Ok(())
     }
+}
+
+/// Whether deleting the record would lose nothing.
+fn is_empty(record: &Record) -> bool {
+    let has_items = |list: &Json| list.as_array().is_some_and(|items| !items.is_empty());
+    let mut fields =
+        ["fields", "custom"].into_iter().filter_map(|section| record.data[section].as_array()).flatten();
+    !fields.any(|field| has_items(&field["value"]))
+        && record.data["notes"].as_str().is_none_or(str::is_empty)
+        && !record.has_files()
 }
 
 fn list_mut(list: &mut Json) -> Result<&mut Vec<Json>> {

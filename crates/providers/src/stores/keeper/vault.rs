@@ -22,6 +22,8 @@ pub(super) struct Vault {
     pub(super) records: Vec<Record>,
     /// UIDs and keys.
     folders: Vec<(String, SecretBytes)>,
+    /// Why the first record or folder that was left out could not be read.
+    pub(super) failure: Option<ProviderError>,
 }
 
 pub(super) struct Record {
@@ -38,27 +40,40 @@ impl Record {
     pub(super) fn title(&self) -> &str {
         self.data["title"].as_str().unwrap_or_default()
     }
+
+    pub(super) fn has_files(&self) -> bool {
+        !self.files.is_empty()
+    }
+
+    fn decrypt(record: &Json, parent_key: &SecretBytes) -> Result<Self> {
+        let has_key = record["recordKey"].as_str().is_some_and(|key| !key.is_empty());
+        let key = if has_key { open(record, "recordKey", parent_key)? } else { parent_key.clone() };
+        Ok(Self {
+            uid: string(record, "recordUid")?.to_owned(),
+            revision: record["revision"].as_i64().unwrap_or_default(),
+            data: open_object(record, &key)?,
+            key,
+            files: optional_list(record, "files")?.to_vec(),
+        })
+    }
 }
 
 impl Vault {
-    fn add(&mut self, parent: &Json, parent_key: &SecretBytes) -> Result<()> {
-        for record in optional_list(parent, "records")? {
-            let has_key = record["recordKey"].as_str().is_some_and(|key| !key.is_empty());
-            let key = if has_key { open(record, "recordKey", parent_key)? } else { parent_key.clone() };
-            self.records.push(Record {
-                uid: string(record, "recordUid")?.to_owned(),
-                revision: record["revision"].as_i64().unwrap_or_default(),
-                data: open_object(record, &key)?,
-                key,
-                files: optional_list(record, "files")?.to_vec(),
-            });
+    fn add(&mut self, uid: &Json, record: Result<Record>) {
+        match record {
+            Ok(record) => self.records.push(record),
+            Err(error) => self.skip(uid, error),
         }
-        Ok(())
+    }
+
+    fn skip(&mut self, uid: &Json, error: ProviderError) {
+        tracing::warn!(uid = uid.as_str(), %error, "skipping a Keeper record or folder that cannot be read");
+        self.failure.get_or_insert(error);
     }
 }
 
 impl Api {
-    /// The records with these UIDs, or all if there are none.
+    /// The readable records with these UIDs, or all if there are none.
     pub(super) async fn list(&self, uids: &[&str]) -> Result<Vault> {
         let filter = (!uids.is_empty()).then_some(uids);
         let body = self.call("get_secret", json!({"requestedRecords": filter})).await?;
@@ -66,11 +81,27 @@ impl Api {
             return Err(malformed("records"));
         }
         let mut vault = Vault::default();
-        vault.add(&body, &self.app_key)?;
         for folder in optional_list(&body, "folders")? {
-            let key = open(folder, "folderKey", &self.app_key)?;
-            vault.add(folder, &key)?;
-            vault.folders.push((string(folder, "folderUid")?.to_owned(), key));
+            match open(folder, "folderKey", &self.app_key) {
+                Ok(key) => {
+                    for record in optional_list(folder, "records")? {
+                        vault.add(&record["recordUid"], Record::decrypt(record, &key));
+                    }
+                    vault.folders.push((string(folder, "folderUid")?.to_owned(), key));
+                }
+                Err(error) => vault.skip(&folder["folderUid"], error),
+            }
+        }
+        for record in optional_list(&body, "records")? {
+            // Keeper also lists records here whose keys are wrapped with the key of their shared folder.
+            let decrypted = Record::decrypt(record, &self.app_key).or_else(|error| {
+                vault.folders.iter().find_map(|(_, key)| Record::decrypt(record, key).ok()).ok_or(error)
+            });
+            vault.add(&record["recordUid"], decrypted);
+        }
+        // If nothing can be decrypted, the application's key is wrong.
+        if let Some(error) = vault.failure.take_if(|_| vault.records.is_empty() && vault.folders.is_empty()) {
+            return Err(error);
         }
         // A record can be shared both directly and through folders.
         let mut seen = BTreeSet::new();

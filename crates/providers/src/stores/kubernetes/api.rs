@@ -38,7 +38,7 @@ pub(crate) struct Api {
     pub(crate) resource: String,
     pub(super) context: ProviderContext,
     http: HttpClient,
-    base: String,
+    pub(super) base: String,
     bearer: Option<Bearer>,
     token: TokenCache,
 }

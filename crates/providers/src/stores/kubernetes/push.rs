@@ -8,7 +8,18 @@ use serde_json::json;
 use super::client::{Client, secret_path, secrets_path};
 use super::secret::{Secret, Strings};
 use crate::client::Method;
-use crate::contract::{ProviderError, Push, PushRef, Result, SecretWriter, config};
+use crate::contract::{
+    Address, Destination, Found, ProviderError, Push, PushRef, Result, SecretWriter, config,
+};
+use crate::stores::location::{backend, server};
+
+/// The names under which a pod reaches its own API server. Addresses use the first.
+const IN_CLUSTER: [&str; 4] = [
+    "https://kubernetes.default",
+    "https://kubernetes",
+    "https://kubernetes.default.svc",
+    "https://kubernetes.default.svc.cluster.local",
+];
 
 /// The `spec` of an entry's PushSecretMetadata.
 #[derive(Deserialize, Default)]
@@ -29,16 +40,10 @@ impl SecretWriter for Client {
                 "requires property in RemoteRef to push secret value if secret key is defined",
             ));
         }
-        let options: Options =
-            push.metadata_spec().map_err(|error| error.context("unable to parse metadata parameters"))?;
-        let namespace = match options.remote_namespace.as_str() {
-            "" => &self.namespace,
-            other if self.api.context.is_cluster_store() => other,
-            _ => return Err(config("remoteNamespace override is only supported with ClusterSecretStore")),
-        };
+        let (options, namespace) = &self.resolve(&push.destination())?;
         let current = self.get(namespace, &push.remote.key).await?;
         let secret =
-            updated(current.clone().unwrap_or_else(|| Secret::named(&push.remote.key)), push, &options)?;
+            updated(current.clone().unwrap_or_else(|| Secret::named(&push.remote.key)), push, options)?;
         match current {
             Some(current) if current == secret => Ok(()),
             Some(_) => self.update(namespace, &secret).await,
@@ -49,19 +54,24 @@ impl SecretWriter for Client {
         }
     }
 
-    async fn delete(&self, PushRef { key, property }: &PushRef) -> Result<()> {
-        let Some(mut secret) = self.get(&self.namespace, key).await? else { return Ok(()) };
+    async fn delete(&self, remote: &PushRef) -> Result<()> {
+        self.delete_at(&remote.destination()).await
+    }
+
+    async fn delete_at(&self, destination: &Destination) -> Result<()> {
+        let (PushRef { key, property }, (_, namespace)) = (&destination.remote, &self.resolve(destination)?);
+        let Some(mut secret) = self.get(namespace, key).await? else { return Ok(()) };
         if !property.is_empty() {
             if secret.data.remove(property).is_none() {
                 return Ok(());
             }
             if !secret.data.is_empty() {
-                return self.update(&self.namespace, &secret).await;
+                return self.update(namespace, &secret).await;
             }
         }
         // A key that was added since the read must not be deleted with the Secret.
         let options = json!({"preconditions": {"resourceVersion": secret.metadata.resource_version}});
-        let request = self.api.request(Method::DELETE, &secret_path(&self.namespace, key)?).json(&options);
+        let request = self.api.request(Method::DELETE, &secret_path(namespace, key)?).json(&options);
         match self.api.send("DeleteSecret", request, &["Status", "Secret"]).await {
             Ok(_) | Err(ProviderError::NotFound) => Ok(()),
             Err(error) => Err(error),
@@ -72,9 +82,39 @@ impl SecretWriter for Client {
         let secret = self.get(&self.namespace, key).await?;
         Ok(secret.is_some_and(|secret| property.is_empty() || secret.data.contains_key(property)))
     }
+
+    async fn address_of(&self, destination: &Destination) -> Result<Address> {
+        let (url, (_, namespace)) = (server(&self.api.base), self.resolve(destination)?);
+        let url = if IN_CLUSTER.contains(&url.as_str()) { IN_CLUSTER[0] } else { &url };
+        let PushRef { key, property } = &destination.remote;
+        Ok(Address::new(backend("kubernetes", url, &[("namespace", &namespace)]), key, property))
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        let (_, namespace) = self.resolve(&push.destination())?;
+        let Some(current) = self.get(&namespace, &push.remote.key).await? else { return Ok(Found::Absent) };
+        let values = current.values()?;
+        Ok(match push.remote.property.as_str() {
+            "" => Found::present(push, values == push.secret.data),
+            property => Found::by_value(push, values.get(property).map(|value| value.expose())),
+        })
+    }
 }
 
 impl Client {
+    /// The options of an entry, and the namespace that they select.
+    fn resolve(&self, destination: &Destination) -> Result<(Options, String)> {
+        let options: Options = destination
+            .metadata_spec()
+            .map_err(|error| error.context("unable to parse metadata parameters"))?;
+        let namespace = match options.remote_namespace.as_str() {
+            "" => self.namespace.clone(),
+            other if self.api.context.is_cluster_store() => other.to_owned(),
+            _ => return Err(config("remoteNamespace override is only supported with ClusterSecretStore")),
+        };
+        Ok((options, namespace))
+    }
+
     async fn update(&self, namespace: &str, secret: &Secret) -> Result<()> {
         let request = self.api.request(Method::PUT, &secret_path(namespace, &secret.metadata.name)?);
         self.api.send("UpdateSecret", request.json(&json!(secret)), &["Secret"]).await.map(drop)

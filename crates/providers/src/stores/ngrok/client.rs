@@ -8,19 +8,25 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use crate::client::{HttpClient, Method, PAGE_LIMIT, Request, Response};
-use crate::contract::{ProviderError, Push, PushRef, Result, SecretWriter, Validation, config};
+use crate::contract::{
+    Address, Destination, Found, ProviderError, Push, PushRef, Result, SecretWriter, Validation, config,
+};
 use crate::go_json;
 use crate::https::segment;
 use crate::stores::cloud::{Tags, list, malformed, or, string, tags_json, utf8};
+use crate::stores::location::{KnownId, backend};
 use crate::stores::write_only::{self, WriteOnly};
 
 const DESCRIPTION: &str = "Managed by External Secrets Operator";
+/// The member of a secret's metadata that holds the digest of its value, and marks it as pushed.
+const DIGEST: &str = "_sha256";
 
 pub(super) struct Client {
     pub(super) http: HttpClient,
     pub(super) base: String,
     pub(super) api_key: SecretBytes,
     pub(super) vault: String,
+    pub(super) known_vault: KnownId,
 }
 
 #[derive(Deserialize, Default)]
@@ -42,8 +48,8 @@ impl Client {
         if response.is_success() { response.json() } else { Err(failure(&response)) }
     }
 
-    /// The ID of the secret called `name` in `vault`, or without one, of the vault called `name`.
-    async fn find_id(&self, name: &str, vault: Option<&str>) -> Result<Option<String>> {
+    /// The secret called `name` in `vault`, or without one, the vault called `name`.
+    async fn find(&self, name: &str, vault: Option<&str>) -> Result<Option<Json>> {
         let (call, path, field) = match vault {
             Some(_) => ("ListSecrets", "vault_secrets", "secrets"),
             None => ("ListVaults", "vaults", "vaults"),
@@ -56,7 +62,7 @@ impl Client {
                 if string(item, "name")? == name
                     && (vault.is_none() || vault == Some(string(&item["vault"], "id")?))
                 {
-                    return Ok(Some(string(item, "id")?.to_owned()));
+                    return string(item, "id").map(|_| Some(item.clone()));
                 }
             }
             if page["next_page_uri"].is_null() {
@@ -71,14 +77,20 @@ impl Client {
     }
 
     /// Looked up each time, because a vault can be renamed or recreated.
+    async fn find_vault(&self) -> Result<Option<String>> {
+        let Some(vault) = self.find(&self.vault, None).await? else { return Ok(None) };
+        let id = string(&vault, "id")?;
+        self.known_vault.confirm("vault", id).map(|()| Some(id.to_owned()))
+    }
+
     async fn vault_id(&self) -> Result<String> {
-        let id = self.find_id(&self.vault, None).await?;
+        let id = self.find_vault().await?;
         id.ok_or_else(|| ProviderError::Retryable(format!("vault {:?} not found", self.vault)))
     }
 
-    async fn secret_id(&self, name: &str) -> Result<Option<String>> {
-        match self.find_id(&self.vault, None).await? {
-            Some(vault) => self.find_id(name, Some(&vault)).await,
+    async fn secret(&self, name: &str) -> Result<Option<Json>> {
+        match self.find_vault().await? {
+            Some(vault) => self.find(name, Some(&vault)).await,
             None => Ok(None),
         }
     }
@@ -90,15 +102,15 @@ impl SecretWriter for Client {
         let (name, value) = (&push.remote.key, write_only::value(push)?);
         let Metadata { description, metadata } = push.metadata_spec()?;
         let (description, mut metadata) = (description.unwrap_or_default(), metadata.unwrap_or_default());
-        metadata.insert("_sha256".to_owned(), HEXLOWER.encode(digest(&SHA256, value.expose()).as_ref()));
+        metadata.insert(DIGEST.to_owned(), hex_digest(&value));
         let mut body = json!({
             "value": utf8(&value)?,
             "metadata": utf8(&tags_json(metadata))?,
             "description": or(&description, DESCRIPTION),
         });
         let vault = self.vault_id().await?;
-        let (call, request) = match self.find_id(name, Some(&vault)).await? {
-            Some(id) => ("UpdateSecret", self.request(Method::PATCH, &secret_path(&id)?)),
+        let (call, request) = match self.find(name, Some(&vault)).await? {
+            Some(secret) => ("UpdateSecret", self.request(Method::PATCH, &secret_path(&secret)?)),
             None => {
                 body["name"] = json!(name);
                 body["vault_id"] = json!(vault);
@@ -109,14 +121,28 @@ impl SecretWriter for Client {
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
-        let Some(id) = self.secret_id(&remote.key).await? else { return Ok(()) };
+        let Some(secret) = self.secret(&remote.key).await? else { return Ok(()) };
         let response =
-            self.http.send("DeleteSecret", self.request(Method::DELETE, &secret_path(&id)?)).await?;
+            self.http.send("DeleteSecret", self.request(Method::DELETE, &secret_path(&secret)?)).await?;
         if response.status == 204 { Ok(()) } else { Err(failure(&response)) }
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
-        Ok(self.secret_id(&remote.key).await?.is_some())
+        Ok(self.secret(&remote.key).await?.is_some())
+    }
+
+    /// Only the vault's ID tells accounts apart.
+    async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
+        let vault = self.known_vault.get(self.vault_id()).await?;
+        Ok(Address::new(backend("ngrok", &self.base, &[("vault", &vault)]), &remote.key, ""))
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        let Some(secret) = self.secret(&push.remote.key).await? else { return Ok(Found::Absent) };
+        let metadata: Json =
+            secret["metadata"].as_str().and_then(|text| text.parse().ok()).unwrap_or_default();
+        let equal = write_only::value(push).is_ok_and(|value| metadata[DIGEST] == hex_digest(&value));
+        Ok(Found::present(push, equal).with_marker(metadata[DIGEST].is_string()))
     }
 }
 
@@ -132,8 +158,12 @@ impl WriteOnly for Client {
     }
 }
 
-fn secret_path(id: &str) -> Result<String> {
-    Ok(format!("vault_secrets/{}", segment(id)?))
+fn secret_path(secret: &Json) -> Result<String> {
+    Ok(format!("vault_secrets/{}", segment(string(secret, "id")?)?))
+}
+
+fn hex_digest(value: &SecretBytes) -> String {
+    HEXLOWER.encode(digest(&SHA256, value.expose()).as_ref())
 }
 
 fn failure(response: &Response) -> ProviderError {

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use super::cloud::or;
+use super::location::KnownId;
 use super::support::require_or_ignore_namespace;
 use super::write_only;
 use crate::client::Options;
@@ -39,6 +40,7 @@ impl StoreBackend for Ngrok {
             http: context.http("ngrok", Options::default())?,
             base: base(&spec),
             vault: spec.vault.name,
+            known_vault: KnownId::default(),
         }))
     }
 }

@@ -11,6 +11,7 @@ use super::Spec;
 use super::item::{File, Item, Vault};
 use crate::client::{HttpClient, Method, Options, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
+use crate::stores::location::KnownId;
 
 pub(super) struct Connect {
     http: HttpClient,
@@ -18,6 +19,8 @@ pub(super) struct Connect {
     token: SecretBytes,
     /// Names or IDs, in search order.
     pub(super) vaults: Vec<String>,
+    /// The ID of the vault, if the store has only one.
+    pub(super) only_vault: KnownId,
     pub(super) clock: Arc<dyn Clock>,
     /// An update replaces a whole item, so concurrent updates would lose fields.
     pub(super) writing: tokio::sync::Mutex<()>,
@@ -45,6 +48,7 @@ impl Connect {
             host: spec.connect_host.trim_end_matches('/').to_owned(),
             token: context.secret_text(&spec.auth.secret_ref.token).await?,
             vaults,
+            only_vault: KnownId::default(),
             clock: context.clock().clone(),
             writing: tokio::sync::Mutex::default(),
         })
@@ -61,7 +65,11 @@ impl Connect {
                 Err(vaults) => Err(config(format!("Found {} vaults with title {name:?}", vaults.len()))),
             }
         };
-        lookup.await.map_err(|error| error.context("error finding 1Password Vault"))
+        let vault: Vault = lookup.await.map_err(|error| error.context("error finding 1Password Vault"))?;
+        if self.vaults.len() == 1 {
+            self.only_vault.confirm("vault", &vault.id)?;
+        }
+        Ok(vault)
     }
 
     /// The full item with this ID or title, from the first vault that has one.
@@ -132,6 +140,6 @@ fn checked(response: Response) -> Result<Response> {
     Err(response.error(&response.json().map(|failure: Failure| failure.message).unwrap_or_default()))
 }
 
-fn is_id(text: &str) -> bool {
+pub(super) fn is_id(text: &str) -> bool {
     text.len() == 26 && text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
 }

@@ -9,8 +9,8 @@ use crate::https::segment;
 /// An item, or its summary in a listing.
 #[derive(Deserialize)]
 pub(super) struct Item {
-    id: String,
-    vault: Vault,
+    pub(super) id: String,
+    pub(super) vault: Vault,
     #[serde(default)]
     pub(super) title: String,
     pub(super) version: Option<u64>,

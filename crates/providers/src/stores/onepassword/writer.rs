@@ -7,11 +7,14 @@ use coffer_types::SecretBytes;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
 
-use super::api::Connect;
-use super::item::{Item, label};
+use super::api::{Connect, is_id};
+use super::item::{Item, Vault, label};
 use crate::client::{Method, Response};
-use crate::contract::{ProviderError, Push, PushRef, Result, SecretWriter, config};
+use crate::contract::{
+    Address, Destination, Found, ProviderError, Push, PushRef, Receipt, Result, SecretWriter, config,
+};
 use crate::stores::cloud::utf8;
+use crate::stores::location::{backend, retract_if_present};
 
 /// Connect applies writes asynchronously. These bound the wait at five seconds.
 const POLLS: u32 = 10;
@@ -71,13 +74,50 @@ impl SecretWriter for Connect {
         let item: Item = response.json()?;
         Ok(remote.property.is_empty() || item.position(&remote.property) != Ok(None))
     }
+
+    /// Vault IDs are unique, so the address names no server and equals that of an `onepasswordSDK` store.
+    async fn address_of(&self, destination: &Destination) -> Result<Address> {
+        let PushRef { key, property } = &destination.remote;
+        let address = |vault: &str, title: &str| Address::new(vault_backend(vault), title, label(property));
+        if let [name] = &self.vaults[..]
+            && !is_id(key)
+        {
+            return Ok(address(&self.only_vault.get(async { Ok(self.vault(name).await?.id) }).await?, key));
+        }
+        let Some(response) = self.find_item(key).await? else {
+            return Ok(address(&self.home(&destination.metadata_spec::<Metadata>()?.vault).await?.id, key));
+        };
+        let item: Item = response.json()?;
+        Ok(address(&item.vault.id, if item.id == *key { &item.title } else { key }))
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        let Some(response) = self.find_item(&push.remote.key).await? else { return Ok(Found::Absent) };
+        let label = label(&push.remote.property);
+        // Built-in fields exist without a value.
+        let value = response.json::<Item>()?.fields(label)?.remove(label).filter(|value| !value.is_empty());
+        Ok(Found::by_value(push, value.as_ref().map(SecretBytes::expose)))
+    }
+
+    async fn retract(&self, receipt: &Receipt) -> Result<()> {
+        let mut is_searched = false;
+        for name in &self.vaults {
+            is_searched |= vault_backend(&self.vault(name).await?.id) == receipt.address.backend;
+        }
+        retract_if_present(self, receipt, |_| is_searched).await
+    }
 }
 
 impl Connect {
+    /// The vault of a new item: the one that the metadata names, or the first.
+    async fn home(&self, wanted: &str) -> Result<Vault> {
+        let name = self.vaults.iter().find(|name| wanted.is_empty() || *name == wanted);
+        self.vault(name.ok_or_else(|| config(format!("metadata vault '{wanted}' not in provider vaults")))?)
+            .await
+    }
+
     async fn create(&self, title: &str, field: Json, Metadata { tags, vault }: Metadata) -> Result<()> {
-        let name = self.vaults.iter().find(|name| vault.is_empty() || **name == vault);
-        let name = name.ok_or_else(|| config(format!("metadata vault '{vault}' not in provider vaults")))?;
-        let vault = self.vault(name).await?;
+        let vault = self.home(&vault).await?;
         let mut item =
             json!({"title": title, "category": "SERVER", "vault": {"id": vault.id}, "fields": [field]});
         if let Some(tags) = tags {
@@ -116,6 +156,10 @@ impl Connect {
     }
 }
 
+fn vault_backend(id: &str) -> String {
+    backend("1password", "", &[("vault", id)])
+}
+
 /// An item that is being edited.
 struct Draft {
     item: Item,
@@ -141,6 +185,10 @@ impl Draft {
             ["id", "label"].iter().all(|name| section[name].as_str().is_none_or(str::is_empty))
         };
         let mut sections = self.rest.get("sections").and_then(Json::as_array).into_iter().flatten();
-        self.fields.is_empty() && self.item.files("").is_empty() && sections.all(unnamed)
+        let urls = self.rest.get("urls").and_then(Json::as_array);
+        self.fields.is_empty()
+            && urls.is_none_or(Vec::is_empty)
+            && self.item.files("").is_empty()
+            && sections.all(unnamed)
     }
 }

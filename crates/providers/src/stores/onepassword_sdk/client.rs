@@ -90,7 +90,7 @@ impl Client {
 
     /// The item with this ID or title. Only the vault's list can show that there is none.
     pub(super) async fn find_item(&self, name: &str, freshness: Freshness) -> Result<Option<Item>> {
-        if name.len() == 26 && name.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_lowercase()) {
+        if is_id(name) {
             match self.item(name, freshness).await {
                 Err(error) if is_missing(&error) => {}
                 result => return result.map(Some),
@@ -236,4 +236,8 @@ fn key_not_found() -> ProviderError {
 fn is_missing(error: &ProviderError) -> bool {
     let message = error.to_string().to_lowercase();
     message.contains("couldn't be found") || message.contains("resource not found")
+}
+
+pub(super) fn is_id(name: &str) -> bool {
+    name.len() == 26 && name.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_lowercase())
 }

@@ -15,6 +15,7 @@ pub(super) struct Overview {
 #[derive(Deserialize, Serialize, Clone, PartialEq)]
 pub(super) struct Item {
     pub(super) id: String,
+    pub(super) title: String,
     pub(super) category: String,
     pub(super) fields: Vec<Field>,
     pub(super) files: Vec<Json>,
@@ -53,6 +54,7 @@ impl Item {
             && self.files.is_empty()
             && self.sections.is_empty()
             && self.notes.is_empty()
+            && self.other.get("websites").and_then(Json::as_array).is_none_or(Vec::is_empty)
             && self.other.get("document").is_none_or(Json::is_null)
     }
 }

@@ -5,9 +5,15 @@ use coffer_types::SecretBytes;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
-use super::client::{Client, Freshness, ambiguous};
+use super::client::{Client, Freshness, ambiguous, is_id};
 use super::item::{Field, Item};
-use crate::contract::{Push, PushRef, Result, SecretWriter, config};
+use crate::contract::{
+    Address, Destination, Found, Push, PushRef, Receipt, Result, SecretMap, SecretWriter, config,
+};
+use crate::stores::cloud::or;
+use crate::stores::location::{backend, retract_if_present};
+
+const DEFAULT_LABEL: &str = "password";
 
 #[derive(Deserialize, Default)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
@@ -29,6 +35,27 @@ impl Client {
         self.cache.clear();
         result.map(drop).map_err(|error| error.context("failed to write item"))
     }
+
+    /// Removes one field or all, and the item if nothing else is in it.
+    async fn remove(&self, remote: &PushRef, label: Option<&str>) -> Result<()> {
+        let Some(mut item) = self.target(remote, "DeleteSecret").await? else { return Ok(()) };
+        match label {
+            Some(label) => {
+                let Some(index) = position(&item, label)? else { return Ok(()) };
+                item.fields.remove(index);
+            }
+            None if item.fields.is_empty() => return Ok(()),
+            None => item.fields.clear(),
+        }
+        if matches!(&item.sections[..], [section] if section["id"] == "" && section["title"] == "") {
+            item.sections.clear();
+        }
+        if item.is_empty() {
+            self.write("ItemsDelete", json!({"vault_id": self.vault_id, "item_id": item.id})).await
+        } else {
+            self.write("ItemsPut", json!({"item": item})).await
+        }
+    }
 }
 
 #[async_trait]
@@ -39,12 +66,9 @@ impl SecretWriter for Client {
             Ok(text) => Ok(Field::new(label, text, sdk_field_type(&field_type))),
             Err(_) => Err(config(format!("the value for the field {label:?} is not valid UTF-8"))),
         };
-        let fields: Vec<_> = match (push.secret_key, push.remote.property.as_str()) {
-            ("", _) => {
-                push.secret.data.iter().map(|(key, value)| field(key, value)).collect::<Result<_>>()?
-            }
-            (_, "") => vec![field("password", &push.value()?)?],
-            (_, label) => vec![field(label, &push.value()?)?],
+        let fields: Vec<_> = match label(push.secret_key, push.remote) {
+            None => push.secret.data.iter().map(|(key, value)| field(key, value)).collect::<Result<_>>()?,
+            Some(label) => vec![field(label, &push.value()?)?],
         };
         let Some(before) = self.target(push.remote, "PushSecret").await? else {
             let item = json!({
@@ -71,23 +95,47 @@ impl SecretWriter for Client {
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
-        let Some(mut item) = self.target(remote, "DeleteSecret").await? else { return Ok(()) };
-        let Some(index) = position(&item, &remote.property)? else { return Ok(()) };
-        item.fields.remove(index);
-        if matches!(&item.sections[..], [section] if section["id"] == "" && section["title"] == "") {
-            item.sections.clear();
-        }
-        if item.is_empty() {
-            self.write("ItemsDelete", json!({"vault_id": self.vault_id, "item_id": item.id})).await
-        } else {
-            self.write("ItemsPut", json!({"item": item})).await
-        }
+        self.remove(remote, Some(or(&remote.property, DEFAULT_LABEL))).await
+    }
+
+    async fn delete_at(&self, Destination { remote, secret_key, .. }: &Destination) -> Result<()> {
+        self.remove(remote, label(secret_key, remote)).await
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
         let Some(item) = self.target(remote, "SecretExists").await? else { return Ok(false) };
         Ok(remote.property.is_empty() || item.fields.iter().any(|field| field.title == remote.property))
     }
+
+    /// Vault IDs are unique, so the address equals that of an `onepassword` store.
+    async fn address_of(&self, Destination { remote, secret_key, .. }: &Destination) -> Result<Address> {
+        let item = if is_id(&remote.key) { self.target(remote, "PushSecret").await? } else { None };
+        let title = item.as_ref().map_or(&remote.key, |item| &item.title);
+        let backend = backend("1password", "", &[("vault", &self.vault_id)]);
+        Ok(Address::new(backend, title, label(secret_key, remote).unwrap_or_default()))
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        let Some(item) = self.target(push.remote, "SecretExists").await? else { return Ok(Found::Absent) };
+        let Some(label) = label(push.secret_key, push.remote) else {
+            let fields = item.fields.iter().map(|field| (field.title.clone(), field.value.clone().into()));
+            let equal = item.fields.len() == push.secret.data.len()
+                && push.secret.data == fields.collect::<SecretMap>();
+            return Ok(if item.fields.is_empty() { Found::Absent } else { Found::present(push, equal) });
+        };
+        let value = position(&item, label)?.map(|index| item.fields[index].value.as_bytes());
+        // Built-in fields exist without a value.
+        Ok(Found::by_value(push, value.filter(|value| !value.is_empty())))
+    }
+
+    async fn retract(&self, receipt: &Receipt) -> Result<()> {
+        retract_if_present(self, receipt, |address| address.backend == receipt.address.backend).await
+    }
+}
+
+/// The field that an entry writes, or `None` if a whole Secret replaces all fields.
+fn label<'a>(secret_key: &str, remote: &'a PushRef) -> Option<&'a str> {
+    (!secret_key.is_empty()).then(|| or(&remote.property, DEFAULT_LABEL))
 }
 
 /// The index of the only field with this label.

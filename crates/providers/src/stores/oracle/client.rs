@@ -10,12 +10,13 @@ use serde_json::{Value as Json, json};
 use super::api::Api;
 use crate::client::{Method, PAGE_LIMIT, Request};
 use crate::contract::{
-    Document, Find, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter,
-    SecretsClient, Validation, config,
+    Address, Destination, Document, Find, Found, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result,
+    SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
 use crate::https::segment;
-use crate::stores::cloud::{binary, name_pattern, read_all, string, utf8};
-use crate::{go_json, property};
+use crate::property;
+use crate::stores::cloud::{binary, name_pattern, read_all, string, text_value};
+use crate::stores::location::backend;
 
 const GET_BUNDLE: &str = "GetSecretBundleByName";
 const STAGES: [&str; 5] = ["CURRENT", "PENDING", "LATEST", "PREVIOUS", "DEPRECATED"];
@@ -87,12 +88,7 @@ impl SecretWriter for Api {
         if spec.encryption_key.is_empty() {
             return Err(config("SecretStore must reference encryption key"));
         }
-        let value = if push.secret_key.is_empty() {
-            push.secret.data.values().try_for_each(|value| utf8(value).map(drop))?;
-            go_json::object(&push.secret.data, true)
-        } else {
-            push.value()?
-        };
+        let value = text_value(push)?;
         let encoded = json!({"contentType": "BASE64", "content": BASE64_STANDARD.encode(&value)});
         let (call, request) = match self.current(&push.remote.key).await? {
             Some(bundle) if content(&bundle)? == value => return Ok(()),
@@ -122,6 +118,19 @@ impl SecretWriter for Api {
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
         Ok(self.current(&remote.key).await?.is_some())
+    }
+
+    async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
+        Ok(Address::new(
+            backend("oracle", &self.secrets_url(), &[("vault", &self.spec.vault)]),
+            &remote.key,
+            "",
+        ))
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        let Some(bundle) = self.current(&push.remote.key).await? else { return Ok(Found::Absent) };
+        Ok(Found::by_encoding(push, Some(content(&bundle)?.expose()), text_value(push)))
     }
 }
 

@@ -20,9 +20,11 @@ const DEPTH_LIMIT: usize = 64;
 
 pub(super) struct Api {
     http: HttpClient,
-    base: String,
+    pub(super) base: String,
     token: Option<SecretBytes>,
     pub(super) cas_required: bool,
+    /// Held during a write, so that writes of two properties do not overwrite each other.
+    pub(super) writing: tokio::sync::Mutex<()>,
 }
 
 #[derive(Deserialize)]
@@ -67,7 +69,13 @@ impl Api {
         let mut options = Options::from(tls);
         options.timeout = Duration::from_secs(spec.okms_timeout.unsigned_abs().into());
         let base = format!("{}/api/{}", spec.server.trim_end_matches('/'), segment(&spec.okmsid)?);
-        Ok(Self { http: context.http("OVHcloud", options)?, base, token, cas_required: spec.cas_required })
+        Ok(Self {
+            http: context.http("OVHcloud", options)?,
+            base,
+            token,
+            cas_required: spec.cas_required,
+            writing: tokio::sync::Mutex::default(),
+        })
     }
 
     pub(super) fn secrets(&self, method: Method) -> Request {
@@ -105,6 +113,7 @@ impl Api {
         &self,
         path: &str,
         version: Option<u32>,
+        numbers: Numbers,
     ) -> Result<Option<(Document, Option<u64>)>> {
         let mut request = self.secret(Method::GET, path)?.query("includeData", "true");
         if let Some(version) = version {
@@ -112,8 +121,7 @@ impl Api {
         }
         let Some(response) = self.try_call("GetSecret", request).await? else { return Ok(None) };
         let Secret { version, metadata } = response.json()?;
-        let data =
-            version.as_ref().and_then(|version| json::canonical(version.data?.get(), Numbers::Float, true));
+        let data = version.as_ref().and_then(|version| json::canonical(version.data?.get(), numbers, true));
         let data = data.filter(|data| data.starts_with('{') && data != "{}");
         let data =
             data.ok_or_else(|| ProviderError::Retryable("secret version data is missing".to_owned()))?;

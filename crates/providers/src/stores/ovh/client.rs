@@ -1,19 +1,25 @@
 //! Reading and pushing OKMS secrets.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
 use coffer_types::SecretBytes;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value as Json};
 
 use super::api::Api;
-use crate::client::{Method, Response};
+use crate::client::{Method, Request, Response};
 use crate::contract::{
-    Document, Find, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter,
-    SecretsClient, Validation, config,
+    Address, Destination, Document, Find, Found, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result,
+    SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
 use crate::json::{self, Numbers};
 use crate::stores::cloud::{is_json, malformed, name_pattern, read_all, utf8};
+use crate::stores::location::backend;
 use crate::{go_json, property};
+
+/// The members of a secret, with each value as JSON.
+type Members = BTreeMap<String, String>;
 
 #[async_trait]
 impl SecretsClient for Api {
@@ -23,7 +29,7 @@ impl SecretsClient for Api {
         }
         let number = (!version.is_empty()).then(|| version.parse()).transpose();
         let number = number.map_err(|_| config(format!("invalid secret version {version:?}")))?;
-        let found = self.read(key, number).await;
+        let found = self.read(key, number, Numbers::Float).await;
         let found =
             found.map_err(|error| error.context(&format!("failed to retrieve secret at path {key:?}")))?;
         found.map(|(document, _)| document).ok_or(ProviderError::NotFound)
@@ -59,8 +65,10 @@ impl SecretsClient for Api {
         }
         let mut paths = self.walk(root.trim_end_matches('/')).await?;
         paths.retain(|path| pattern.is_match(path));
-        read_all(paths, |path| async move { Ok(self.read(&path, None).await?.map(|(document, _)| document)) })
-            .await
+        read_all(paths, |path| async move {
+            Ok(self.read(&path, None, Numbers::Float).await?.map(|(document, _)| document))
+        })
+        .await
     }
 
     async fn validate(&self) -> Result<Validation> {
@@ -73,31 +81,34 @@ impl SecretsClient for Api {
 #[async_trait]
 impl SecretWriter for Api {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let (path, data) = (&push.remote.key, data(push)?);
-        let version = format!(r#""version":{{"data":{data}}}"#);
-        let (call, request, body) = match self.read(path, None).await? {
-            Some((current, _))
-                if json::canonical(&data, Numbers::Float, true).as_deref() == Some(current.text()?) =>
-            {
-                return Ok(());
-            }
-            Some((_, number)) => {
-                let mut request = self.secret(Method::PUT, path)?;
-                if self.cas_required {
-                    request =
-                        request.query("cas", &number.ok_or_else(|| malformed("currentVersion"))?.to_string());
-                }
-                ("UpdateSecret", request, format!("{{{version}}}"))
-            }
-            None => {
-                let body = format!(r#"{{"path":{},{version}}}"#, quoted(path));
-                ("CreateSecret", self.secrets(Method::POST), body)
-            }
+        let (PushRef { key: path, property }, data) = (push.remote, data(push)?);
+        let _writing = self.writing.lock().await;
+        let Some((mut members, number)) = self.current(path).await? else {
+            let data = if property.is_empty() { data } else { encode(&[(property.clone(), data)].into()) };
+            let body = format!(r#"{{"path":{},"version":{{"data":{data}}}}}"#, quoted(path));
+            return self.write("CreateSecret", self.secrets(Method::POST), body).await;
         };
-        confirm(&self.call(call, request.header("content-type", "application/json").body(body)).await?)
+        if selected(&members, property).is_some_and(|stored| is_same(&stored, &data)) {
+            return Ok(());
+        }
+        if property.is_empty() {
+            return self.update(path, &data, number).await;
+        }
+        members.insert(property.clone(), data);
+        self.update(path, &encode(&members), number).await
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
+        let _writing = self.writing.lock().await;
+        if !remote.property.is_empty() {
+            let Some((mut members, number)) = self.current(&remote.key).await? else { return Ok(()) };
+            if members.remove(&remote.property).is_none() {
+                return Ok(());
+            }
+            if !members.is_empty() {
+                return self.update(&remote.key, &encode(&members), number).await;
+            }
+        }
         let response = self.try_call("DeleteSecret", self.secret(Method::DELETE, &remote.key)?).await?;
         response.as_ref().map_or(Ok(()), confirm)
     }
@@ -105,6 +116,39 @@ impl SecretWriter for Api {
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
         let response = self.try_call("GetSecret", self.secret(Method::GET, &remote.key)?).await?;
         response.as_ref().map_or(Ok(false), |response| confirm(response).map(|()| true))
+    }
+
+    async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
+        Ok(Address::new(backend("ovh", &self.base, &[]), &remote.key, &remote.property))
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        let current = self.current(&push.remote.key).await?;
+        Ok(match current.and_then(|(members, _)| selected(&members, &push.remote.property)) {
+            Some(stored) => Found::present(push, data(push).is_ok_and(|data| is_same(&stored, &data))),
+            None => Found::Absent,
+        })
+    }
+}
+
+impl Api {
+    /// The members, whose numbers keep their precision, and the number of the current version.
+    async fn current(&self, path: &str) -> Result<Option<(Members, Option<u64>)>> {
+        let Some((document, number)) = self.read(path, None, Numbers::Raw).await? else { return Ok(None) };
+        let members = json::members(document.text()?).ok_or_else(|| malformed("data"))?.into_iter();
+        Ok(Some((members.map(|(name, value)| (name, value.to_string())).collect(), number)))
+    }
+
+    async fn update(&self, path: &str, data: &str, number: Option<u64>) -> Result<()> {
+        let mut request = self.secret(Method::PUT, path)?;
+        if self.cas_required {
+            request = request.query("cas", &number.ok_or_else(|| malformed("currentVersion"))?.to_string());
+        }
+        self.write("UpdateSecret", request, format!(r#"{{"version":{{"data":{data}}}}}"#)).await
+    }
+
+    async fn write(&self, call: &'static str, request: Request, body: String) -> Result<()> {
+        confirm(&self.call(call, request.header("content-type", "application/json").body(body)).await?)
     }
 }
 
@@ -126,11 +170,23 @@ fn data(push: &Push<'_>) -> Result<String> {
             if is_json(value) { text.to_owned() } else { quoted(text) }
         ));
     }
-    let object = format!("{{{}}}", members.join(","));
-    Ok(match push.remote.property.as_str() {
-        "" => object,
-        property => format!("{{{}:{object}}}", quoted(property)),
-    })
+    Ok(format!("{{{}}}", members.join(",")))
+}
+
+/// The JSON that a push to `property` would replace.
+fn selected(members: &Members, property: &str) -> Option<String> {
+    if property.is_empty() { Some(encode(members)) } else { members.get(property).cloned() }
+}
+
+/// The service may round numbers.
+fn is_same(stored: &str, data: &str) -> bool {
+    let canonical = |text| json::canonical(text, Numbers::Float, true);
+    canonical(stored).is_some_and(|stored| Some(stored) == canonical(data))
+}
+
+fn encode(members: &Members) -> String {
+    let members: Vec<_> = members.iter().map(|(name, value)| format!("{}:{value}", quoted(name))).collect();
+    format!("{{{}}}", members.join(","))
 }
 
 fn quoted(text: &str) -> String {

@@ -10,14 +10,16 @@ use super::definition;
 use super::spec::{Login, Spec};
 use crate::client::{HttpClient, Method, Options, Request, Response};
 use crate::contract::{
-    Document, Find, ProviderContext, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result, SecretMap,
-    SecretWriter, SecretsClient, Validation, config,
+    Address, Destination, Document, Find, Found, ProviderContext, ProviderError, Push, PushRef, RemoteKey,
+    RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
 use crate::credentials::TokenCache;
 use crate::credentials::oauth::{self, Grant, text};
 use crate::https::segment;
 use crate::json::{self, Numbers};
+use crate::sjson::Slot;
 use crate::stores::cloud::utf8;
+use crate::stores::location::backend;
 use crate::stores::support::{is_html, send_with_token};
 
 pub(super) struct Client {
@@ -73,6 +75,19 @@ impl Client {
         }
         Err(response
             .error(response.json::<Json>().unwrap_or_default()["message"].as_str().unwrap_or_default()))
+    }
+
+    /// The environment's YAML and its entity tag.
+    async fn definition(&self) -> Result<(SecretBytes, String)> {
+        let current = self
+            .call("GetEnvironment", Request::get(&self.url).header("accept", "application/x-yaml"))
+            .await?;
+        let tag = current
+            .header("etag")
+            .filter(|_| !is_html(&current))
+            .ok_or_else(|| current.malformed())?
+            .to_owned();
+        Ok((current.body, tag))
     }
 
     async fn login(&self) -> Result<Grant> {
@@ -142,12 +157,8 @@ impl SecretWriter for Client {
             return Err(config("pushing the whole secret is not yet implemented"));
         }
         let _turn = self.pushing.lock().await;
-        let current = self
-            .call("GetEnvironment", Request::get(&self.url).header("accept", "application/x-yaml"))
-            .await?;
-        let tag = current.header("etag").filter(|_| !is_html(&current)).ok_or_else(|| current.malformed())?;
-        let Some(yaml) =
-            definition::with_value(utf8(&current.body)?, &push.remote.key, utf8(&push.value()?)?)?
+        let (current, tag) = self.definition().await?;
+        let Some(yaml) = definition::with_value(utf8(&current)?, &push.remote.key, utf8(&push.value()?)?)?
         else {
             return Ok(());
         };
@@ -161,7 +172,7 @@ impl SecretWriter for Client {
         }
         let body: serde_json::Map<String, Json> = response.json()?;
         match body.get("diagnostics").and_then(Json::as_array) {
-            Some(problems) if !problems.is_empty() => {
+            Some(problems) if problems.iter().any(|problem| problem["severity"] != "warning") => {
                 Err(config("Pulumi reports errors in the updated definition"))
             }
             _ => Ok(()),
@@ -174,6 +185,18 @@ impl SecretWriter for Client {
 
     async fn exists(&self, _: &PushRef) -> Result<bool> {
         Err(config("checking for a secret is currently not supported by Pulumi"))
+    }
+
+    async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
+        Ok(Address::new(backend("pulumi", &self.url.to_lowercase(), &[]), &remote.key, ""))
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        Ok(match definition::slot(utf8(&self.definition().await?.0)?, &push.remote.key)? {
+            Slot::Vacant => Found::Absent,
+            Slot::String(stored) => Found::by_value(push, Some(stored.as_bytes())),
+            Slot::Other => Found::Foreign,
+        })
     }
 }
 

@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 use granit_parser::{Event, Parser, ScalarStyle};
 
 use crate::contract::{Result, config};
+use crate::sjson::Slot;
 
 const MAX_DEPTH: usize = 64;
 
@@ -18,21 +19,8 @@ enum Node {
 
 /// The definition with `value` at the dotted `key`, or `None` if it already has it.
 pub(super) fn with_value(definition: &str, key: &str, value: &str) -> Result<Option<String>> {
-    let steps: Vec<&str> = ["values"].into_iter().chain(key.split('.')).collect();
-    if steps.len() > MAX_DEPTH
-        || steps.iter().any(|step| step.is_empty() || step.contains('$') || is_function(step))
-    {
-        return Err(config(format!("invalid remoteKey {key:?}")));
-    }
-    let mut root = parse(definition).ok_or_else(|| {
-        config("the environment's definition is not one YAML document without aliases and tags")
-    })?;
-    let mut node = &mut root;
-    for step in steps {
-        node = node
-            .member(step)
-            .ok_or_else(|| config(format!("cannot push to {key:?}: a parent of it is not a plain object")))?;
-    }
+    let mut root = root(definition)?;
+    let node = locate(&mut root, key)?;
     // Pulumi would evaluate `${...}` in the value.
     let value = value.replace('$', "$$");
     if matches!(node, Node::Scalar { text, plain: false } if *text == value) {
@@ -42,6 +30,37 @@ pub(super) fn with_value(definition: &str, key: &str, value: &str) -> Result<Opt
     let mut yaml = String::new();
     root.write(0, &mut yaml);
     Ok(Some(format!("{}\n", yaml.trim_start())))
+}
+
+/// What [`with_value`] would replace at `key`.
+pub(super) fn slot(definition: &str, key: &str) -> Result<Slot> {
+    Ok(match locate(&mut root(definition)?, key)? {
+        Node::Map(members) if members.is_empty() => Slot::Vacant,
+        Node::Scalar { text, .. } => Slot::String(text.replace("$$", "$")),
+        _ => Slot::Other,
+    })
+}
+
+fn root(definition: &str) -> Result<Node> {
+    parse(definition).ok_or_else(|| {
+        config("the environment's definition is not one YAML document without aliases and tags")
+    })
+}
+
+/// The node at the dotted `key`. A missing one is added as an empty map.
+fn locate<'a>(mut node: &'a mut Node, key: &str) -> Result<&'a mut Node> {
+    let steps: Vec<&str> = ["values"].into_iter().chain(key.split('.')).collect();
+    if steps.len() > MAX_DEPTH
+        || steps.iter().any(|step| step.is_empty() || step.contains('$') || is_function(step))
+    {
+        return Err(config(format!("invalid remoteKey {key:?}")));
+    }
+    for step in steps {
+        node = node
+            .member(step)
+            .ok_or_else(|| config(format!("cannot push to {key:?}: a parent of it is not a plain object")))?;
+    }
+    Ok(node)
 }
 
 fn is_function(name: &str) -> bool {

@@ -13,15 +13,19 @@ use crate::stores::cloud::{binary, malformed, or};
 
 pub(super) struct Api {
     http: HttpClient,
-    secrets_url: String,
+    pub(super) secrets_url: String,
     secret_key: SecretBytes,
     pub(super) project_id: String,
+    /// Held during a write, so that writes of two properties do not overwrite each other.
+    pub(super) writing: tokio::sync::Mutex<()>,
 }
 
 #[derive(Deserialize)]
 pub(super) struct Secret {
     pub(super) id: String,
     pub(super) name: String,
+    #[serde(default)]
+    pub(super) path: String,
 }
 
 #[derive(Deserialize)]
@@ -40,6 +44,7 @@ impl Api {
             secrets_url: format!("{base}/secret-manager/v1beta1/regions/{region}/secrets"),
             secret_key: spec.secret_key.resolve_text(context).await?,
             project_id: spec.project_id,
+            writing: tokio::sync::Mutex::default(),
         })
     }
 

@@ -8,10 +8,14 @@ use serde_json::json;
 use super::api::{Api, Secret, revision_of};
 use crate::client::Method;
 use crate::contract::{
-    Document, Find, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter,
-    SecretsClient, Validation, config,
+    Address, Destination, Document, Find, Found, ProviderError, Push, PushRef, Receipt, RemoteKey, RemoteRef,
+    Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
-use crate::stores::cloud::{members, name_pattern, or};
+use crate::sjson::Rest;
+use crate::stores::cloud::{
+    inspect_property, members, name_pattern, or, property_part, with_property, without_property,
+};
+use crate::stores::location::{backend, retract_if_present};
 use crate::{json, property};
 
 const LATEST_ENABLED: &str = "latest_enabled";
@@ -48,7 +52,7 @@ impl SecretsClient for Api {
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
         let id = match remote.key.strip_prefix("id:") {
             Some(id) => id.to_owned(),
-            None => self.locate(&Name::parse(&remote.key)?).await?.ok_or(ProviderError::NotFound)?,
+            None => self.locate(&Name::parse(&remote.key)?).await?.ok_or(ProviderError::NotFound)?.id,
         };
         let revision = match remote.version.parse::<u32>() {
             Ok(number) => Some(number.to_string()),
@@ -84,7 +88,7 @@ impl SecretsClient for Api {
         let mut filters: Vec<_> = find.tags.keys().map(|tag| ("tags", tag.as_str())).collect();
         filters.extend(find.path.as_deref().map(|path| ("path", path)));
         let mut found = SecretMap::new();
-        for Secret { id, name } in self.list(&filters, PAGE_SIZE, |_| false).await? {
+        for Secret { id, name, .. } in self.list(&filters, PAGE_SIZE, |_| false).await? {
             if pattern.is_match(&name)
                 && let Some(value) = self.access(&id, LATEST_ENABLED).await?
             {
@@ -108,31 +112,27 @@ impl SecretWriter for Api {
             return Err(config("the scaleway provider cannot push a whole Secret: set secretKey"));
         }
         let (name, value) = (Name::parse(&push.remote.key)?, push.value()?);
-        let (id, previous) = match self.locate(&name).await? {
-            Some(id) => {
-                let previous = self.revision(&id, "latest").await?;
-                (id, previous)
-            }
-            None => (self.create(&name).await?, None),
+        let _writing = self.writing.lock().await;
+        let Some(Secret { id, .. }) = self.locate(&name).await? else {
+            let value = with_property(None, &push.remote.property, value)?;
+            return self.add_version(&self.create(&name).await?, &value, None).await;
         };
-        if let Some(previous) = &previous
-            && self.access(&id, previous).await?.as_ref() == Some(&value)
-        {
-            return Ok(());
-        }
-        let request = self.request(Method::POST, &[&id, "versions"])?;
-        let request = request.json(&json!({"data": BASE64_STANDARD.encode(&value)}));
-        revision_of(&self.call("CreateSecretVersion", request).await?)?;
-        if let Some(previous) = &previous {
-            let request =
-                self.request(Method::POST, &[&id, "versions", previous, "disable"])?.json(&json!({}));
-            revision_of(&self.call("DisableSecretVersion", request.idempotent(true)).await?)?;
-        }
-        Ok(())
+        let (previous, current) = self.latest(&id).await?;
+        let value = with_property(current.as_ref(), &push.remote.property, value)?;
+        if current.as_ref() == Some(&value) { Ok(()) } else { self.add_version(&id, &value, previous).await }
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
-        let Some(id) = self.locate(&Name::parse(&remote.key)?).await? else { return Ok(()) };
+        let _writing = self.writing.lock().await;
+        let Some(Secret { id, .. }) = self.locate(&Name::parse(&remote.key)?).await? else { return Ok(()) };
+        if !remote.property.is_empty() {
+            let (previous, current) = self.latest(&id).await?;
+            match without_property(current.as_ref(), &remote.property)? {
+                Rest::Unchanged => return Ok(()),
+                Rest::Document(rest) => return self.add_version(&id, &rest.into(), previous).await,
+                Rest::Nothing => {}
+            }
+        }
         match self.try_call("DeleteSecret", self.request(Method::DELETE, &[&id])?).await? {
             Some(response) if !matches!(response.body.expose().trim_ascii(), b"" | b"{}") => {
                 Err(response.malformed())
@@ -142,19 +142,44 @@ impl SecretWriter for Api {
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
-        let Some(id) = self.locate(&Name::parse(&remote.key)?).await? else { return Ok(false) };
+        let Some(Secret { id, .. }) = self.locate(&Name::parse(&remote.key)?).await? else {
+            return Ok(false);
+        };
         // An interrupted push leaves a secret without a version.
         Ok(self.revision(&id, "latest").await?.is_some())
+    }
+
+    async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
+        let name = Name::parse(&remote.key)?;
+        // A bare name matches in any folder, and a push creates it in the root.
+        let folder = match name.folder {
+            Some(folder) => folder.to_owned(),
+            None => self.locate(&name).await?.map(|secret| secret.path).unwrap_or_default(),
+        };
+        let backend = backend("scaleway", &self.secrets_url, &[("project", &self.project_id.to_lowercase())]);
+        let path = format!("{}/{}", folder.trim_end_matches('/'), name.name);
+        Ok(Address::new(backend, path, property_part(&remote.property)?))
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        let Some(secret) = self.locate(&Name::parse(&push.remote.key)?).await? else {
+            return Ok(Found::Absent);
+        };
+        inspect_property(push, self.latest(&secret.id).await?.1.as_ref(), push.value())
+    }
+
+    async fn retract(&self, receipt: &Receipt) -> Result<()> {
+        retract_if_present(self, receipt, |address| address.backend == receipt.address.backend).await
     }
 }
 
 impl Api {
-    /// The ID of the first secret with exactly this name.
-    async fn locate(&self, &Name { folder, name }: &Name<'_>) -> Result<Option<String>> {
+    /// The first secret with exactly this name.
+    async fn locate(&self, &Name { folder, name }: &Name<'_>) -> Result<Option<Secret>> {
         let mut filters = vec![("name", name)];
         filters.extend(folder.map(|folder| ("path", folder)));
         let is_match = |secret: &Secret| secret.name == name;
-        Ok(self.list(&filters, 1, is_match).await?.into_iter().find(is_match).map(|secret| secret.id))
+        Ok(self.list(&filters, 1, is_match).await?.into_iter().find(is_match))
     }
 
     async fn create(&self, name: &Name<'_>) -> Result<String> {
@@ -162,5 +187,25 @@ impl Api {
             json!({"project_id": self.project_id, "name": name.name, "path": name.folder.unwrap_or("/")});
         let request = self.request(Method::POST, &[])?.json(&body);
         Ok(self.call("CreateSecret", request).await?.json::<Secret>()?.id)
+    }
+
+    /// The number and the value of the newest version.
+    async fn latest(&self, id: &str) -> Result<(Option<String>, Option<SecretBytes>)> {
+        let Some(revision) = self.revision(id, "latest").await? else { return Ok((None, None)) };
+        let value = self.access(id, &revision).await?;
+        Ok((Some(revision), value))
+    }
+
+    /// Adds a version and disables the `previous` one.
+    async fn add_version(&self, id: &str, value: &SecretBytes, previous: Option<String>) -> Result<()> {
+        let request = self.request(Method::POST, &[id, "versions"])?;
+        let request = request.json(&json!({"data": BASE64_STANDARD.encode(value)}));
+        revision_of(&self.call("CreateSecretVersion", request).await?)?;
+        if let Some(previous) = &previous {
+            let request =
+                self.request(Method::POST, &[id, "versions", previous, "disable"])?.json(&json!({}));
+            revision_of(&self.call("DisableSecretVersion", request.idempotent(true)).await?)?;
+        }
+        Ok(())
     }
 }

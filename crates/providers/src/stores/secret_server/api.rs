@@ -15,7 +15,7 @@ use crate::stores::cloud::{list, string, utf8};
 
 pub(super) struct Api {
     http: HttpClient,
-    url: String,
+    pub(super) url: String,
     domain: String,
     login: Login,
     session: TokenCache<Session>,

@@ -10,35 +10,48 @@ use super::api::Api;
 use super::reader::{Duplicates, folder_prefix};
 use super::secret::{content, encode, is_named, member, normalize, text};
 use crate::client::{Method, Request, Response};
-use crate::contract::{Push, PushRef, Result, SecretWriter, config};
+use crate::contract::{Address, Destination, Found, Push, PushRef, Receipt, Result, SecretWriter, config};
 use crate::https::segment;
 use crate::stores::cloud::{list, or, utf8};
+use crate::stores::location::{backend, retract_if_present};
 use crate::stores::multipart::Form;
+
+/// The site that every server has.
+const LOCAL_SITE: u64 = 1;
 
 #[derive(Deserialize, Default)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 struct Metadata {
     folder_id: u64,
     secret_template_id: u64,
+    site_id: u64,
+}
+
+/// Where an entry leads.
+struct Target<'a> {
+    /// The secret, if it exists.
+    secret: Option<Json>,
+    /// The folder and the name of a new secret.
+    folder: u64,
+    name: &'a str,
+    metadata: Metadata,
 }
 
 #[async_trait]
 impl SecretWriter for Api {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let (PushRef { key, property }, value) = (push.remote, push.value()?);
-        let Metadata { folder_id, secret_template_id: template } = push.metadata_spec()?;
-        let value = utf8(&value)?;
-        let (folder, name) = folder_prefix(key).unwrap_or((folder_id, key));
-        if let Some(secret) = self.locate(key, (folder > 0).then_some(folder), Duplicates::Reject).await? {
+        let (destination, value) = (push.destination(), utf8(&value)?);
+        let Target { secret, folder, name, metadata } = self.target(&destination).await?;
+        if let Some(secret) = secret {
             return self.update(secret, property, value).await;
         }
+        let (template, site) = (metadata.secret_template_id, metadata.site_id.max(LOCAL_SITE));
         if folder == 0 || template == 0 {
             return Err(config(
                 "folderId and secretTemplateId must be provided in metadata to create a new secret",
             ));
         }
-        // Only a path finds the secret again after its folders are dropped from the name.
-        let name = if key.starts_with('/') { name.rsplit('/').next().unwrap_or_default() } else { name };
         if name.is_empty() || name.contains('/') {
             return Err(config(format!("invalid secret name {key:?}")));
         }
@@ -48,31 +61,89 @@ impl SecretWriter for Api {
                 "folder {folder} has a secret named {name:?}, but {key:?} is not its path; correct the key or folderId"
             )));
         }
-        self.create(json!({"Name": name, "FolderID": folder, "SecretTemplateID": template}), property, value)
-            .await
+        self.create(
+            json!({"Name": name, "FolderID": folder, "SecretTemplateID": template, "SiteID": site}),
+            property,
+            value,
+        )
+        .await
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
-        let Some(secret) = self.locate(&remote.key, None, Duplicates::Reject).await? else { return Ok(()) };
+        self.delete_at(&remote.destination()).await
+    }
+
+    async fn delete_at(&self, destination: &Destination) -> Result<()> {
+        let Some(secret) = self.target(destination).await?.secret else { return Ok(()) };
+        let (property, items) = (&destination.remote.property, list(&secret, "Items")?);
+        let Some(index) = position(items, property) else { return Ok(()) };
+        if items.iter().enumerate().any(|(other, item)| other != index && has_value(item)) {
+            return self.update(secret, property, "").await;
+        }
         confirm(
             self.send("DeleteSecret", Method::DELETE, &format!("secrets/{}", secret["ID"]), identity).await?,
         )
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
-        Ok(self.locate(&remote.key, None, Duplicates::Reject).await?.is_some())
+        Ok(self.target(&remote.destination()).await?.secret.is_some())
+    }
+
+    /// IDs, paths and names all resolve to the folder and the name, and properties to the field's slug.
+    async fn address_of(&self, destination: &Destination) -> Result<Address> {
+        let Target { secret, folder, name, metadata } = self.target(destination).await?;
+        let property = destination.remote.property.as_str();
+        let (object, slug) = match (&secret, metadata.secret_template_id) {
+            (Some(secret), _) => {
+                let items = list(secret, "Items")?;
+                let slug = position(items, property).map_or(property, |index| text(&items[index], "Slug"));
+                (format!("{}/{}", secret["FolderID"], text(secret, "Name")), slug.to_owned())
+            }
+            (None, 0) => (format!("{folder}/{name}"), property.to_owned()),
+            (None, template) => {
+                let field = self.template_field(&template.into(), property).await?;
+                (format!("{folder}/{name}"), text(&field, "FieldSlugName").to_owned())
+            }
+        };
+        Ok(Address::new(backend("secretserver", &self.url, &[]), object.to_lowercase(), slug))
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        let Some(secret) = self.target(&push.destination()).await?.secret else { return Ok(Found::Absent) };
+        let items = list(&secret, "Items")?;
+        let item = position(items, &push.remote.property).map(|index| items[index].clone());
+        let Some(mut item) = item.filter(has_value) else { return Ok(Found::Absent) };
+        self.download(&secret["ID"], &mut item).await?;
+        Ok(Found::by_value(push, Some(content(&item).expose())))
+    }
+
+    async fn retract(&self, receipt: &Receipt) -> Result<()> {
+        retract_if_present(self, receipt, |address| address.backend == receipt.address.backend).await
     }
 }
 
 impl Api {
-    async fn create(&self, mut secret: Json, property: &str, value: &str) -> Result<()> {
-        let path = format!("secret-templates/{}", secret["SecretTemplateID"]);
+    async fn target<'a>(&self, destination: &'a Destination) -> Result<Target<'a>> {
+        let (key, metadata) = (destination.remote.key.as_str(), destination.metadata_spec::<Metadata>()?);
+        let (folder, name) = folder_prefix(key).unwrap_or((metadata.folder_id, key));
+        let secret = self.locate(key, (folder > 0).then_some(folder), Duplicates::Reject).await?;
+        // Only a path finds the secret again after its folders are dropped from the name.
+        let name = if key.starts_with('/') { name.rsplit('/').next().unwrap_or_default() } else { name };
+        Ok(Target { secret, folder, name, metadata })
+    }
+
+    async fn template_field(&self, id: &Json, property: &str) -> Result<Json> {
+        let path = format!("secret-templates/{id}");
         let template: Json =
             self.send("GetTemplate", Method::GET, &path, identity).await?.success()?.json()?;
         let fields = list(&template, "fields")?;
         let by = |name| fields.iter().find(|field| property.is_empty() || text(field, name) == property);
         let field = by("FieldSlugName").or_else(|| by("Name"));
-        let field = field.ok_or_else(|| config(format!("field {property} not found in secret template")))?;
+        field.cloned().ok_or_else(|| config(format!("field {property} not found in secret template")))
+    }
+
+    async fn create(&self, mut secret: Json, property: &str, value: &str) -> Result<()> {
+        let field = &self.template_field(&secret["SecretTemplateID"], property).await?;
         let is_file = *member(field, "IsFile") == true;
         if !is_file {
             secret["Items"] =
@@ -88,7 +159,7 @@ impl Api {
 
     async fn update(&self, mut secret: Json, property: &str, value: &str) -> Result<()> {
         let (id, mut items) = (secret["ID"].clone(), list(&secret, "Items")?.to_vec());
-        let item = items.iter_mut().find(|item| property.is_empty() || is_named(item, property));
+        let item = position(&items, property).map(|index| &mut items[index]);
         let item = item.ok_or_else(|| config(format!("field {property} not found in secret")))?;
         self.download(&id, item).await?;
         if content(item).expose() == value.as_bytes() {
@@ -125,6 +196,15 @@ impl Api {
         let stored = self.send("GetFile", Method::GET, &path, identity).await?.success()?;
         if stored.body.expose() == value.as_bytes() { Ok(()) } else { Err(stored.malformed()) }
     }
+}
+
+/// The index of the field that `property` names, or of the first for "".
+fn position(items: &[Json], property: &str) -> Option<usize> {
+    items.iter().position(|item| property.is_empty() || is_named(item, property))
+}
+
+fn has_value(item: &Json) -> bool {
+    if item["IsFile"] == true { item["FileAttachmentID"] != 0 } else { item["ItemValue"] != "" }
 }
 
 /// Accepts a successful response whose body is empty or a JSON object.

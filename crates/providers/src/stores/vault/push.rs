@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
-use serde_json::json;
+use serde_json::{Value as Json, json};
 
 use super::{Client, kv};
 use crate::client::Method;
 use crate::contract::{
-    ProviderError, Push, PushRef, RemoteKey, Result, SecretWriter, SecretsClient as _, config,
+    Address, Destination, Found, ProviderError, Push, PushRef, RemoteKey, Result, SecretWriter,
+    SecretsClient as _, config,
 };
+use crate::stores::location::backend;
 use crate::{go_json, json};
 
 /// Holds the ownership marker. KV v1 has no metadata, so there it is a field of the secret.
@@ -28,6 +30,17 @@ struct Current {
     /// The version for check-and-set; 0 if there never was one.
     version: u64,
     managed: bool,
+    /// The custom metadata of KV v2, if it lacks the marker.
+    unmarked: Option<serde_json::Map<String, Json>>,
+    /// The path of a marker that ESO wrote beside the secret instead of on it.
+    stray_marker: Option<String>,
+}
+
+impl Current {
+    /// A deleted version can be restored and has predecessors, so it still belongs to its author.
+    fn is_foreign(&self) -> bool {
+        !self.managed && (self.fields.is_some() || self.version > 0)
+    }
 }
 
 #[async_trait]
@@ -36,7 +49,7 @@ impl SecretWriter for Client {
         let (PushRef { key, property }, value) = (push.remote, push.value()?);
         let _writing = self.writing.lock().await;
         let current = self.current(key).await?;
-        if current.fields.is_some() && !current.managed {
+        if current.is_foreign() {
             return Err(config("secret not managed by external-secrets"));
         }
         let fields = updated(current.fields.as_ref(), property, value.expose())?;
@@ -44,18 +57,20 @@ impl SecretWriter for Client {
             return Ok(());
         }
         // The marker comes first: data without it could never be updated again.
-        if self.mount.versioned && !current.managed {
-            self.put(&self.mount.metadata(key)?, json!({METADATA: {MARKER: OWNER}}).to_string()).await?;
+        if let Some(mut custom) = current.unmarked {
+            custom.insert(MARKER.to_owned(), OWNER.into());
+            self.put(&self.history(key)?, json!({METADATA: custom}).to_string()).await?;
         }
         self.store(key, fields, current.version).await
     }
 
     async fn delete(&self, PushRef { key, property }: &PushRef) -> Result<()> {
         let _writing = self.writing.lock().await;
-        let Current { fields: Some(mut fields), version, managed: true } = self.current(key).await? else {
+        let Current { fields, version, managed: true, stray_marker, .. } = self.current(key).await? else {
             return Ok(());
         };
         if !property.is_empty() {
+            let mut fields = fields.unwrap_or_default();
             if fields.remove(property).is_none() {
                 return Ok(());
             }
@@ -65,8 +80,9 @@ impl SecretWriter for Client {
         }
         self.remove(&self.mount.data(key)?, &format!("could not delete secret {key}")).await?;
         if self.mount.versioned {
-            self.remove(&self.mount.metadata(key)?, &format!("could not delete secret metadata {key}"))
-                .await?;
+            for path in [self.history(key)?].into_iter().chain(stray_marker) {
+                self.remove(&path, &format!("could not delete secret metadata {key}")).await?;
+            }
         }
         Ok(())
     }
@@ -79,23 +95,86 @@ impl SecretWriter for Client {
             Err(error) => Err(error),
         }
     }
+
+    async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
+        let root = self.api.request(Method::GET, "")?.build()?;
+        let namespace =
+            root.headers().get("x-vault-namespace").map(|value| String::from_utf8_lossy(value.as_bytes()));
+        // Vault treats a namespace as a prefix of the path.
+        let path =
+            format!("{}/{}", namespace.unwrap_or_default().trim_matches('/'), self.mount.data(&remote.key)?);
+        let url = root.uri().to_string();
+        let backend = backend("vault", url.strip_suffix("/v1/").unwrap_or(&url), &[]);
+        Ok(Address::new(backend, path.trim_start_matches('/'), &remote.property))
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        let PushRef { key, property } = push.remote;
+        let current = self.current(key).await?;
+        Ok(match &current.fields {
+            None if current.is_foreign() => Found::Foreign,
+            Some(fields) if property.is_empty() || fields.contains_key(property) => {
+                let wanted = push.value().and_then(|value| updated(Some(fields), property, value.expose()));
+                Found::present(push, wanted.as_ref() == Ok(fields)).with_marker(current.managed)
+            }
+            _ => Found::Absent,
+        })
+    }
 }
 
 impl Client {
     async fn current(&self, key: &str) -> Result<Current> {
-        let Some(body) = self.read(&self.mount.data(key)?, "").await? else { return Ok(Current::default()) };
-        let kv::Entry { object, version } = kv::entry(&body, self.mount.versioned)?;
-        let version = version.unwrap_or_default();
-        let Some(object) = object else { return Ok(Current { version, ..Current::default() }) };
-        let mut fields = parse_fields(object.expose()).ok_or_else(kv::unreadable)?;
-        let metadata = if self.mount.versioned {
-            self.metadata(key).await?
-        } else {
-            fields.remove(METADATA);
-            kv::metadata(&body)?
+        let mut current = Current::default();
+        if let Some(body) = self.read(&self.mount.data(key)?, "").await? {
+            let kv::Entry { object, version } = kv::entry(&body, self.mount.versioned)?;
+            current.version = version.unwrap_or_default();
+            current.fields =
+                object.map(|object| parse_fields(object.expose()).ok_or_else(kv::unreadable)).transpose()?;
+            if let Some(fields) = current.fields.as_mut().filter(|_| !self.mount.versioned) {
+                fields.remove(METADATA);
+                current.managed = kv::metadata(&body)?.get(MARKER).is_some_and(|owner| owner == OWNER);
+            }
+        }
+        if self.mount.versioned {
+            self.read_marker(key, &mut current).await?;
+        }
+        Ok(current)
+    }
+
+    async fn read_marker(&self, key: &str, current: &mut Current) -> Result<()> {
+        let (path, exists) = (self.history(key)?, current.is_foreign());
+        let metadata = match self.read_metadata(&path).await {
+            // Creating a secret needs no permission to read metadata.
+            Err(ProviderError::Auth(_)) if !exists => Json::Null,
+            metadata => metadata?,
         };
-        let managed = metadata.get(MARKER).is_some_and(|owner| owner == OWNER);
-        Ok(Current { fields: Some(fields), version, managed })
+        current.managed = metadata[METADATA][MARKER] == OWNER;
+        if !current.managed {
+            current.unmarked = Some(metadata[METADATA].as_object().cloned().unwrap_or_default());
+        }
+        // If a key repeats the mount path, ESO marks another path. One with versions is another secret.
+        if let Some(stray) = self.mount.metadata(key).ok().filter(|stray| exists && *stray != path) {
+            let metadata = match self.read_metadata(&stray).await {
+                Err(ProviderError::Auth(_)) if current.managed => Json::Null,
+                metadata => metadata?,
+            };
+            if metadata[METADATA][MARKER] == OWNER && metadata["current_version"] == 0 {
+                (current.managed, current.stray_marker) = (true, Some(stray));
+            }
+        }
+        Ok(())
+    }
+
+    /// The metadata at `path`, or null if there is none.
+    async fn read_metadata(&self, path: &str) -> Result<Json> {
+        let Some(body) = self.read(path, "").await? else { return Ok(Json::Null) };
+        let response: Json = serde_json::from_slice(body.expose()).map_err(|_| kv::unreadable())?;
+        response.get("data").filter(|data| data.is_object()).cloned().ok_or_else(kv::unreadable)
+    }
+
+    /// The path of the metadata and versions of the secret at `key`.
+    fn history(&self, key: &str) -> Result<String> {
+        self.mount.versions(key).ok_or_else(|| config("provided Path isn't a valid kv v2 path"))
     }
 
     async fn store(&self, key: &str, mut fields: Fields, version: u64) -> Result<()> {

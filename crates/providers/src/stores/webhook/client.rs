@@ -6,10 +6,11 @@ use coffer_types::SecretBytes;
 use super::endpoint::{Endpoint, Operation};
 use super::select;
 use crate::contract::{
-    Document, Find, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter,
-    SecretsClient, Validation, config,
+    Address, Destination, Document, Find, Found, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result,
+    SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
 use crate::stores::cloud::utf8;
+use crate::stores::location::backend;
 
 pub(super) struct Client {
     pub(super) endpoint: Endpoint,
@@ -82,32 +83,62 @@ impl SecretsClient for Client {
 impl SecretWriter for Client {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let value = push.value()?;
-        // The value comes first, so that a key named `remoteKey` cannot put it into the URL.
+        // The value comes first, so that a key named `remoteKey` or `secretKey` cannot put it into the URL.
         let mut variables = SecretMap::from([(push.remote.key.clone(), value.clone())]);
-        variables.extend(destination(push.remote)?);
-        if !push.secret_key.is_empty() {
-            variables.entry("secretKey".to_owned()).or_insert_with(|| push.secret_key.to_owned().into());
-        }
+        variables.extend(location(&push.destination())?);
         let pushed = self.endpoint.call(Operation::Push(&value), variables).await;
         pushed.map(drop).map_err(|error| error.context("failed to push webhook data"))
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
-        found(self.endpoint.call(Operation::Delete, destination(remote)?).await).map(drop)
+        self.delete_at(&remote.destination()).await
+    }
+
+    async fn delete_at(&self, destination: &Destination) -> Result<()> {
+        found(self.endpoint.call(Operation::Delete, location(destination)?).await).map(drop)
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
         let mut variables = self.variables(&RemoteRef::default());
         variables.extend(strings(&[("key", &remote.key)]));
-        variables.extend(destination(remote)?);
+        variables.extend(location(&remote.destination())?);
         found(self.endpoint.call(Operation::Exists, variables).await)
+    }
+
+    async fn address_of(&self, destination: &Destination) -> Result<Address> {
+        // Entries that differ only in unused variables share one URL, which a deletion removes for all.
+        let used = |variable, value| if self.endpoint.is_selected_by(variable) { value } else { "*" };
+        let object = match used("secretKey", destination.secret_key.as_str()) {
+            "*" | "" => used("remoteKey", &destination.remote.key).to_owned(),
+            secret_key => format!("{}/{secret_key}", used("remoteKey", &destination.remote.key)),
+        };
+        let address = Address::new(backend("webhook", &self.endpoint.origin(), &[]), object, "");
+        Ok(Address { fingerprint: self.endpoint.fingerprint(&location(destination)?), ..address })
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        let variables = location(&push.destination())?;
+        if !self.endpoint.can_read_pushes() {
+            return Ok(Found::Foreign);
+        }
+        let body = match self.endpoint.call(Operation::Exists, variables.clone()).await {
+            Err(ProviderError::NotFound) => return Ok(Found::Absent),
+            // The endpoint rejects the read as such, for example with status 405.
+            Err(ProviderError::Config(_)) => return Ok(Found::Foreign),
+            body => body?,
+        };
+        let path = self.endpoint.render("jsonPath", &self.json_path, &variables);
+        let selected = path.and_then(|path| select::value(&body, utf8(&path)?));
+        Ok(Found::present(push, push.value().is_ok_and(|value| value == body || selected == Ok(value))))
     }
 }
 
-fn destination(remote: &PushRef) -> Result<SecretMap> {
-    match remote.key.as_str() {
-        "" => Err(config("remote key must be defined")),
-        key => Ok(strings(&[("remoteKey", key)])),
+/// The members of `.remoteRef` that say where an entry goes.
+fn location(Destination { remote, secret_key, .. }: &Destination) -> Result<SecretMap> {
+    match (remote.key.as_str(), secret_key.as_str()) {
+        ("", _) => Err(config("remote key must be defined")),
+        (key, "") => Ok(strings(&[("remoteKey", key)])),
+        (key, secret_key) => Ok(strings(&[("remoteKey", key), ("secretKey", secret_key)])),
     }
 }
 

@@ -14,11 +14,14 @@ use super::spec::{RequestSpec, TemplateSecret};
 use crate::client::{HttpClient, Method, Options, Request, Response, Tls};
 use crate::contract::{ProviderContext, ProviderError, Result, SecretMap, config};
 use crate::references::SecretKeySelector;
+use crate::stores::location::{fingerprint, server};
 use crate::stores::support::is_html;
 
 /// Labels of the call metric.
 pub(super) const PROVIDER: &str = "Webhook";
 pub(super) const CALL: &str = "HTTPRequest";
+/// Parts of the names of headers that carry credentials.
+const CREDENTIAL_HEADERS: [&str; 6] = ["auth", "cookie", "key", "password", "secret", "token"];
 /// The most requests in a chain of redirects, as in Go.
 const REDIRECT_LIMIT: usize = 10;
 /// Characters that Go accepts in a URL and `http::Uri` does not.
@@ -89,6 +92,36 @@ impl Endpoint {
         }
         let rendered = self.engine.render("webhooktemplate", template.as_bytes(), Data::Nested(&data));
         rendered.map_err(|error| config(format!("failed to parse {part}: {error}")))
+    }
+
+    /// Whether the URL or a header, which are all that a deletion sends, uses this member of `.remoteRef`.
+    pub(super) fn is_selected_by(&self, variable: &str) -> bool {
+        self.spec.headers.values().chain([&self.spec.url]).any(|template| template.contains(variable))
+    }
+
+    /// Whether a GET is known to read what a push writes. A configured method applies to both.
+    pub(super) fn can_read_pushes(&self) -> bool {
+        self.spec.method.is_empty() && self.is_selected_by("remoteKey")
+    }
+
+    pub(super) fn origin(&self) -> String {
+        origin(&self.spec)
+    }
+
+    /// A digest of what may select a location: the rendered host, the URL template, and the templates of the
+    /// headers that carry no credential.
+    pub(super) fn fingerprint(&self, remote: &SecretMap) -> String {
+        let rendered = self.render("url", &self.spec.url, remote).unwrap_or_default();
+        let rendered = server(&String::from_utf8_lossy(rendered.expose()));
+        let host = rendered.split('/').take(3);
+        let mut parts: Vec<_> = host.chain(self.spec.url.splitn(4, '/').nth(3)).map(str::to_owned).collect();
+        for (name, template) in &self.spec.headers {
+            let name = name.to_ascii_lowercase();
+            if !CREDENTIAL_HEADERS.iter().any(|word| name.contains(word)) {
+                parts.push(format!("{name}: {template}"));
+            }
+        }
+        fingerprint(parts.join("\n").as_bytes())
     }
 
     fn request(&self, operation: Operation<'_>, remote: &SecretMap) -> Result<Request> {

@@ -1,12 +1,13 @@
 //! The `aws` provider and generators against moto, which checks signatures and IAM policies.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use coffer_providers::contract::{Found, SourceSecret};
 use coffer_sim::peers::Moto;
 
 use super::*;
 use crate::subject::{Feature, Subject};
 use crate::suite;
-use crate::world::{push, push_ref, read};
+use crate::world::{Entry, push, push_ref, read};
 
 /// One test, because moto is slow to start and its signature check is one switch for all clients.
 #[tokio::test]
@@ -18,6 +19,7 @@ async fn aws_works_against_moto() {
     let mut aws = Aws { world, moto, key: ("any".to_owned(), "any".to_owned()) };
     // With its checks on, moto rejects the unsigned request of a web identity.
     aws.a_service_account_assumes_its_role().await;
+    aws.addresses_have_the_prefix_the_region_and_the_account().await;
     aws.key = aws.moto.require_signatures();
     suite::run(&aws.world, &Secrets(&aws)).await;
     suite::run(&aws.world, &Parameters(&aws)).await;
@@ -51,6 +53,21 @@ impl Aws {
         assert_eq!(read(&clients, "irsa", "").await.unwrap(), "value");
     }
 
+    async fn addresses_have_the_prefix_the_region_and_the_account(&self) {
+        let address = async |changes, key: &str| {
+            Entry::new(&self.open("SecretsManager", changes).await, key, "").address().await.unwrap()
+        };
+        let role = |account| json!({"role": format!("arn:aws:iam::{account}:role/app")});
+        let plain = address(json!({}), "team/db").await;
+        assert_eq!(address(json!({"prefix": "team/"}), "db").await, plain);
+        assert!(!address(json!({"region": "us-east-2"}), "team/db").await.overlaps(&plain));
+        let first = address(role("111111111111"), "team/db").await;
+        assert!(first.overlaps(&plain), "the key may belong to the role's account");
+        assert!(!first.overlaps(&address(role("222222222222"), "team/db").await));
+        let arn = "arn:aws:secretsmanager:eu-west-1:111111111111:secret:team/db-AbCdEf";
+        assert_eq!(address(json!({}), arn).await, first);
+    }
+
     async fn secrets_are_read_by_version_and_property(&self) {
         let clients = self.open("SecretsManager", json!({"prefix": "team/"})).await;
         Secrets(self).seed("team/db", b"old");
@@ -75,6 +92,10 @@ impl Aws {
         assert_fails(push(&clients, &push_ref("kept", "user"), b"u").await, "requires a json secret");
         for _ in 0..2 {
             clients.writer.as_ref().unwrap().delete(&user).await.unwrap();
+            assert_eq!(read(&clients, "merged", "").await.unwrap(), r#"{"password":"p"}"#);
+        }
+        for _ in 0..2 {
+            clients.writer.as_ref().unwrap().delete(&password).await.unwrap();
         }
         assert_fails(read(&clients, "merged", "").await, "InvalidRequestException");
     }
@@ -112,6 +133,8 @@ impl Aws {
             "SecureString"
         );
         assert_found(&clients, "/app/full", "/app").await;
+        push(&clients, &push_ref("/app/full", ""), b"without metadata").await.unwrap();
+        assert_eq!(read_metadata(&clients, "/app/full", "env").await.unwrap(), "prod");
         assert_fails(push(&clients, &push_ref("binary", ""), b"\xff").await, "not valid UTF-8");
     }
 
@@ -144,10 +167,24 @@ impl Aws {
             let arn = json!({"CertificateArn": all[0]["CertificateArn"]});
             assert_eq!(self.call("CertificateManager.GetCertificate", arn)["Certificate"], *certificate);
         }
-        let writer = self.open("CertificateManager", json!({})).await.writer.unwrap();
+        // Unlike AWS, moto drops the tags of a certificate on a second import. A new tag restores them.
+        let mut entry = Entry::new(&self.open("CertificateManager", json!({})).await, "site", "")
+            .with_metadata(json!({"tags": {"newest": "1"}}));
+        entry.destination.secret_key.clear();
+        let pair = [("tls.crt", &*CERTIFICATE), ("tls.key", key)];
+        let data = pair.map(|(name, value)| (name.to_owned(), value.clone().into())).into();
+        let secret = SourceSecret { data, ..SourceSecret::default() };
+        let (writer, push) = (&entry.writer, entry.push(&secret));
+        let [certificate, private_key] = pair.map(|(_, value)| BASE64_STANDARD.encode(value));
+        let foreign = json!({"Certificate": certificate, "PrivateKey": private_key});
+        let foreign = self.call("CertificateManager.ImportCertificate", foreign)["CertificateArn"].clone();
+        assert_eq!(writer.inspect(&push).await, Ok(Found::Marked { equal: false }));
+        let receipt = writer.deliver(&push).await.unwrap();
+        assert_eq!(writer.inspect(&push).await, Ok(Found::Marked { equal: true }));
         assert_eq!(writer.exists(&remote).await, Ok(true));
-        writer.delete(&remote).await.unwrap();
-        assert_eq!((writer.exists(&remote).await, listed()), (Ok(false), json!([])));
+        writer.retract(&receipt).await.unwrap();
+        assert_eq!(writer.inspect(&push).await, Ok(Found::Absent));
+        assert_eq!([&listed()[0]["CertificateArn"], &listed()[1]], [&foreign, &Json::Null]);
     }
 
     async fn generators_return_credentials(&self) {

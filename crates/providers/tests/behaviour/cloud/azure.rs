@@ -7,7 +7,7 @@ use coffer_sim::mocks::azure::{Azure, client_certificate};
 use super::*;
 use crate::subject::{Feature, Subject};
 use crate::suite;
-use crate::world::{push, push_ref, read};
+use crate::world::{Entry, push, push_ref, read};
 
 struct Vault {
     world: World,
@@ -227,4 +227,30 @@ async fn certificates_and_keys_are_imported_once() {
         push(&clients, &push_ref("key/cut", ""), &rsa.as_bytes()[..100]).await,
         "could not load private key",
     );
+}
+
+#[tokio::test]
+async fn a_push_keeps_the_expiry_and_the_tags_that_others_set() {
+    const EXPIRY: i64 = 4_102_444_800;
+    for sdk in [true, false] {
+        let vault = Vault::new();
+        let tags = json!({"managed-by": "external-secrets", "owner": "b"});
+        for (name, expiry) in [("db", EXPIRY), ("expired", 1)] {
+            let secret = json!({"value": "v", "attributes": {"enabled": true, "exp": expiry}, "tags": tags});
+            vault.server.mock().put(&format!("secrets/{name}"), secret);
+        }
+        let clients = vault.open(json!({"useAzureSDK": sdk})).await.unwrap();
+        for (name, expiry) in [("db", json!(EXPIRY)), ("expired", Json::Null)] {
+            let entry = Entry::new(&clients, name, "").with_metadata(json!({"tags": {"cost-center": 1234}}));
+            entry.deliver(b"v").await.unwrap();
+            assert_eq!(vault.versions(&format!("secrets/{name}")).len(), 1);
+            entry.deliver(b"rotated").await.unwrap();
+            let newest = vault.versions(&format!("secrets/{name}")).pop().unwrap();
+            assert_eq!(newest["attributes"]["exp"], expiry);
+            assert_eq!(newest["tags"], with(tags.clone(), json!({"cost-center": "1234"})));
+        }
+        let address = async |key| Entry::new(&clients, key, "").address().await.unwrap();
+        assert_eq!(address("secret/DB").await, address("db").await);
+        assert!(!address("cert/db").await.overlaps(&address("db").await));
+    }
 }

@@ -142,6 +142,18 @@ async fn pushing_a_property_neither_adopts_nor_replaces_a_foreign_secret() {
     assert_fails(push(&clients, &push_ref("plain", "a"), b"v").await, "requires a json secret");
 }
 
+#[tokio::test]
+async fn an_entry_without_metadata_keeps_labels_and_annotations() {
+    let project = Project::new();
+    let clients = project.open(json!({})).await;
+    push_secret(&clients, "db", &[], json!({"labels": {"team": 7}, "annotations": {"a": "b"}}))
+        .await
+        .unwrap();
+    push(&clients, &push_ref("db", ""), b"v").await.unwrap();
+    let expected = r#"{"annotations":{"a":"b"},"labels":{"managed-by":"external-secrets","team":"7"}}"#;
+    assert_eq!(read_metadata(&clients, "db", "").await.unwrap(), expected);
+}
+
 mod drongo {
     use base64::prelude::{BASE64_STANDARD, Engine as _};
     use coffer_sim::mocks::Response;

@@ -1,11 +1,11 @@
 //! Paths, searches and writes.
 
-use coffer_providers::contract::{Clients, Find, ProviderError};
+use coffer_providers::contract::{Clients, Find, Found, ProviderError};
 use coffer_sim::mocks::Response;
 use serde_json::json;
 
 use super::Server;
-use crate::world::{World, push, push_ref, read, remote_ref, shown, strings};
+use crate::world::{Entry, World, push, push_ref, read, remote_ref, shown, strings};
 
 async fn engine(world: &World, server: &Server, mount: &str, keys: &[&str]) -> Clients {
     server.mount(mount, 2);
@@ -113,4 +113,60 @@ async fn one_redirect_is_followed_unless_it_drops_tls() {
     assert_eq!(through("http://standby.test").await.unwrap(), "logged in");
     assert!(through("https://standby.test").await.unwrap_err().contains("downgrade"));
     assert!(through("http://far.test").await.unwrap_err().contains("307"));
+}
+
+#[tokio::test]
+async fn a_foreign_secret_stays_foreign_when_its_newest_version_is_deleted() {
+    let (world, server) = (World::default(), Server::shared());
+    let clients = engine(&world, &server, "soft", &["db", "db"]).await;
+    server.call("DELETE", "soft/data/db", &json!({})).unwrap();
+    let before = server.get("soft/metadata/db");
+    for property in ["", "at"] {
+        let entry = Entry::new(&clients, "db", property);
+        assert_eq!(entry.inspect(b"{}").await, Ok(Found::Foreign));
+        assert_eq!(
+            entry.deliver(b"{}").await.unwrap_err().to_string(),
+            "secret not managed by external-secrets"
+        );
+        entry.writer.delete_at(&entry.destination).await.unwrap();
+    }
+    assert_eq!(server.get("soft/metadata/db"), before);
+}
+
+#[tokio::test]
+async fn a_key_that_repeats_the_mount_marks_and_deletes_its_own_secret() {
+    let (world, server) = (World::default(), Server::shared());
+    let clients = engine(&world, &server, "again", &["again/db", "old"]).await;
+    server.put("again/metadata/db", json!({"custom_metadata": {"team": "a"}}));
+    let entry = Entry::new(&clients, "again/db", "at");
+    let receipt = entry.deliver(b"v").await.unwrap();
+    assert_eq!(Entry::new(&clients, "/db/", "at").address().await.unwrap(), receipt.address);
+    assert_eq!(
+        server.get("again/metadata/db")["custom_metadata"],
+        json!({"team": "a", "managed-by": "external-secrets"})
+    );
+    entry.writer.retract(&receipt).await.unwrap();
+    assert_eq!(server.get("again/data/again/db")["data"], json!({"at": "again/db"}));
+
+    // This is where ESO puts the marker for such a key.
+    server.put("again/metadata/again/old", json!({"custom_metadata": {"managed-by": "external-secrets"}}));
+    let entry = Entry::new(&clients, "again/old", "at");
+    assert_eq!(entry.inspect(b"old").await, Ok(Found::Marked { equal: true }));
+    entry.writer.retract(&entry.deliver(b"new").await.unwrap()).await.unwrap();
+    assert_eq!(read(&clients, "old", "").await, Err(ProviderError::NotFound));
+}
+
+#[tokio::test]
+async fn addresses_have_the_namespace_and_no_user_information() {
+    let world = World::default();
+    let address = async |server: &str, namespace: &str, path: &str| {
+        let spec = json!({"server": server, "namespace": namespace, "path": path});
+        let clients = world.open("vault", &spec).await.unwrap();
+        Entry::new(&clients, "db", "").address().await.unwrap().to_string()
+    };
+    for (server, namespace, path) in
+        [("https://ada:word@Vault.test:443/", "/team/", "kv/"), ("https://vault.test", "", "team/kv")]
+    {
+        assert_eq!(address(server, namespace, path).await, "team/kv/data/db at vault https://vault.test");
+    }
 }

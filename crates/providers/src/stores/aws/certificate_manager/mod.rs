@@ -14,6 +14,7 @@ use pem::{EncodeConfig, LineEnding, Pem};
 use pkcs8::der::Decode as _;
 use serde_json::{Value as Json, json};
 
+use super::names::Names;
 use crate::contract::{
     Document, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
     Validation, config,
@@ -30,7 +31,7 @@ const UNIX_LINES: EncodeConfig = EncodeConfig::new().set_line_ending(LineEnding:
 pub(super) struct CertificateManager {
     api: Api,
     tagging: Api,
-    prefix: String,
+    names: Names,
     context: ProviderContext,
     /// By ARN, the public part and its export. AWS charges for exports, so only a renewal causes another.
     exports: Mutex<BTreeMap<String, (Json, Document)>>,
@@ -39,11 +40,11 @@ pub(super) struct CertificateManager {
 }
 
 impl CertificateManager {
-    pub(super) fn new(api: Api, tagging: Api, prefix: String, context: &ProviderContext) -> Self {
+    pub(super) fn new(api: Api, tagging: Api, names: Names, context: &ProviderContext) -> Self {
         Self {
             api,
             tagging,
-            prefix,
+            names,
             context: context.clone(),
             exports: Mutex::default(),
             imported: tokio::sync::Mutex::default(),

@@ -9,7 +9,9 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::{CertificateManager, UNIX_LINES, cache, resource};
-use crate::contract::{Push, PushRef, Result, SecretWriter, SourceSecret, config};
+use crate::contract::{
+    Address, Destination, Found, Push, PushRef, Result, SecretWriter, SourceSecret, config,
+};
 use crate::stores::aws::{listed, tags};
 use crate::stores::cloud::{self, MANAGED_BY, MANAGER, Tags, string};
 
@@ -29,6 +31,7 @@ impl SecretWriter for CertificateManager {
         let (chain, mut input) = import_input(push)?;
         let key = &push.remote.key;
         let mut wanted = push.metadata_spec::<Metadata>()?.tags;
+        let declares_tags = !wanted.is_empty();
         wanted.extend(self.identifying_tags(key));
         let mut imported = self.imported.lock().await;
         let Some((arn, current)) = self.locate(key, imported.get(key)).await? else {
@@ -38,14 +41,14 @@ impl SecretWriter for CertificateManager {
             return Ok(());
         };
         require_managed(&current)?;
-        let stored = self.api.call("GetCertificate", &resource(&arn)).await?;
-        let stored =
-            [string(&stored, "Certificate")?, stored["CertificateChain"].as_str().unwrap_or_default()];
-        if certificates(stored.join("\n").as_bytes()) != chain {
+        if self.chain(&arn).await? != chain {
             input["CertificateArn"] = json!(arn);
             self.api.call("ImportCertificate", &input).await?;
         }
-        tags::sync(&self.api, &TAG_ACTIONS, resource(&arn), &current, &wanted).await
+        if declares_tags {
+            tags::sync(&self.api, &TAG_ACTIONS, resource(&arn), &current, &wanted).await?;
+        }
+        Ok(())
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
@@ -61,11 +64,31 @@ impl SecretWriter for CertificateManager {
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
         Ok(self.locate(&remote.key, self.imported.lock().await.get(&remote.key)).await?.is_some())
     }
+
+    async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
+        Ok(self.names.address(&self.names.of(&remote.key), String::new()))
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        let key = &push.remote.key;
+        let imported = self.imported.lock().await;
+        let Some((arn, tags)) = self.locate(key, imported.get(key)).await? else { return Ok(Found::Absent) };
+        let stored = self.chain(&arn).await?;
+        let equal = import_input(push).is_ok_and(|(chain, _)| chain == stored);
+        Ok(Found::present(push, equal).with_marker(cloud::is_managed(&tags)))
+    }
 }
 
 impl CertificateManager {
     fn identifying_tags(&self, key: &str) -> [(String, String); 2] {
-        [(MANAGED_BY.into(), MANAGER.into()), (REMOTE_KEY_TAG.into(), format!("{}{key}", self.prefix))]
+        [(MANAGED_BY.into(), MANAGER.into()), (REMOTE_KEY_TAG.into(), self.names.of(key))]
+    }
+
+    async fn chain(&self, arn: &str) -> Result<Vec<Pem>> {
+        let stored = self.api.call("GetCertificate", &resource(arn)).await?;
+        let stored =
+            [string(&stored, "Certificate")?, stored["CertificateChain"].as_str().unwrap_or_default()];
+        Ok(certificates(stored.join("\n").as_bytes()))
     }
 
     /// The ARN and tags of the certificate for `key`: the smallest ARN that still exists.

@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
+use super::names::Names;
 use super::{extract, listed, tags};
 use crate::contract::{
     Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation,
@@ -15,7 +16,7 @@ use crate::stores::cloud::{self, Tags, list, string};
 
 pub(super) struct ParameterStore {
     pub api: Api,
-    pub prefix: String,
+    pub names: Names,
 }
 
 impl ParameterStore {
@@ -55,7 +56,7 @@ impl SecretsClient for ParameterStore {
     }
 
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
-        let name = format!("{}{}", self.prefix, remote.key);
+        let name = self.names.of(&remote.key);
         if remote.metadata {
             return Ok(Document::new(cloud::tags_json(self.tags(&name).await?)));
         }

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::{ParameterStore, resource};
-use crate::contract::{Push, PushRef, Result, SecretWriter, config};
+use crate::contract::{Address, Destination, Found, Push, PushRef, Result, SecretWriter, config};
 use crate::go_json;
 use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, tags};
 use crate::stores::cloud::{self, Tags};
@@ -40,7 +40,7 @@ impl SecretWriter for ParameterStore {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let metadata: Metadata = push.metadata_spec()?;
         let (wanted_tags, value) = (cloud::managed_tags(&metadata.tags)?, value(push, &metadata)?);
-        let name = format!("{}{}", self.prefix, push.remote.key);
+        let name = self.names.of(&push.remote.key);
         let mut input = put_input(&name, cloud::utf8(&value)?, &metadata);
         let Some(current) = self.read(name.clone(), true).await? else {
             input["Tags"] = tags::encode(&wanted_tags);
@@ -56,11 +56,14 @@ impl SecretWriter for ParameterStore {
         }
         input["Overwrite"] = json!(true);
         self.api.call("PutParameter", &input).await?;
-        tags::sync(&self.api, &TAG_ACTIONS, resource(&name), &current_tags, &wanted_tags).await
+        if !metadata.tags.is_empty() {
+            tags::sync(&self.api, &TAG_ACTIONS, resource(&name), &current_tags, &wanted_tags).await?;
+        }
+        Ok(())
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
-        let name = format!("{}{}", self.prefix, remote.key);
+        let name = self.names.of(&remote.key);
         if self.exists(remote).await? && cloud::is_managed(&self.tags(&name).await?) {
             self.api.look_up("DeleteParameter", &json!({"Name": name})).await?;
         }
@@ -68,7 +71,20 @@ impl SecretWriter for ParameterStore {
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
-        Ok(self.read(format!("{}{}", self.prefix, remote.key), false).await?.is_some())
+        Ok(self.read(self.names.of(&remote.key), false).await?.is_some())
+    }
+
+    /// A parameter's ARN is the same with and without a leading slash in its name.
+    async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
+        Ok(self.names.address(self.names.of(&remote.key).trim_start_matches('/'), String::new()))
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        let name = self.names.of(&push.remote.key);
+        let Some(current) = self.read(name.clone(), true).await? else { return Ok(Found::Absent) };
+        let found =
+            Found::by_encoding(push, Some(current.content.expose()), value(push, &push.metadata_spec()?));
+        Ok(found.with_marker(cloud::is_managed(&self.tags(&name).await?)))
     }
 }
 

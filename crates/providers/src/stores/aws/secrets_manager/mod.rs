@@ -7,6 +7,7 @@ use coffer_types::SecretBytes;
 use regex::Regex;
 use serde_json::{Value as Json, json};
 
+use super::names::Names;
 use super::spec::Deletion;
 use super::{extract, listed, tags};
 use crate::contract::{
@@ -21,7 +22,7 @@ const EXCLUDED: [&str; 3] = ["AccessDeniedException", "ResourceNotFoundException
 
 pub(super) struct SecretsManager {
     api: Api,
-    prefix: String,
+    names: Names,
     deletion: Deletion,
     context: ProviderContext,
     /// Held during a push, so that pushes of two properties do not overwrite each other.
@@ -29,8 +30,8 @@ pub(super) struct SecretsManager {
 }
 
 impl SecretsManager {
-    pub(super) fn new(api: Api, prefix: String, deletion: Deletion, context: &ProviderContext) -> Self {
-        Self { api, prefix, deletion, context: context.clone(), writing: tokio::sync::Mutex::default() }
+    pub(super) fn new(api: Api, names: Names, deletion: Deletion, context: &ProviderContext) -> Self {
+        Self { api, names, deletion, context: context.clone(), writing: tokio::sync::Mutex::default() }
     }
 
     async fn read(&self, name: String, version: &str) -> Result<Option<Document>> {
@@ -89,7 +90,7 @@ impl SecretsManager {
 #[async_trait]
 impl SecretsClient for SecretsManager {
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
-        let name = format!("{}{}", self.prefix, remote.key);
+        let name = self.names.of(&remote.key);
         if !remote.metadata {
             return self.read(name, &remote.version).await?.ok_or(ProviderError::NotFound);
         }

@@ -8,9 +8,12 @@ use coffer_types::random::uuid;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
-use super::SecretsManager;
-use crate::contract::{ProviderError, Push, PushRef, Result, SecretWriter, config};
-use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, check_deletion, tags};
+use super::{SecretsManager, payload, secret_name};
+use crate::contract::{
+    Address, Destination, Found, ProviderError, Push, PushRef, Result, SecretWriter, config,
+};
+use crate::sjson::Rest;
+use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, check_deletion, names, tags};
 use crate::stores::cloud::{self, Tags, list, string};
 
 const FIRST_VERSION: &str = "00000000-0000-0000-0000-000000000001";
@@ -70,8 +73,7 @@ impl SecretWriter for SecretsManager {
         let mut input = value_input(&desired.metadata, &value)?;
         self.update_settings(&desired, &secret).await?;
         if current.as_deref() != Some(&value) {
-            let token = uuid(&**self.context.random())
-                .map_err(|error| ProviderError::Retryable(error.to_string()))?;
+            let token = self.request_token()?;
             input["SecretId"] = json!(desired.name);
             input["ClientRequestToken"] = json!(if current.is_some() { &token } else { FIRST_VERSION });
             self.api.call("PutSecretValue", &input).await?;
@@ -81,9 +83,13 @@ impl SecretWriter for SecretsManager {
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
         check_deletion(self.deletion)?;
-        let name = format!("{}{}", self.prefix, remote.key);
+        let _writing = self.writing.lock().await;
+        let name = self.names.of(&remote.key);
         let Some(secret) = self.describe(&name).await? else { return Ok(()) };
         if !cloud::is_managed(&tags::decode(&secret["Tags"])) || !secret["DeletedDate"].is_null() {
+            return Ok(());
+        }
+        if !remote.property.is_empty() && !self.remove_property(&name, &remote.property).await? {
             return Ok(());
         }
         self.replicate(&name, &secret, &[]).await?;
@@ -98,14 +104,58 @@ impl SecretWriter for SecretsManager {
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
-        Ok(self.read(format!("{}{}", self.prefix, remote.key), "").await?.is_some())
+        Ok(self.read(self.names.of(&remote.key), "").await?.is_some())
+    }
+
+    async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
+        let id = self.names.of(&remote.key);
+        let mut address = self.names.address(secret_name(&id), cloud::property_part(&remote.property)?);
+        if let Some(account) = names::account(&id) {
+            account.clone_into(&mut address.account);
+        }
+        Ok(address)
+    }
+
+    async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
+        let name = self.names.of(&push.remote.key);
+        match self.describe(&name).await? {
+            Some(secret) if !cloud::is_managed(&tags::decode(&secret["Tags"])) => Ok(Found::Foreign),
+            Some(secret) if secret["DeletedDate"].is_null() => {
+                let current = self.read(name, "").await?.map(|document| document.content);
+                Ok(cloud::inspect_property(push, current.as_deref(), push.value())?.with_marker(true))
+            }
+            _ => Ok(Found::Absent),
+        }
     }
 }
 
 impl SecretsManager {
+    fn request_token(&self) -> Result<String> {
+        uuid(&**self.context.random()).map_err(|error| ProviderError::Retryable(error.to_string()))
+    }
+
+    /// Stores the secret without `property`. Returns true, and stores nothing, if the secret has nothing else.
+    async fn remove_property(&self, name: &str, property: &str) -> Result<bool> {
+        let input = json!({"SecretId": name, "VersionStage": "AWSCURRENT"});
+        let Some(current) = self.api.look_up("GetSecretValue", &input).await? else { return Ok(false) };
+        let rest = match cloud::without_property(Some(&payload(&current)?), property)? {
+            Rest::Unchanged => return Ok(false),
+            Rest::Nothing => return Ok(true),
+            Rest::Document(rest) => rest,
+        };
+        let mut input = json!({"SecretId": name, "ClientRequestToken": self.request_token()?});
+        if current["SecretBinary"].is_string() {
+            input["SecretBinary"] = STANDARD.encode(rest).into();
+        } else {
+            input["SecretString"] = rest.into();
+        }
+        self.api.call("PutSecretValue", &input).await?;
+        Ok(false)
+    }
+
     async fn desired(&self, push: &Push<'_>) -> Result<Desired> {
         let metadata: Metadata = push.metadata_spec()?;
-        let name = format!("{}{}", self.prefix, push.remote.key);
+        let name = self.names.of(&push.remote.key);
         let mut policy = None;
         if let Some(wanted) = &metadata.resource_policy {
             let document = self.policy_document(&wanted.policy_source_ref, &push.secret.namespace).await;

@@ -1,0 +1,46 @@
+//! From remote keys to names and addresses.
+
+use super::spec::{Spec, StoreService};
+use crate::contract::{Address, ProviderContext};
+use crate::stores::location::backend;
+
+/// What decides which resource a remote key names.
+pub(super) struct Names {
+    prefix: String,
+    backend: String,
+    /// The account of the last assumed role, or "" if only the credentials decide it.
+    account: String,
+}
+
+impl Names {
+    pub(super) fn new(spec: &Spec, context: &ProviderContext) -> Self {
+        let kind = match spec.service {
+            StoreService::SecretsManager => "aws-secretsmanager",
+            StoreService::ParameterStore => "aws-parameterstore",
+            StoreService::CertificateManager => "aws-certificatemanager",
+        };
+        let defaults =
+            ["AWS_REGION", "AWS_DEFAULT_REGION"].into_iter().filter_map(|name| context.variable(name));
+        let region = [spec.region.as_str()].into_iter().chain(defaults).find(|region| !region.is_empty());
+        let role = spec.additional_roles.iter().chain([&spec.role]).rfind(|role| !role.is_empty());
+        Self {
+            prefix: spec.prefix.clone(),
+            backend: backend(kind, "", &[("region", region.unwrap_or_default())]),
+            account: role.and_then(|arn| account(arn)).unwrap_or_default().to_owned(),
+        }
+    }
+
+    /// The name that AWS knows for a remote key.
+    pub(super) fn of(&self, key: &str) -> String {
+        format!("{}{key}", self.prefix)
+    }
+
+    pub(super) fn address(&self, name: &str, part: String) -> Address {
+        Address { account: self.account.clone(), ..Address::new(&self.backend, name, part) }
+    }
+}
+
+/// The account in an ARN.
+pub(super) fn account(arn: &str) -> Option<&str> {
+    arn.strip_prefix("arn:")?.split(':').nth(3)
+}

@@ -1,0 +1,137 @@
+//! The part of the suite that tests every writer beside foreign secrets and properties.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use coffer_providers::contract::{Address, Clients, Found, Receipt, SourceSecret};
+
+use super::{MIN_CREDENTIAL_LENGTH, Suite, VALUE};
+use crate::subject::Feature;
+use crate::world::{Entry, text};
+
+const OURS: &[u8] = b"canary-ours";
+/// Two fields that every subject can store, including those with a fixed template.
+const PROPERTIES: [&str; 2] = ["data", "password"];
+
+impl Suite<'_> {
+    pub(super) async fn only_what_was_delivered_is_retracted(&self) {
+        let clients = self.open().await;
+        self.a_foreign_secret_is_recognized(&clients).await;
+        self.a_receipt_removes_its_own_value(&clients).await;
+        if self.can_retract() {
+            self.a_property_is_retracted_alone(&clients).await;
+            self.a_foreign_property_is_kept(&clients).await;
+        }
+        assert_eq!(self.subject.stored("existing").as_deref(), Some(VALUE));
+    }
+
+    async fn a_foreign_secret_is_recognized(&self, clients: &Clients) {
+        let entry = self.entry(clients, "existing");
+        assert_eq!(entry.inspect(OURS).await, Ok(Found::Foreign));
+        assert_eq!(entry.writer.inspect(&entry.push(&SourceSecret::default())).await, Ok(Found::Foreign));
+        self.under_each_fault("inspect", async || entry.inspect(OURS).await).await;
+    }
+
+    async fn a_receipt_removes_its_own_value(&self, clients: &Clients) {
+        let name = &self.new_name();
+        let entry = self.entry(clients, name);
+        let address = entry.address().await.unwrap();
+        self.assert_is_resolved_and_public(&address);
+        assert!(!address.overlaps(&self.entry(clients, "existing").address().await.unwrap()), "{address}");
+        assert_eq!(entry.inspect(OURS).await, Ok(Found::Absent));
+
+        let receipt = entry.deliver(OURS).await.unwrap();
+        assert_eq!(receipt.address, address);
+        assert_eq!(self.entry(&self.open().await, name).address().await.unwrap(), address);
+        let found = [entry.inspect(OURS).await.unwrap(), entry.inspect(b"canary-other").await.unwrap()];
+        match found {
+            [Found::Marked { equal: true }, Found::Marked { equal: false }] => {}
+            [Found::Equal, Found::Foreign] if !self.has(Feature::Ownership) => {}
+            [Found::Foreign, Found::Foreign] if self.has(Feature::Opaque) => {}
+            _ => panic!("the pushed value and another one are {found:?}"),
+        }
+
+        let mut elsewhere = [address.clone(), address.clone(), address];
+        elsewhere[0].backend.push('2');
+        elsewhere[1].object.push('2');
+        elsewhere[2].part.push('2');
+        for address in elsewhere {
+            let error = entry.writer.retract(&Receipt::new(address, entry.destination.clone())).await;
+            assert!(error.unwrap_err().to_string().contains("the store now leads to"));
+        }
+        assert_eq!(self.subject.stored(name).as_deref(), Some(OURS));
+
+        // A crash can repeat a retraction.
+        for _ in 0..2 {
+            let result = entry.writer.retract(&receipt).await;
+            assert!(result.is_ok() || !self.can_retract(), "{result:?}");
+            assert_eq!(self.subject.stored(name).as_deref(), (!self.can_retract()).then_some(OURS));
+        }
+    }
+
+    async fn a_property_is_retracted_alone(&self, clients: &Clients) {
+        let name = self.new_name();
+        let [first, second] = PROPERTIES.map(|property| self.property(clients, &name, property));
+        let receipts = [first.deliver(b"canary-first").await.unwrap(), second.deliver(OURS).await.unwrap()];
+        if receipts[0].address.overlaps(&receipts[1].address) {
+            assert_eq!(receipts[0].address, receipts[1].address, "the store ignores the property");
+            return;
+        }
+        let is_intact = |found| matches!(found, Ok(Found::Equal | Found::Marked { equal: true }));
+        assert!(is_intact(first.inspect(b"canary-first").await), "a push keeps other properties");
+        first.writer.retract(&receipts[0]).await.unwrap();
+        assert_eq!(first.inspect(b"canary-first").await, Ok(Found::Absent));
+        assert!(is_intact(second.inspect(OURS).await), "a retraction keeps other properties");
+        second.writer.retract(&receipts[1]).await.unwrap();
+        assert_eq!(second.inspect(OURS).await, Ok(Found::Absent));
+    }
+
+    async fn a_foreign_property_is_kept(&self, clients: &Clients) {
+        let name = &self.new_name();
+        self.subject.seed(name, VALUE);
+        let entry = self.property(clients, name, PROPERTIES[0]);
+        if entry.inspect(OURS).await.unwrap() == Found::Absent {
+            match entry.deliver(OURS).await {
+                Ok(receipt) => entry.writer.retract(&receipt).await.unwrap(),
+                Err(error) => assert!(self.has(Feature::Ownership), "{error}"),
+            }
+        }
+        assert_eq!(self.subject.stored(name).as_deref(), Some(VALUE));
+    }
+
+    fn assert_is_resolved_and_public(&self, address: &Address) {
+        assert_ne!(address.backend, "", "the writer keeps the default `address_of`");
+        let stored = serde_json::to_string(address).unwrap();
+        for value in self.world.cluster.secrets.lock().values().flat_map(|secret| secret.values()) {
+            assert!(
+                value.len() < MIN_CREDENTIAL_LENGTH || !stored.contains(&text(value)),
+                "{}",
+                self.subject.key()
+            );
+        }
+    }
+
+    fn can_retract(&self) -> bool {
+        self.has(Feature::Delete) || self.has(Feature::Retract)
+    }
+
+    /// Some subjects run the suite twice on one server.
+    fn new_name(&self) -> String {
+        static COUNT: AtomicUsize = AtomicUsize::new(0);
+        let name = format!("owned{:04}", COUNT.fetch_add(1, Ordering::Relaxed));
+        self.subject.prepare_push(&name);
+        name
+    }
+
+    fn entry(&self, clients: &Clients, name: &str) -> Entry {
+        let remote = self.subject.destination(name);
+        let mut entry = Entry::new(clients, &remote.key, &remote.property);
+        entry.destination.metadata = self.subject.metadata(name);
+        entry
+    }
+
+    fn property(&self, clients: &Clients, name: &str, property: &str) -> Entry {
+        let mut entry = self.entry(clients, name);
+        property.clone_into(&mut entry.destination.remote.property);
+        entry
+    }
+}

@@ -4,6 +4,7 @@
 //! error decides which step failed.
 
 use coffer_http::HttpsError;
+use coffer_providers::client::HANDSHAKE_ADVICE;
 use coffer_providers::contract::{METADATA_DISABLED_ERROR, ProviderError};
 
 use super::observe::{Event, POD_TOKEN, Response};
@@ -19,12 +20,13 @@ const NO_IDENTITY: [&str; 5] = [
 ];
 
 /// Parts of TLS errors, and their fixes. The first match counts.
-const TLS_FIXES: [(&str, &str); 8] = [
+const TLS_FIXES: [(&str, &str); 9] = [
     ("UnknownIssuer", "set caBundle or caProvider to the CA that signed the server's certificate"),
     ("not valid for name", "use a host name that the server's certificate lists"),
     ("certificate expired", "renew the server's certificate, or correct this machine's clock"),
     ("invalid peer certificate", "check the server's certificate chain, and caBundle or caProvider"),
     ("corrupt message", "the port does not serve TLS: correct the port or the scheme"),
+    ("HandshakeFailure", HANDSHAKE_ADVICE),
     ("fatal alert", "check the client certificate, and that the server allows TLS 1.2 or 1.3"),
     ("peer is incompatible", "enable TLS 1.2 or 1.3 on the server"),
     ("tls handshake", "check that the port serves TLS"),

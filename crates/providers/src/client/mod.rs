@@ -1,5 +1,6 @@
 //! The HTTP client of all providers: retries, call metrics and errors without secrets.
 
+mod advice;
 #[cfg(any(
     feature = "cloudrusm",
     feature = "nebiusmysterybox",
@@ -7,22 +8,28 @@
     feature = "yandexlockbox"
 ))]
 pub(crate) mod grpc;
+mod pause;
 mod request;
 mod response;
 mod retry;
 
 use std::sync::Arc;
 
+pub use advice::{HANDSHAKE_ADVICE, ignored_variables};
 use coffer_http::{Answer, HttpsError, Transport};
 pub use coffer_http::{Options, Tls};
 pub use http::Method;
+pub use pause::Pauses;
 pub use request::Request;
+use request::{Redirect, Repeat};
 pub use response::Response;
 
-use crate::contract::{Context, ProviderError, Result, config};
+use crate::contract::{Ambient, Context, Environment, ProviderError, Result, config};
 
 /// The most pages that one listing may have. It stops a server whose page tokens never end.
 pub const PAGE_LIMIT: usize = 10_000;
+/// How the HTTP library starts the error of a connection that was never established.
+const NOT_CONNECTED: &str = "client error (Connect)";
 
 /// Sends a provider's requests. Create one with [`crate::contract::ProviderContext::http`].
 #[derive(Clone)]
@@ -30,19 +37,31 @@ pub struct HttpClient {
     provider: &'static str,
     transport: Arc<dyn Transport>,
     context: Context,
+    environment: Arc<dyn Environment>,
+    pauses: Pauses,
     is_success: fn(&Answer) -> bool,
     is_transient: fn(&Answer) -> bool,
+    is_unexecuted: fn(&Answer) -> bool,
 }
 
 impl HttpClient {
-    pub(crate) fn new(provider: &'static str, transport: Arc<dyn Transport>, context: Context) -> Self {
-        Self {
+    pub(crate) fn new(
+        provider: &'static str,
+        options: Options,
+        context: Context,
+        ambient: &Ambient,
+        pauses: Pauses,
+    ) -> Result<Self> {
+        Ok(Self {
             provider,
-            transport,
+            transport: ambient.network.transport(options).map_err(|error| config(error.to_string()))?,
             context,
+            environment: ambient.environment.clone(),
+            pauses,
             is_success: |answer| answer.status < 300,
             is_transient: |_| false,
-        }
+            is_unexecuted: |_| false,
+        })
     }
 
     /// Also retries the responses that `is_transient` accepts, in addition to 429 and 5xx.
@@ -51,21 +70,45 @@ impl HttpClient {
         Self { is_transient, ..self }
     }
 
-    /// Sends `request` and returns the last response, whatever its status. Only idempotent requests are
-    /// retried. `call` labels the call metric.
+    /// Names the responses, in addition to 429, which prove that the server did not execute the request.
+    #[must_use]
+    pub(crate) fn unexecuted_when(self, is_unexecuted: fn(&Answer) -> bool) -> Self {
+        Self { is_unexecuted, ..self }
+    }
+
+    /// Sends `request` and returns the last response, whatever its status. A request that may have been executed
+    /// is retried only if it is idempotent. `call` labels the call metric.
     pub async fn send(&self, call: &'static str, request: Request) -> Result<Response> {
         let mut attempt = 0;
         loop {
-            let result = self.round_trip(&request, request.build()?).await;
+            let built = request.build()?;
+            let server = server(built.uri());
+            self.wait_for(&server, &request).await?;
+            let result = self.round_trip(&request, built).await;
             let success = result.as_ref().is_ok_and(self.is_success);
             self.context.calls.observe(self.provider, call, success);
-            let transient = match &result {
-                Ok(answer) => matches!(answer.status, 429 | 500 | 502..=599) || (self.is_transient)(answer),
-                Err(error) => matches!(error, HttpsError::Unreachable(_)),
+            let (unexecuted, transient) = match &result {
+                Ok(answer) => (
+                    answer.status == 429 || (self.is_unexecuted)(answer),
+                    matches!(answer.status, 500 | 502..=599) || (self.is_transient)(answer),
+                ),
+                Err(HttpsError::Unreachable(cause)) => (cause.starts_with(NOT_CONNECTED), true),
+                Err(_) => (false, false),
             };
-            if transient
-                && request.idempotent
-                && let Some(delay) = retry::delay(&self.context, attempt, result.as_ref().ok())
+            // GitHub sends `Retry-After` with 403, so every failure counts.
+            let failed =
+                result.as_ref().ok().filter(|answer| unexecuted || transient || 400 <= answer.status);
+            let requested = failed.and_then(|answer| retry::retry_after(answer, self.context.clock.now()));
+            if let Some(requested) = requested {
+                self.pauses.start(&server, self.context.clock.monotonic(), requested);
+            }
+            let repeatable = match request.repeat {
+                Repeat::Never => false,
+                Repeat::IfUnexecuted => unexecuted,
+                Repeat::Always => unexecuted || transient,
+            };
+            if repeatable
+                && let Some(delay) = retry::delay(&self.context, attempt, requested.unwrap_or_default())
             {
                 self.context.clock.sleep(delay).await;
                 attempt += 1;
@@ -74,9 +117,29 @@ impl HttpClient {
             return match result {
                 Ok(answer) => Ok(Response::new(answer, request)),
                 Err(HttpsError::Invalid(message)) => Err(config(message)),
-                Err(error) => Err(ProviderError::Retryable(format!("{}: {error}", request.describe()))),
+                Err(error) => {
+                    let cause =
+                        advice::explain(error.to_string(), self.provider, self.environment.variables());
+                    Err(ProviderError::Retryable(format!("{}: {cause}", request.describe())))
+                }
             };
         }
+    }
+
+    /// Waits for the end of a short pause. A long one is an error, so that it occupies no worker.
+    async fn wait_for(&self, server: &str, request: &Request) -> Result<()> {
+        let clock = &self.context.clock;
+        let deadline = clock.monotonic().saturating_add(retry::MAX_DELAY);
+        while let Some(end) = self.pauses.end(server, clock.monotonic()) {
+            if deadline < end {
+                return Err(ProviderError::Retryable(format!(
+                    "{}: not sent, because the server's Retry-After has not passed",
+                    request.describe()
+                )));
+            }
+            clock.sleep(end.saturating_sub(clock.monotonic())).await;
+        }
+        Ok(())
     }
 
     async fn round_trip(
@@ -84,11 +147,25 @@ impl HttpClient {
         request: &Request,
         mut built: http::Request<Vec<u8>>,
     ) -> Result<Answer, HttpsError> {
-        if request.follow_redirect {
+        if request.redirect != Redirect::Never {
             let answer = self.transport.round_trip(built.clone()).await?;
             let Some(location) = answer.redirect(built.uri())? else { return Ok(answer) };
+            if request.redirect == Redirect::SameOrigin && server(&location) != server(built.uri()) {
+                return Err(HttpsError::Invalid(format!(
+                    "{}: the server redirects to another origin, which gets no credentials; \
+                     put the current address into the store",
+                    request.describe()
+                )));
+            }
             *built.uri_mut() = location;
         }
         self.transport.round_trip(built).await
     }
+}
+
+/// The origin of a URL: its scheme, host and port.
+fn server(url: &http::Uri) -> String {
+    let scheme = url.scheme_str().unwrap_or_default();
+    let port = url.port_u16().unwrap_or(if scheme == "https" { 443 } else { 80 });
+    format!("{scheme}://{}:{port}", url.host().unwrap_or_default()).to_ascii_lowercase()
 }

@@ -18,22 +18,38 @@ pub struct Request {
     invalid_header: Option<String>,
     pub(super) headers: HeaderMap,
     pub(super) body: SecretBytes,
-    pub(super) idempotent: bool,
-    pub(super) follow_redirect: bool,
+    pub(super) repeat: Repeat,
+    pub(super) redirect: Redirect,
+}
+
+/// After which transient failures a request is sent again.
+#[derive(Clone, Copy)]
+pub(super) enum Repeat {
+    Never,
+    IfUnexecuted,
+    Always,
+}
+
+/// Which redirect a request follows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Redirect {
+    Never,
+    SameOrigin,
+    AnyOrigin,
 }
 
 impl Request {
     /// Starts a request. Escape names in `url` with [`crate::https::segment`].
     pub fn new(method: Method, url: impl Into<String>) -> Self {
         Self {
-            idempotent: method.is_safe(),
+            repeat: if method.is_safe() { Repeat::Always } else { Repeat::IfUnexecuted },
             method,
             url: url.into(),
             label: None,
             invalid_header: None,
             headers: HeaderMap::new(),
             body: Vec::new().into(),
-            follow_redirect: false,
+            redirect: Redirect::Never,
         }
     }
 
@@ -85,14 +101,25 @@ impl Request {
         self.header("content-type", "application/x-www-form-urlencoded").body(body)
     }
 
-    /// Sets whether the request may be retried. By default, only read methods such as GET are.
+    /// Sets whether the request may be retried at all. By default, read methods such as GET are, and others only
+    /// if the server did not execute them.
     pub fn idempotent(self, idempotent: bool) -> Self {
-        Self { idempotent, ..self }
+        Self { repeat: if idempotent { Repeat::Always } else { Repeat::Never }, ..self }
+    }
+
+    /// Sets whether a second execution would do harm. If so, the request is retried only if it was not executed.
+    pub(crate) fn execute_once(self, once: bool) -> Self {
+        Self { repeat: if once { Repeat::IfUnexecuted } else { Repeat::Always }, ..self }
     }
 
     /// Follows one redirect with the same method, credentials and body, but never from HTTPS to HTTP.
     pub fn follow_redirect(self) -> Self {
-        Self { follow_redirect: true, ..self }
+        Self { redirect: Redirect::AnyOrigin, ..self }
+    }
+
+    /// Follows one redirect to the same scheme, host and port. Any other redirect is an error.
+    pub(crate) fn follow_redirect_within_origin(self) -> Self {
+        Self { redirect: Redirect::SameOrigin, ..self }
     }
 
     /// Shows `label` in errors instead of a URL whose path may contain secrets.

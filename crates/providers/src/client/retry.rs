@@ -7,17 +7,17 @@ use jiff::Timestamp;
 
 use crate::contract::Context;
 
-/// Retries for a store without `retrySettings`.
+/// Retries for a store without `retrySettings.maxRetries`.
 const DEFAULT_RETRIES: u32 = 2;
 /// The first delay without a `retryInterval`. It doubles with each retry.
 const FIRST_DELAY: Duration = Duration::from_millis(400);
 /// Longer waits are left to the work queue, where they do not occupy a worker.
-const MAX_DELAY: Duration = Duration::from_secs(10);
+pub(super) const MAX_DELAY: Duration = Duration::from_secs(10);
 
-/// The delay after the failed `attempt` (counted from 0), or `None` to give up.
-pub(super) fn delay(context: &Context, attempt: u32, answer: Option<&Answer>) -> Option<Duration> {
-    let retries = context.retry.map_or(DEFAULT_RETRIES, |retry| retry.max_retries.unwrap_or(0));
-    let requested = answer.and_then(|answer| retry_after(answer, context.clock.now())).unwrap_or_default();
+/// The delay after the failed `attempt` (counted from 0), or `None` to give up. `requested` is the server's
+/// `Retry-After`.
+pub(super) fn delay(context: &Context, attempt: u32, requested: Duration) -> Option<Duration> {
+    let retries = context.retry.and_then(|retry| retry.max_retries).unwrap_or(DEFAULT_RETRIES);
     if attempt >= retries || requested > MAX_DELAY {
         return None;
     }
@@ -31,7 +31,7 @@ pub(super) fn delay(context: &Context, attempt: u32, answer: Option<&Answer>) ->
 }
 
 /// `Retry-After`, given in seconds or as a date.
-fn retry_after(answer: &Answer, now: Timestamp) -> Option<Duration> {
+pub(super) fn retry_after(answer: &Answer, now: Timestamp) -> Option<Duration> {
     let value = answer.headers.get(http::header::RETRY_AFTER)?.to_str().ok()?;
     if let Ok(seconds) = value.parse() {
         return Some(Duration::from_secs(seconds));

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::{
     Ambient, Calls, Context, ProviderError, Result, RetrySettings, Scope, SecretMap, ServiceAccount, config,
 };
-use crate::client::HttpClient;
+use crate::client::{HttpClient, Pauses};
 use crate::references::{SecretKeySelector, ServiceAccountSelector};
 
 /// Resolves the references of one store or generator for one caller. Clones are cheap and share state.
@@ -28,6 +28,7 @@ struct Inner {
     base: Context,
     ambient: Ambient,
     usage: Arc<Mutex<Usage>>,
+    pauses: Pauses,
 }
 
 #[derive(Default)]
@@ -39,7 +40,13 @@ struct Usage {
 impl ProviderContext {
     /// Binds `base` and `ambient` to `scope`.
     pub fn new(scope: Scope, base: Context, ambient: Ambient) -> Self {
-        Self(Arc::new(Inner { scope, base, ambient, usage: Arc::default() }))
+        Self(Arc::new(Inner { scope, base, ambient, usage: Arc::default(), pauses: Pauses::default() }))
+    }
+
+    /// The same context, whose requests obey the `Retry-After` that any other holder of `pauses` received.
+    #[must_use]
+    pub fn with_pauses(&self, pauses: Pauses) -> Self {
+        Self(Arc::new(Inner { pauses, ..Inner::clone(&self.0) }))
     }
 
     /// The name of the store.
@@ -82,9 +89,7 @@ impl ProviderContext {
 
     /// Creates an HTTP client. `provider` is the label of its call metrics.
     pub fn http(&self, provider: &'static str, options: Options) -> Result<HttpClient> {
-        let transport =
-            self.0.ambient.network.transport(options).map_err(|error| config(error.to_string()))?;
-        Ok(HttpClient::new(provider, transport, self.0.base.clone()))
+        HttpClient::new(provider, options, self.0.base.clone(), &self.0.ambient, self.0.pauses.clone())
     }
 
     /// All environment variables of the operator.

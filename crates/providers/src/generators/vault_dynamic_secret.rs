@@ -13,7 +13,7 @@ use crate::contract::{
     Generated, GeneratorBackend, ProviderContext, Result, RetrySettings, SecretMap, config,
 };
 use crate::json::{self, Numbers};
-use crate::stores::vault::{self, Api, kv};
+use crate::stores::vault::{self, Api, Leases, kv};
 
 /// The generator.
 #[derive(Debug)]
@@ -78,10 +78,10 @@ impl GeneratorBackend for VaultDynamicSecret {
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
         let Retry { max_retries, retry_interval } = &spec.retry_settings;
         let context = context.with_retry_settings(RetrySettings {
-            max_retries: max_retries.and_then(|count| count.try_into().ok()),
+            max_retries: max_retries.map(|count| count.try_into().unwrap_or(0)),
             interval: retry_interval.as_deref().map(crate::duration::parse).transpose().map_err(config)?,
         });
-        let api = Api::connect(vault::METRIC_LABEL, spec.provider.clone(), &context).await;
+        let api = Api::connect(vault::METRIC_LABEL, spec.provider.clone(), Leases::Possible, &context).await;
         let api = api.map_err(|error| error.context("unable to setup Vault client"))?;
         let result = match call(&api, &spec).await {
             Ok(Some(body)) if !body.is_empty() => values(&body, spec.result_type),
@@ -89,7 +89,7 @@ impl GeneratorBackend for VaultDynamicSecret {
             Ok(_) => Err(config("unable to get dynamic secret: empty response from Vault")),
             Err(error) => Err(error),
         };
-        // After a success the token must live on: revoking it would revoke the credential's lease.
+        // After a success the token lives on, because the credential may depend on it even without a lease.
         if result.is_err() {
             api.close().await;
         }
@@ -101,7 +101,8 @@ async fn call(api: &Api, spec: &Spec) -> Result<Option<SecretBytes>> {
     let request = |method| api.request(method, &spec.path);
     match spec.method.as_str() {
         "" | "GET" => {
-            let mut request = request(Method::GET)?;
+            // A read can create a credential, so it is repeated only if the spec asks for that.
+            let mut request = request(Method::GET)?.execute_once(spec.retry_settings.max_retries.is_none());
             for (name, values) in &spec.get_parameters {
                 request = values.iter().fold(request, |request, value| request.query(name, value));
             }

@@ -22,7 +22,7 @@ async fn a_shared_client_cannot_reach_its_first_callers_namespace() {
 }
 
 #[tokio::test]
-async fn only_idempotent_requests_are_retried_and_only_after_short_waits() {
+async fn requests_are_retried_only_after_short_waits() {
     let url = "https://store.test/";
     let wait = |value| Response::new(429, "").header("retry-after", value);
     for (request, response, attempts, milliseconds) in [

@@ -122,3 +122,20 @@ async fn an_error_states_the_status_once() {
         assert_eq!(reader.validate().await.unwrap_err().to_string(), format!("{request}: {expected}"));
     }
 }
+
+#[tokio::test]
+async fn a_moved_project_is_followed_within_the_origin_only() {
+    let api = Api::new("projects/1", json!({"projectID": "old/shop"}));
+    let elsewhere = MockServer::http(GitLab::default());
+    api.seed("A", b"moved");
+    let clients = api.open().await;
+    let path = "/api/v4/projects/1/variables/A";
+    for (origin, expected) in
+        [("", Some("moved")), (api.server.url(), Some("moved")), (elsewhere.url(), None)]
+    {
+        let redirect = Response::new(301, "").header("location", &format!("{origin}{path}"));
+        api.world.network.inject(0..1, Ok(redirect));
+        assert_eq!(read(&clients, "A", "").await.ok().as_deref(), expected, "{origin}");
+    }
+    assert!(elsewhere.requests().is_empty());
+}

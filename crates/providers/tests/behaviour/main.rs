@@ -87,6 +87,7 @@ mod previder;
 mod pulumi;
 #[cfg(feature = "quay")]
 mod quay;
+mod retries;
 #[cfg(feature = "scaleway")]
 mod scaleway;
 mod schemas;
@@ -96,6 +97,7 @@ mod secret_server;
 mod senhasegura;
 mod subject;
 mod suite;
+mod tls_advice;
 mod unknown_requests;
 #[cfg(feature = "peers")]
 mod vault;

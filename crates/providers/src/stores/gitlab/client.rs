@@ -51,7 +51,9 @@ impl Client {
     }
 
     fn request(&self, path: &str) -> Request {
-        Request::get(format!("{}/{path}", self.spec.api_url())).secret_header("private-token", &self.token)
+        // The old path of a moved project redirects to its ID.
+        let request = Request::get(format!("{}/{path}", self.spec.api_url())).follow_redirect_within_origin();
+        request.secret_header("private-token", &self.token)
     }
 
     /// The API path of the project, if the store has one.

@@ -10,7 +10,7 @@ use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 pub use spec::Spec;
 
-use super::vault::{self, Api, Mount, Vault, kv};
+use super::vault::{self, Api, Leases, Mount, Vault, kv};
 use crate::client::Method;
 use crate::contract::{
     Capabilities, Clients, Document, Find, ProviderContext, ProviderError, Push, PushRef, RemoteKey,
@@ -39,7 +39,8 @@ impl StoreBackend for OpenBao {
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
         let spec = spec.to_vault()?;
         let (mount, server) = (Mount::of(&spec).with_literal_keys(), coffer_http::redact_url(&spec.server));
-        let engine = vault::Client::new(Api::connect("OpenBao", spec, context).await?, mount);
+        let engine =
+            vault::Client::new(Api::connect("OpenBao", spec, Leases::of(&mount), context).await?, mount);
         Ok(Clients::read_write(Client { engine, server }))
     }
 }
@@ -80,7 +81,11 @@ impl SecretsClient for Client {
         let Some(pattern) = &find.name else { return Err(config("find.name must be set")) };
         let pattern = strategies::compile_name(pattern)?;
         let folder = find.path.as_deref().unwrap_or_default();
-        let names = required(self.engine.list(folder).await, folder)?;
+        let names = match self.engine.list(folder).await {
+            // A folder exists only while it holds a secret.
+            Err(ProviderError::NotFound) => Vec::new(),
+            names => names?,
+        };
         let names = names.into_iter().filter(|name| !name.ends_with('/') && pattern.is_match(name));
         kv::all(&self.engine, names.map(|name| (name.clone(), format!("{folder}/{name}")))).await
     }

@@ -1,5 +1,6 @@
 //! Vault's HTTP API: TLS, headers, tokens and errors.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_types::SecretBytes;
@@ -8,10 +9,10 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::auth::{Login, Plan};
+use super::token::{Grant, Leases, Revocable, Source, Token, Tokens};
 use super::{Spec, paths};
 use crate::client::{HttpClient, Method, Request, Response, Tls};
 use crate::contract::{ProviderContext, ProviderError, Result, Validation, config};
-use crate::credentials::TokenCache;
 
 const LOOKUP_SELF: &str = "auth/token/lookup-self";
 /// After a new token was denied too, a 403 causes no login for this long. A token without the
@@ -23,14 +24,16 @@ pub(crate) struct Api {
     spec: Spec,
     context: ProviderContext,
     http: HttpClient,
-    token: TokenCache,
+    leases: Leases,
+    /// Held during a login, so that concurrent requests share it.
+    tokens: tokio::sync::Mutex<Tokens>,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    /// The token of the last login, which must be revoked.
-    issued: Option<SecretBytes>,
+    /// Whether a login has succeeded.
+    logged_in: bool,
     /// The last `X-Vault-Index`.
     index: Option<String>,
     logins_paused_until: Duration,
@@ -45,6 +48,14 @@ struct Envelope {
     data: Option<IgnoredAny>,
 }
 
+/// The fields of a response whose content ends with the token. A wrapped response may hide either of the others.
+#[derive(Deserialize)]
+struct Dependents {
+    lease_id: Option<String>,
+    auth: Option<IgnoredAny>,
+    wrap_info: Option<IgnoredAny>,
+}
+
 #[derive(Deserialize)]
 struct LoginResponse {
     auth: Lease,
@@ -55,6 +66,8 @@ struct Lease {
     client_token: String,
     #[serde(default)]
     lease_duration: u64,
+    #[serde(default)]
+    num_uses: u64,
 }
 
 impl Api {
@@ -62,6 +75,7 @@ impl Api {
     pub(crate) async fn connect(
         provider: &'static str,
         mut spec: Spec,
+        leases: Leases,
         context: &ProviderContext,
     ) -> Result<Self> {
         let scheme = spec.server.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
@@ -78,10 +92,10 @@ impl Api {
         // A replica responds with 412 until it has caught up.
         let http = context
             .http(provider, Tls { authority, identity }.into())?
-            .retry_when(|answer| answer.status == 412);
-        let token = TokenCache::new(context.clock().clone());
-        let api = Self { spec, context: context.clone(), http, token, state: Mutex::default() };
-        api.token().await?;
+            .unexecuted_when(|answer| answer.status == 412);
+        let tokens = tokio::sync::Mutex::default();
+        let api = Self { spec, context: context.clone(), http, leases, tokens, state: Mutex::default() };
+        api.log_in_if_needed(&mut *api.tokens.lock().await).await?;
         Ok(api)
     }
 
@@ -96,7 +110,7 @@ impl Api {
 
     /// Returns the response body, or `None` if Vault itself reports that nothing exists at the path.
     pub(crate) async fn read(&self, call: &'static str, request: Request) -> Result<Option<SecretBytes>> {
-        let response = self.authorized(call, request).await?;
+        let response = self.authorized(call, request, self.leases).await?;
         if response.status == 404 {
             let envelope: Envelope = response.json().unwrap_or_default();
             // A deleted KV v2 version comes with its metadata.
@@ -112,66 +126,108 @@ impl Api {
 
     /// Returns the response body, which is empty for status 204.
     pub(crate) async fn write(&self, call: &'static str, request: Request) -> Result<SecretBytes> {
-        body(self.authorized(call, request).await?)
+        body(self.authorized(call, request, self.leases).await?)
     }
 
     /// Checks that the server accepts the credentials.
     pub(super) async fn validate(&self) -> Result<Validation> {
-        let response = self.authorized("LookupSelf", self.auth_request(Method::GET, LOOKUP_SELF)?).await?;
+        let lookup = self.auth_request(Method::GET, LOOKUP_SELF)?;
+        let response = self.authorized("LookupSelf", lookup, Leases::Impossible).await?;
         // The login proved the credentials, even if the token may not look itself up.
-        if response.status != 403 || self.state.lock().issued.is_none() {
+        if response.status != 403 || !self.state.lock().logged_in {
             body(response)?;
         }
         Ok(Validation::Ready)
     }
 
-    /// Revokes the token if it came from a login.
+    /// Revokes the tokens of this client's logins, except those that a lease may depend on.
     pub(crate) async fn close(&self) {
-        self.token.take().await;
-        self.replace_issued(None).await;
+        let mut tokens = self.tokens.lock().await;
+        tokens.retire();
+        self.revoke(tokens.take_revocable()).await;
     }
 
     /// Sends with the token. A 403 means either a policy or a dead token; only the latter needs a login.
-    async fn authorized(&self, call: &'static str, request: Request) -> Result<Response> {
-        let token = self.token().await?;
-        let response = self.send(call, request.clone(), token.as_ref()).await?;
-        match token {
-            Some(token) if response.status == 403 && self.is_dead(&token).await? => {
-                self.token.invalidate(&token).await
-            }
-            _ => return Ok(response),
+    async fn authorized(&self, call: &'static str, request: Request, leases: Leases) -> Result<Response> {
+        let Some(token) = self.token().await? else { return self.send(call, request, None).await };
+        let response = self.send_tracked(call, request.clone(), &token, leases).await?;
+        if response.status != 403 || !self.is_dead(&token).await? {
+            return Ok(response);
         }
-        let response = self.send(call, request, self.token().await?.as_ref()).await?;
+        self.tokens.lock().await.reject(&token);
+        drop(token);
+        let Some(token) = self.token().await? else { return Ok(response) };
+        let response = self.send_tracked(call, request, &token, leases).await?;
         if response.status == 403 {
             self.state.lock().logins_paused_until = self.context.clock().monotonic() + LOGIN_PAUSE;
         }
         Ok(response)
     }
 
-    async fn is_dead(&self, token: &SecretBytes) -> Result<bool> {
-        match &*self.state.lock() {
-            State { issued: None, .. } => return Ok(false),
-            State { issued: Some(issued), .. } if issued != token => return Ok(true),
-            state if self.context.clock().monotonic() < state.logins_paused_until => return Ok(false),
+    /// Sends with `token`, and records on it whether the request may have created a lease.
+    async fn send_tracked(
+        &self,
+        call: &'static str,
+        request: Request,
+        token: &Token,
+        leases: Leases,
+    ) -> Result<Response> {
+        if leases == Leases::Possible {
+            token.assume_lease();
+        }
+        let response = self.send(call, request, Some(&token.secret)).await?;
+        match (leases, has_lease(&response)) {
+            (Leases::Possible, Some(false)) => token.rule_out_lease(),
+            (Leases::Impossible, Some(true)) => token.assume_lease(),
             _ => {}
         }
+        Ok(response)
+    }
+
+    async fn is_dead(&self, token: &Arc<Token>) -> Result<bool> {
+        if token.source == Source::Static {
+            return Ok(false);
+        }
+        let paused = self.context.clock().monotonic() < self.state.lock().logins_paused_until;
+        // A lookup would spend a use that another request has reserved.
+        if token.is_limited {
+            return Ok(!paused);
+        }
+        if !self.tokens.lock().await.is_current(token) {
+            return Ok(true);
+        }
+        if paused {
+            return Ok(false);
+        }
         let lookup = self.auth_request(Method::GET, LOOKUP_SELF)?;
-        Ok(self.send("LookupSelf", lookup, Some(token)).await?.status == 403)
+        Ok(self.send("LookupSelf", lookup, Some(&token.secret)).await?.status == 403)
     }
 
-    async fn token(&self) -> Result<Option<SecretBytes>> {
-        let Some(auth) = &self.spec.auth else { return Ok(None) };
+    /// The token for one request, or `None` if the store has no `auth`.
+    async fn token(&self) -> Result<Option<Arc<Token>>> {
+        let mut tokens = self.tokens.lock().await;
+        self.log_in_if_needed(&mut tokens).await?;
+        let (token, revocable) = (tokens.reserve(self.leases), tokens.take_revocable());
+        drop(tokens);
+        if !revocable.is_empty() {
+            Box::pin(self.revoke(revocable)).await;
+        }
+        Ok(token)
+    }
+
+    async fn log_in_if_needed(&self, tokens: &mut Tokens) -> Result<()> {
+        let now = self.context.clock().monotonic();
+        let Some(auth) = self.spec.auth.as_ref().filter(|_| tokens.need_login(now)) else { return Ok(()) };
         // Boxed, so that the state of every login method is not part of each read's future.
-        let login = async {
-            match Box::pin(auth.plan(&self.context, &self.spec.server)).await? {
-                Plan::Static(token) => Ok((token, None)),
-                Plan::Login(login) => Box::pin(self.login(login)).await,
-            }
+        let grant = match Box::pin(auth.plan(&self.context, &self.spec.server)).await? {
+            Plan::Static(secret) => Grant { secret, source: Source::Static, lifetime: None, uses: None },
+            Plan::Login(login) => Box::pin(self.login(login)).await?,
         };
-        self.token.get(login).await.map(Some)
+        tokens.replace(grant, now, self.leases);
+        Ok(())
     }
 
-    async fn login(&self, login: Login) -> Result<(SecretBytes, Option<Duration>)> {
+    async fn login(&self, login: Login) -> Result<Grant> {
         let request = self.auth_request(Method::PUT, &login.path)?.json(&login.body);
         let response = self.send("Login", request, None).await?;
         match response.status {
@@ -179,24 +235,29 @@ impl Api {
             400 => return Err(ProviderError::Auth(error(&response).to_string())),
             _ => return Err(error(&response)),
         }
-        let Lease { client_token, lease_duration } = response.json::<LoginResponse>()?.auth;
+        let Lease { client_token, lease_duration, num_uses } = response.json::<LoginResponse>()?.auth;
         if client_token.is_empty() {
             return Err(ProviderError::Auth("the login response has no token".to_owned()));
         }
-        let token = SecretBytes::from(client_token);
-        self.replace_issued(Some(token.clone())).await;
-        Ok((token, (lease_duration > 0).then(|| Duration::from_secs(lease_duration))))
+        self.state.lock().logged_in = true;
+        // Vault Agent and Vault Proxy mark the responses that they cache.
+        let is_cached = matches!(response.header("x-cache"), Some("HIT" | "MISS"));
+        Ok(Grant {
+            secret: client_token.into(),
+            source: if is_cached { Source::SharedLogin } else { Source::Login },
+            lifetime: (lease_duration > 0).then(|| Duration::from_secs(lease_duration)),
+            uses: (num_uses > 0).then_some(num_uses),
+        })
     }
 
-    async fn replace_issued(&self, new: Option<SecretBytes>) {
-        let old = std::mem::replace(&mut self.state.lock().issued, new.clone());
-        // A caching proxy returns the same token for the same login.
-        if old.is_some()
-            && old != new
-            && let Ok(request) = self.auth_request(Method::PUT, "auth/token/revoke-self")
-            && let Err(error) = self.send("RevokeSelf", request, old.as_ref()).await.and_then(body)
-        {
-            tracing::debug!(%error, "cannot revoke a Vault token; it remains valid until it expires");
+    async fn revoke(&self, tokens: Vec<Revocable>) {
+        for token in tokens {
+            if let Ok(request) = self.auth_request(Method::PUT, "auth/token/revoke-self")
+                && let Err(error) =
+                    self.send("RevokeSelf", request, Some(token.secret())).await.and_then(body)
+            {
+                tracing::debug!(%error, "cannot revoke a Vault token; it remains valid until it expires");
+            }
         }
     }
 
@@ -262,6 +323,18 @@ async fn identity(spec: &Spec, context: &ProviderContext) -> Result<Option<(Vec<
     };
     let certificate = context.secret_or(certificate, "tls.crt").await?;
     Ok(Some((certificate.expose().to_vec(), context.secret_or(key, "tls.key").await?)))
+}
+
+/// Whether the request created a lease or a child token, or `None` if the response does not show it.
+fn has_lease(response: &Response) -> Option<bool> {
+    match response.status {
+        204 | 400..=499 => Some(false),
+        200 => {
+            let Dependents { lease_id, auth, wrap_info } = response.json().ok()?;
+            Some(lease_id.is_some_and(|id| !id.is_empty()) || auth.is_some() || wrap_info.is_some())
+        }
+        _ => None,
+    }
 }
 
 /// The body of a successful response that has Vault's format.

@@ -1,6 +1,4 @@
 //! `vault`: the KV engines of HashiCorp Vault and OpenBao.
-//!
-//! A login is reused until shortly before its token expires.
 
 mod api;
 mod auth;
@@ -9,12 +7,14 @@ pub(crate) mod kv;
 mod paths;
 mod push;
 pub(crate) mod spec;
+mod token;
 
 pub(crate) use api::Api;
 use async_trait::async_trait;
 pub(crate) use client::Client;
 pub(crate) use paths::Mount;
 pub use spec::{Auth, Spec};
+pub(crate) use token::Leases;
 
 use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
 use crate::references::SecretKeySelector;
@@ -63,6 +63,7 @@ impl StoreBackend for Vault {
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
         let mount = Mount::of(&spec);
-        Ok(Clients::read_write(Client::new(Api::connect(METRIC_LABEL, spec, context).await?, mount)))
+        let api = Api::connect(METRIC_LABEL, spec, Leases::of(&mount), context).await?;
+        Ok(Clients::read_write(Client::new(api, mount)))
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
-use coffer_providers::contract::{ProviderError, Validation};
+use coffer_providers::contract::{Find, ProviderError, Validation};
 use coffer_sim::mocks::{MockServer, Request, Response};
 use coffer_types::time::Clock as _;
 use rustls::pki_types::PrivatePkcs8KeyDer;
@@ -146,11 +146,39 @@ async fn replaced_and_closed_tokens_are_revoked() {
     };
     let is_valid = |token: &str| server.call("PUT", "auth/token/lookup", &json!({"token": token})).is_ok();
     let first = token_after(0).await;
-    assert_eq!(token_after(3539).await, first);
+    assert_eq!(token_after(359).await, first);
     let second = token_after(1).await;
     assert_eq!((is_valid(&first), is_valid(&second)), (false, true));
     clients.reader.close().await;
     assert!(!is_valid(&second));
+}
+
+#[tokio::test]
+async fn a_token_with_few_uses_serves_many_concurrent_reads() {
+    let server = Server::shared();
+    for (version, logins) in [(1, 30), (2, 6)] {
+        let (world, mount) = (World::default(), format!("uses{version}"));
+        server.mount(&mount, version);
+        let path = format!("{mount}/{}k", if version == 2 { "data/" } else { "" });
+        server.put(&path, json!({"data": {"a": "b"}}));
+        let mut spec = server.spec(&world, &mount, version);
+        spec["auth"] = server.app_role(&world, &mount, json!({"token_num_uses": 5}));
+        let clients = world.open("vault", &spec).await.unwrap();
+        let reads = futures::future::join_all((0..30).map(|_| read(&clients, "k", ""))).await;
+        assert_eq!(reads.iter().filter(|read| read.is_ok()).count(), 30, "{reads:?}");
+        assert_eq!(world.cluster.calls.lock().iter().filter(|(call, _)| *call == "Login").count(), logins);
+    }
+}
+
+#[tokio::test]
+async fn open_bao_finds_nothing_in_an_empty_folder() {
+    let (world, server) = (World::default(), Server::shared());
+    let find = Find { path: Some("nothing-here".to_owned()), name: Some(".*".to_owned()), ..Find::default() };
+    for (mount, is_mounted) in [("login", true), ("no-such-mount", false)] {
+        let clients = world.open("openBao", &server.spec(&world, mount, 1)).await.unwrap();
+        let found = clients.reader.get_all_secrets(&find).await;
+        assert_eq!(found.map(|found| found.len()).ok(), is_mounted.then_some(0));
+    }
 }
 
 fn service_account_token(world: &World, server: &Server) -> String {

@@ -2,6 +2,7 @@
 
 mod dynamic;
 mod kv;
+mod leases;
 mod logins;
 mod server;
 

@@ -1,0 +1,94 @@
+//! Which requests are repeated, and `Retry-After`.
+
+use std::time::Duration;
+
+use coffer_http::HttpsError;
+use coffer_providers::client::{Options, Request};
+use coffer_providers::contract::RetrySettings;
+use coffer_providers::registry;
+use coffer_sim::mocks::Response;
+use coffer_types::time::Clock as _;
+use serde_json::json;
+
+use crate::world::World;
+
+const URL: &str = "https://store.test/";
+
+#[tokio::test]
+async fn a_write_is_repeated_only_if_it_was_not_executed() {
+    let unreachable = |cause: &str| Err(HttpsError::Unreachable(cause.to_owned()));
+    for (fault, attempts) in [
+        (Ok(Response::new(429, "")), 3),
+        (Ok(Response::new(500, "")), 1),
+        (Ok(Response::new(503, "").header("retry-after", "1")), 1),
+        (unreachable("client error (SendRequest): connection closed before message completed"), 1),
+        (Err(HttpsError::TimedOut(30)), 1),
+    ] {
+        let world = World::default();
+        world.network.inject(0..usize::MAX, fault);
+        let client = world.context().http("Test", Options::default()).unwrap();
+        assert!(!client.send("Call", Request::post(URL)).await.is_ok_and(|response| response.is_success()));
+        assert_eq!(world.network.reset().len(), attempts);
+    }
+
+    let world = World::default();
+    let closed = format!("http://127.0.0.1:{}/", coffer_sim::peers::free_port());
+    let client = world.context().http("Test", Options::default()).unwrap();
+    assert!(client.send("Call", Request::post(closed)).await.is_err());
+    assert_eq!(world.network.reset().len(), 3, "a refused connection carried no request");
+}
+
+#[tokio::test]
+async fn retry_settings_without_a_count_keep_the_default() {
+    for (max_retries, attempts) in [(None, 3), (Some(0), 1), (Some(4), 5)] {
+        let world = World::default();
+        world.network.inject(0..usize::MAX, Ok(Response::new(503, "")));
+        let retry = RetrySettings { max_retries, interval: Some(Duration::from_secs(1)) };
+        let client = world.context().with_retry_settings(retry).http("Test", Options::default()).unwrap();
+        client.send("Call", Request::get(URL)).await.unwrap();
+        assert_eq!(
+            (world.network.reset().len(), world.clock.monotonic().as_secs() + 1),
+            (attempts, attempts as u64)
+        );
+    }
+}
+
+#[tokio::test]
+async fn retry_after_holds_for_later_requests_to_that_server_up_to_ten_minutes() {
+    for (header, seconds) in [("30", 30), ("86400", 600)] {
+        let world = World::default();
+        for host in ["store.test", "other.test"] {
+            world.network.route(host, |_| Response::new(200, ""));
+        }
+        let context = world.context();
+        let send = async |url| {
+            let client = context.http("Test", Options::default()).unwrap();
+            client.send("Call", Request::get(url)).await.map(|response| response.status)
+        };
+        world.network.inject(0..1, Ok(Response::new(429, "").header("retry-after", header)));
+        assert_eq!(send(URL).await, Ok(429));
+        world.clock.advance(Duration::from_secs(seconds - 11));
+        assert!(send(URL).await.unwrap_err().to_string().contains("Retry-After"));
+        assert_eq!(world.network.reset().len(), 1);
+        assert_eq!(send("https://other.test/").await, Ok(200));
+        // The last ten seconds are awaited.
+        world.clock.advance(Duration::from_secs(1));
+        assert_eq!((send(URL).await, world.clock.monotonic().as_secs()), (Ok(200), seconds));
+    }
+}
+
+#[tokio::test]
+async fn vaults_412_is_retried_on_a_login_a_write_and_a_generators_read() {
+    let world = World::default();
+    let body = json!({"auth": {"client_token": "issued"}, "data": {"k": "v"}});
+    world.network.route("vault.test", move |_| Response::json(200, &body));
+    let auth = json!({"appRole": {"roleId": "r", "secretRef": world.secret("role", "id", "s")}});
+    let provider = json!({"server": "https://vault.test", "auth": auth});
+    for (method, position) in [("POST", 0), ("POST", 1), ("GET", 1)] {
+        world.network.inject(position..position + 1, Ok(Response::new(412, "")));
+        let spec = json!({"provider": provider, "path": "db/creds/app", "method": method});
+        let generator = registry::generator("VaultDynamicSecret").unwrap();
+        assert!(generator.generate(&spec, &world.context()).await.is_ok(), "{method} {position}");
+        assert_eq!(world.network.reset().len(), 3);
+    }
+}

@@ -8,10 +8,10 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 
 use super::{Service, Session};
-use crate::client::{HttpClient, Options, PAGE_LIMIT, Request, Response};
-use crate::contract::{ProviderContext, ProviderError, Result, Validation};
+use crate::client::{HttpClient, PAGE_LIMIT, Request, Response, Tls};
+use crate::contract::{ProviderError, Result, Validation};
 
-/// Codes that AWS sends with status 400 although a retry may succeed.
+/// Codes that AWS sends with status 400 for a request that it did not execute, and that may succeed later.
 const TRANSIENT: [&str; 6] = [
     "Throttling",
     "ThrottlingException",
@@ -44,7 +44,7 @@ pub(crate) struct Failure {
 impl Api {
     pub(crate) fn new(session: Arc<Session>, service: Service) -> Result<Self> {
         let url = service.endpoint(&session.context, session.region());
-        Ok(Self { http: http_client(&session.context, service)?, session, service, url })
+        Ok(Self { http: http_client(&session, service)?, session, service, url })
     }
 
     /// Checks that there are credentials. Like ESO, it needs no permission in the service.
@@ -54,22 +54,26 @@ impl Api {
 
     /// Calls `action` and returns its output.
     pub(crate) async fn call(&self, action: &'static str, input: &Json) -> Result<Json, Failure> {
+        let response = self.send(action, input).await?;
+        Ok(if response.body.is_empty() && !is_read(action) {
+            Json::Null
+        } else {
+            Json::Object(response.json()?)
+        })
+    }
+
+    async fn send(&self, action: &'static str, input: &Json) -> Result<Response, Failure> {
         let request = Request::post(&self.url)
             .header("content-type", "application/x-amz-json-1.1")
             .header("x-amz-target", format!("{}.{action}", self.service.target))
             .body(input.to_string());
         let key = self.session.key().await?;
-        let reads = ["Get", "BatchGet", "List", "Describe"].iter().any(|verb| action.starts_with(verb));
         let request = Request::from(key.sign(request, self.service, self.session.region()).await?)
             .label(format!("{}:{action}", self.service.name))
-            .idempotent(reads || input["ClientRequestToken"].is_string());
+            .execute_once(!is_read(action) && !input["ClientRequestToken"].is_string());
         let response = self.http.send(action, request).await?;
         if response.is_success() {
-            return Ok(if response.body.is_empty() && !reads {
-                Json::Null
-            } else {
-                Json::Object(response.json()?)
-            });
+            return Ok(response);
         }
         let failure = Failure::of(&response);
         if STALE_KEY.contains(&failure.code.as_str()) {
@@ -90,16 +94,25 @@ impl Api {
         }
     }
 
-    /// Calls a paged action and passes each page to `visit`.
+    /// Calls a paged action and passes each page to `visit`, with an empty `list` if AWS left it out.
     pub(crate) async fn pages(
         &self,
         action: &'static str,
         mut input: Json,
+        list: &str,
         visit: &mut (dyn FnMut(&Json) -> Result<()> + Send),
     ) -> Result<(), Failure> {
         let field = if self.service == Service::TAGGING { "PaginationToken" } else { "NextToken" };
         for _ in 0..PAGE_LIMIT {
-            let page = self.call(action, &input).await?;
+            let response = self.send(action, &input).await?;
+            let mut page = Json::Object(response.json()?);
+            // Any server can send `{}`, and an empty result can delete a Secret.
+            let is_from_aws = response.header("x-amzn-requestid").is_some()
+                || page[field].is_string()
+                || input[field].is_string();
+            if page[list].is_null() && is_from_aws {
+                page[list] = json!([]);
+            }
             visit(&page)?;
             match page[field].as_str() {
                 None | Some("") => return Ok(()),
@@ -174,12 +187,17 @@ impl Detail {
     }
 }
 
+fn is_read(action: &str) -> bool {
+    ["Get", "BatchGet", "List", "Describe"].iter().any(|verb| action.starts_with(verb))
+}
+
 pub(super) fn xml<T: DeserializeOwned>(body: &SecretBytes) -> Option<T> {
     quick_xml::de::from_str(std::str::from_utf8(body.expose()).ok()?).ok()
 }
 
-pub(super) fn http_client(context: &ProviderContext, service: Service) -> Result<HttpClient> {
-    Ok(context.http(service.label, Options::default())?.retry_when(|answer| {
+pub(super) fn http_client(session: &Session, service: Service) -> Result<HttpClient> {
+    let tls = Tls { authority: session.authority.clone(), identity: None };
+    Ok(session.context.http(service.label, tls.into())?.unexecuted_when(|answer| {
         answer.status == 400
             && Detail::parse(&answer.body).is_some_and(|detail| TRANSIENT.contains(&&*detail.code))
     }))

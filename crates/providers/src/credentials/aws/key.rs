@@ -1,11 +1,10 @@
 //! Access keys, their sources and Signature Version 4.
 
 use coffer_types::SecretBytes;
-use reqsign_aws_v4::{
-    Credential, DefaultCredentialProvider, ECSCredentialProvider, IMDSv2CredentialProvider, RequestSigner,
-};
-use reqsign_core::{ProvideCredential, SignRequest as _};
+use reqsign_aws_v4::{Credential, ECSCredentialProvider, RequestSigner};
+use reqsign_core::SignRequest as _;
 
+use super::instance::Instance;
 use super::{SecretRef, Service};
 use crate::client::Request;
 use crate::contract::{ProviderContext, ProviderError, Result, config};
@@ -45,33 +44,16 @@ impl AccessKey {
         })
     }
 
-    /// Tries the profile files, the container endpoint (EKS Pod Identity) and the instance's role.
-    /// Unlike reqsign's own chain, it stops at a source that fails, so an outage never selects the node's role.
-    pub(super) async fn from_host(context: &ProviderContext) -> Result<Self> {
-        let profile = DefaultCredentialProvider::builder().no_env().no_sso().no_process().no_ecs().no_imds();
-        if let Some(key) = Self::load(profile.build(), context).await? {
-            return Ok(key);
-        }
-        match Self::load(ECSCredentialProvider::new(), context).await? {
-            Some(key) => Ok(key),
-            None => Self::from_instance(context).await,
-        }
-    }
-
     pub(super) async fn from_instance(context: &ProviderContext) -> Result<Self> {
-        let missing = "the spec has no auth and the operator has no AWS credentials";
-        let key = Self::load(IMDSv2CredentialProvider::new(), context)
-            .await
-            .map_err(|error| error.context(missing))?;
-        key.ok_or_else(|| ProviderError::Auth(missing.to_owned()))
+        let key = async { Instance::connect(context).await?.key().await };
+        key.await
+            .map_err(|error| error.context("the spec has no auth and the operator has no AWS credentials"))
     }
 
-    async fn load(
-        source: impl ProvideCredential<Credential = Credential>,
-        context: &ProviderContext,
-    ) -> Result<Option<Self>> {
-        let credential =
-            reqsign::load(source, context, &metadata_client(context, Service::STS.label)?).await?;
+    /// The key of the container endpoint (EKS Pod Identity), or `None` if there is no such endpoint.
+    pub(super) async fn from_container(context: &ProviderContext) -> Result<Option<Self>> {
+        let http = metadata_client(context, Service::STS.label)?;
+        let credential = reqsign::load(ECSCredentialProvider::new(), context, &http).await?;
         Ok(credential.map(|credential| Self {
             id: credential.access_key_id.into(),
             secret: credential.secret_access_key.into(),

@@ -1,7 +1,9 @@
 //! AWS credentials, endpoints and signed calls.
 
 mod api;
+mod instance;
 mod key;
+mod profile;
 mod proof;
 mod service;
 mod session;

@@ -5,11 +5,11 @@ use base64::engine::general_purpose::STANDARD;
 use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
+use super::instance::Instance;
 use super::service::default_region;
 use super::{AccessKey, Identity, Service, Session, check_region, sts};
-use crate::client::{Method, Request};
-use crate::contract::{ProviderContext, Result, config};
-use crate::credentials::oauth::{metadata_client, text};
+use crate::client::Request;
+use crate::contract::{ProviderContext, Result};
 use crate::https::escape;
 
 const ACTION: (&str, &str) = ("Action", "GetCallerIdentity");
@@ -85,19 +85,8 @@ async fn instance_region(context: &ProviderContext) -> Result<String> {
     if let Some(region) = default_region(context) {
         return Ok(region.to_owned());
     }
-    if context.variable("AWS_EC2_METADATA_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
-        return Err(config("AWS_REGION is not set and instance metadata is disabled"));
-    }
-    let http = metadata_client(context, Service::STS.label)?;
-    let base = context.variable("AWS_EC2_METADATA_SERVICE_ENDPOINT").unwrap_or("http://169.254.169.254");
-    let base = base.trim_end_matches('/');
-    let request = Request::new(Method::PUT, format!("{base}/latest/api/token"))
-        .header("content-length", "0")
-        .header("x-aws-ec2-metadata-token-ttl-seconds", "60");
-    let token = http.send("GetMetadata", request).await?.success()?.body;
-    let request = Request::get(format!("{base}/latest/meta-data/placement/region"))
-        .secret_header("x-aws-ec2-metadata-token", token);
-    Ok(text(&http.send("GetMetadata", request).await?.success()?.body)?.to_owned())
+    let region = async { Instance::connect(context).await?.region().await };
+    region.await.map_err(|error| error.context("AWS_REGION is not set"))
 }
 
 /// The headers, with names capitalised as Go's clients send them.

@@ -2,9 +2,10 @@
 
 use coffer_types::SecretBytes;
 
+use super::profile::{Base, Chain, Role};
 use super::service::default_region;
 use super::{AccessKey, Auth, JwtAuth, SecretRef, check_region, sts};
-use crate::contract::{ProviderContext, Result, config};
+use crate::contract::{ProviderContext, Result, RetrySettings, config};
 use crate::credentials::TokenCache;
 use crate::credentials::oauth::{SUBJECT_TOKEN_SECONDS, lifetime_until, text};
 
@@ -31,6 +32,8 @@ pub(crate) struct Identity {
 pub(crate) struct Session {
     pub(super) context: ProviderContext,
     pub(super) keys: TokenCache<AccessKey>,
+    /// The content of `AWS_CA_BUNDLE`, which replaces the system's roots.
+    pub(super) authority: Option<Vec<u8>>,
     identity: Identity,
 }
 
@@ -43,8 +46,18 @@ impl Session {
             identity.region = region?.to_owned();
         }
         check_region(&identity.region)?;
-        let session =
-            Self { context: context.clone(), keys: TokenCache::new(context.clock().clone()), identity };
+        let authority = match context.variable("AWS_CA_BUNDLE") {
+            Some(path) => {
+                Some(context.read_file(path).await.map_err(|error| error.context("AWS_CA_BUNDLE"))?)
+            }
+            None => None,
+        };
+        let session = Self {
+            context: with_max_attempts(context)?,
+            keys: TokenCache::new(context.clock().clone()),
+            authority: authority.map(|pem| pem.expose().to_vec()),
+            identity,
+        };
         session.key().await?;
         Ok(session)
     }
@@ -63,14 +76,7 @@ impl Session {
 
     /// Calls `GetSessionToken`.
     pub(crate) async fn session_token(&self, parameters: &[(&str, &str)]) -> Result<AccessKey> {
-        sts::credentials(
-            &self.context,
-            self.region(),
-            Some(&self.key().await?),
-            "GetSessionToken",
-            parameters,
-        )
-        .await
+        sts::credentials(self, Some(&self.key().await?), "GetSessionToken", parameters).await
     }
 
     pub(super) fn region(&self) -> &str {
@@ -95,12 +101,12 @@ impl Session {
             (None, None) => self.operator_key().await?,
         };
         for role in &identity.additional_roles {
-            key = self.assume_role(&key, role, &[]).await?;
+            key = self.assume_role(&key, &Role::named(role), &[]).await?;
         }
         if identity.role.is_empty() {
             return Ok(key);
         }
-        self.assume_role(&key, &identity.role, &role_options(identity)).await
+        self.assume_role(&key, &Role::named(&identity.role), &role_options(identity)).await
     }
 
     async fn service_account_key(&self, jwt: &JwtAuth) -> Result<AccessKey> {
@@ -127,7 +133,7 @@ impl Session {
             return Ok(key);
         }
         let Some(path) = context.variable("AWS_WEB_IDENTITY_TOKEN_FILE") else {
-            return AccessKey::from_host(context).await;
+            return self.profile_key().await;
         };
         let role = context
             .variable("AWS_ROLE_ARN")
@@ -136,24 +142,64 @@ impl Session {
         self.web_identity(role, name, &context.read_file(path).await?).await
     }
 
+    /// The key of the selected profile, the container or the instance. It stops at a source that fails, so that
+    /// neither an outage nor a mistake selects the node's role.
+    async fn profile_key(&self) -> Result<AccessKey> {
+        let context = &self.context;
+        let Chain { base, roles } = Chain::load(context).await?;
+        let mut key = match base {
+            Base::Key(key) => key,
+            Base::WebIdentity { token_file, role } => {
+                let name = role.session_name.as_deref().unwrap_or(SESSION_NAME);
+                self.web_identity(&role.arn, name, &context.read_file(&token_file).await?).await?
+            }
+            Base::Container => AccessKey::from_container(context).await?.ok_or_else(|| {
+                config("credential_source EcsContainer needs AWS_CONTAINER_CREDENTIALS_FULL_URI or _RELATIVE_URI")
+            })?,
+            Base::Instance => AccessKey::from_instance(context).await?,
+            Base::Host => match AccessKey::from_container(context).await? {
+                Some(key) => key,
+                None => AccessKey::from_instance(context).await?,
+            },
+        };
+        for role in &roles {
+            key = self.assume_role(&key, role, &[]).await?;
+        }
+        Ok(key)
+    }
+
     async fn web_identity(&self, role: &str, name: &str, token: &SecretBytes) -> Result<AccessKey> {
         let form = [("RoleArn", role), ("RoleSessionName", name), ("WebIdentityToken", text(token)?)];
-        let key =
-            sts::credentials(&self.context, self.region(), None, "AssumeRoleWithWebIdentity", &form).await;
+        let key = sts::credentials(self, None, "AssumeRoleWithWebIdentity", &form).await;
         key.map_err(|error| error.context(&format!("cannot assume {role}")))
     }
 
     async fn assume_role(
         &self,
         key: &AccessKey,
-        role: &str,
+        role: &Role,
         options: &[(String, &str)],
     ) -> Result<AccessKey> {
-        let mut form = vec![("RoleArn", role), ("RoleSessionName", SESSION_NAME), ("DurationSeconds", "900")];
+        let mut form = vec![
+            ("RoleArn", role.arn.as_str()),
+            ("RoleSessionName", role.session_name.as_deref().unwrap_or(SESSION_NAME)),
+            ("DurationSeconds", role.duration_seconds.as_deref().unwrap_or("900")),
+        ];
+        form.extend(role.external_id.as_deref().map(|id| ("ExternalId", id)));
         form.extend(options.iter().map(|(name, value)| (name.as_str(), *value)));
-        let key = sts::credentials(&self.context, self.region(), Some(key), "AssumeRole", &form).await;
-        key.map_err(|error| error.context(&format!("cannot assume {role}")))
+        let key = sts::credentials(self, Some(key), "AssumeRole", &form).await;
+        key.map_err(|error| error.context(&format!("cannot assume {}", role.arn)))
     }
+}
+
+/// Applies `AWS_MAX_ATTEMPTS` unless the store sets `maxRetries`. As in the SDK for Go, 0 means the default.
+fn with_max_attempts(context: &ProviderContext) -> Result<ProviderContext> {
+    let Some(attempts) = context.variable("AWS_MAX_ATTEMPTS") else { return Ok(context.clone()) };
+    let attempts: u32 =
+        attempts.parse().map_err(|_| config("the operator's AWS_MAX_ATTEMPTS must be a whole number"))?;
+    let retry = context.retry_settings().unwrap_or_default();
+    let max_retries = retry.max_retries.or(attempts.checked_sub(1));
+    Ok(context.with_retry_settings(RetrySettings { max_retries, ..retry }))
 }
 
 fn role_options(identity: &Identity) -> Vec<(String, &str)> {

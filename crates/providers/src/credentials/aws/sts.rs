@@ -4,27 +4,27 @@ use jiff::Timestamp;
 use serde::Deserialize;
 
 use super::api::{http_client, xml};
-use super::{AccessKey, Failure, Service};
+use super::{AccessKey, Failure, Service, Session};
 use crate::client::Request;
-use crate::contract::{ProviderContext, Result};
+use crate::contract::Result;
 
 pub(super) const VERSION: (&str, &str) = ("Version", "2011-06-15");
 
 /// Calls an action that returns temporary credentials. The request is signed if there is a `key`.
 pub(super) async fn credentials(
-    context: &ProviderContext,
-    region: &str,
+    session: &Session,
     key: Option<&AccessKey>,
     action: &'static str,
     parameters: &[(&str, &str)],
 ) -> Result<AccessKey> {
+    let (context, region) = (&session.context, session.region());
     let form = [&[("Action", action), VERSION], parameters].concat();
     let mut request = Request::post(Service::STS.endpoint(context, region)).form(&form);
     if let Some(key) = key {
         request = key.sign(request, Service::STS, region).await?.into();
     }
     let request = request.label(format!("sts:{action}")).idempotent(true);
-    let response = http_client(context, Service::STS)?.send(action, request).await?;
+    let response = http_client(session, Service::STS)?.send(action, request).await?;
     if !response.is_success() {
         return Err(Failure::of(&response).into());
     }

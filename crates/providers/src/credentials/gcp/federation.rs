@@ -9,10 +9,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use coffer_types::SecretBytes;
 use serde::Deserialize;
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 
 use super::Login;
-use super::login::{JWT, account_url, credential_file, exchange_fields};
+use super::login::{DEFAULT_UNIVERSE, JWT, credential_file, exchange_fields};
 use super::spec::{AwsKey, ConfigMapKey, Federation};
 use crate::client::Request;
 use crate::contract::{Result, config, parse};
@@ -33,9 +33,16 @@ pub(super) struct ExternalAccount {
     token_url: Option<String>,
     universe_domain: Option<String>,
     service_account_impersonation_url: String,
+    service_account_impersonation: Impersonation,
+    workforce_pool_user_project: String,
     client_id: String,
     client_secret: String,
     credential_source: Source,
+}
+
+#[derive(Default, Deserialize)]
+struct Impersonation {
+    token_lifetime_seconds: Option<u32>,
 }
 
 #[derive(Default, Deserialize)]
@@ -51,8 +58,9 @@ struct Source {
 
 impl Login {
     pub(super) async fn with_federation(&self, spec: &Federation) -> Result<Grant> {
-        let mut account = ExternalAccount::default();
-        account.apply(spec);
+        let mut account =
+            ExternalAccount { universe_domain: Some(self.universe.clone()), ..ExternalAccount::default() };
+        account.apply(spec, self);
         let subject = match (&spec.cred_config, &spec.service_account_ref, &spec.aws_security_credentials) {
             (Some(source), None, None) => return self.with_config_map(source, spec).await,
             (None, Some(_), None) | (None, None, Some(_)) if spec.audience.is_empty() => {
@@ -64,7 +72,7 @@ impl Login {
                 if spec.gcp_service_account_email.is_empty()
                     && let Some(email) = self.linked_account(selector).await?
                 {
-                    account.impersonate(&email);
+                    account.impersonate(&email, self);
                 }
                 self.context
                     .service_account_token(selector, &selector.audiences, SUBJECT_TOKEN_SECONDS)
@@ -86,6 +94,7 @@ impl Login {
 
     /// Uses a configuration that is the operator's own or has been checked.
     pub(super) async fn with_external_account(&self, account: &ExternalAccount) -> Result<Grant> {
+        self.check_universe(account.universe_domain.as_deref())?;
         self.exchange(account, &self.subject_token(account).await?).await
     }
 
@@ -93,8 +102,8 @@ impl Login {
         let ConfigMapKey { object, key } = source;
         let content = self.context.config_map_key(object.namespace.as_deref(), &object.name, key).await?;
         let mut account: ExternalAccount = parse(&credential_file(content.as_bytes())?, INVALID_ACCOUNT)?;
-        account.apply(spec);
-        match account.problem(&spec.external_token_endpoint) {
+        account.apply(spec, self);
+        match account.problem(&spec.external_token_endpoint, &self.universe) {
             Some(cause) => Err(config(cause).context(INVALID_ACCOUNT)),
             None => self.with_external_account(&account).await,
         }
@@ -142,11 +151,18 @@ impl Login {
 
     async fn exchange(&self, account: &ExternalAccount, subject: &SecretBytes) -> Result<Grant> {
         let kind = account.subject_token_type.as_deref().unwrap_or(JWT);
-        let mut request = Request::post(account.token_url()).form(&exchange_fields(
-            &account.audience,
-            kind,
-            text(subject)?,
-        ));
+        let project = &account.workforce_pool_user_project;
+        if !project.is_empty() && !account.audience.contains("/workforcePools/") {
+            let cause = "workforce_pool_user_project needs the audience of a workforce pool";
+            return Err(config(cause).context(INVALID_ACCOUNT));
+        }
+        let options = json!({"userProject": project}).to_string();
+        let mut fields = exchange_fields(&account.audience, kind, text(subject)?).to_vec();
+        // A client ID already determines the project.
+        if !project.is_empty() && account.client_id.is_empty() {
+            fields.push(("options", &options));
+        }
+        let mut request = Request::post(account.token_url()).form(&fields);
         if !account.client_id.is_empty() && !account.client_secret.is_empty() {
             let pair = STANDARD.encode(format!("{}:{}", account.client_id, account.client_secret));
             request = request.secret_header("authorization", format!("Basic {pair}"));
@@ -154,41 +170,44 @@ impl Login {
         let grant = oauth::grant(&self.http, "ExchangeToken", request).await?;
         match account.service_account_impersonation_url.as_str() {
             "" => Ok(grant),
-            url => self.impersonate(&grant.0, url).await,
+            url => {
+                self.impersonate(&grant.0, url, account.service_account_impersonation.token_lifetime_seconds)
+                    .await
+            }
         }
     }
 }
 
 impl ExternalAccount {
-    fn apply(&mut self, spec: &Federation) {
+    fn apply(&mut self, spec: &Federation, login: &Login) {
         if !spec.audience.is_empty() {
             self.audience.clone_from(&spec.audience);
         }
         if !spec.gcp_service_account_email.is_empty() {
-            self.impersonate(&spec.gcp_service_account_email);
+            self.impersonate(&spec.gcp_service_account_email, login);
         }
     }
 
-    fn impersonate(&mut self, email: &str) {
-        self.service_account_impersonation_url = account_url(email, "generateAccessToken");
+    fn impersonate(&mut self, email: &str, login: &Login) {
+        self.service_account_impersonation_url = login.account_url(email, "generateAccessToken");
     }
 
     fn token_url(&self) -> String {
-        let domain = self.universe_domain.as_deref().unwrap_or("googleapis.com");
+        let domain = self.universe_domain.as_deref().unwrap_or(DEFAULT_UNIVERSE);
         self.token_url.clone().unwrap_or_else(|| format!("https://sts.{domain}/v1/token"))
     }
 
     /// The reason why a store may not use this configuration. The operator's files and instance
     /// identity must reach nobody but Google.
-    fn problem(&self, allowed_url: &str) -> Option<&'static str> {
+    fn problem(&self, allowed_url: &str, universe: &str) -> Option<&'static str> {
         let (source, impersonation) = (&self.credential_source, &self.service_account_impersonation_url);
-        let impersonates = google_path(impersonation, "iamcredentials")
+        let impersonates = google_path(impersonation, "iamcredentials", universe)
             .is_some_and(|path| path.starts_with("v1/projects/") && path.ends_with(":generateAccessToken"));
         let rules = [
             (self.r#type == "external_account", "'type' must be \"external_account\""),
             (!self.audience.is_empty(), "audience is empty"),
             (
-                google_path(&self.token_url(), "sts") == Some("v1/token"),
+                google_path(&self.token_url(), "sts", universe) == Some("v1/token"),
                 "token_url must be Google's token service",
             ),
             (
@@ -209,9 +228,9 @@ impl ExternalAccount {
 }
 
 /// The path of `url` if it addresses the global or a regional endpoint of a Google API.
-fn google_path<'a>(url: &'a str, api: &str) -> Option<&'a str> {
+fn google_path<'a>(url: &'a str, api: &str, universe: &str) -> Option<&'a str> {
     let (host, path) = url.strip_prefix("https://")?.split_once('/')?;
-    let labels: Vec<_> = host.strip_suffix(".googleapis.com")?.split('.').collect();
+    let labels: Vec<_> = host.strip_suffix(universe)?.strip_suffix('.')?.split('.').collect();
     // Other names in this domain, such as those of storage buckets, belong to customers.
     let known = matches!(labels[1..], [] | ["mtls"] | [_, "rep"]);
     (labels[0] == api && known && labels.iter().all(|label| is_host_label(label))).then_some(path)

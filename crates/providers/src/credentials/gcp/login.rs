@@ -9,7 +9,10 @@ use serde_json::{Value as Json, json};
 use super::{Auth, SecretRef, WorkloadIdentity};
 use crate::client::{HttpClient, Options, Request};
 use crate::contract::{ProviderContext, ProviderError, Result, config, parse};
-use crate::credentials::oauth::{self, Grant, SUBJECT_TOKEN_SECONDS, lifetime_until, metadata_client, text};
+use crate::credentials::jwt::RsaKey;
+use crate::credentials::oauth::{
+    self, Grant, SUBJECT_TOKEN_SECONDS, is_host_label, lifetime_until, metadata_client, text,
+};
 use crate::credentials::reqsign;
 use crate::https::escape;
 use crate::references::ServiceAccountSelector;
@@ -19,16 +22,52 @@ const LABEL: &str = "GCP/SecretManager";
 pub(super) const JWT: &str = "urn:ietf:params:oauth:token-type:jwt";
 const SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
 const INVALID_FILE: &str = "failed to process the provided JSON credentials";
+/// The domain of the public cloud. Sovereign clouds have others.
+pub(super) const DEFAULT_UNIVERSE: &str = "googleapis.com";
+const UNIVERSE_VARIABLE: &str = "GOOGLE_CLOUD_UNIVERSE_DOMAIN";
+/// The lifetime of a self-signed token, which is the longest that Google accepts.
+const SELF_SIGNED_SECONDS: i64 = 3600;
 
 /// Obtains access tokens.
 pub(crate) struct Login {
     pub(super) context: ProviderContext,
     pub http: HttpClient,
+    /// The domain of all APIs.
+    pub(super) universe: String,
 }
 
 impl Login {
     pub(crate) fn new(context: &ProviderContext) -> Result<Self> {
-        Ok(Self { context: context.clone(), http: context.http(LABEL, Options::default())? })
+        let universe = context.variable(UNIVERSE_VARIABLE).unwrap_or(DEFAULT_UNIVERSE).to_owned();
+        if !universe.split('.').all(is_host_label) {
+            return Err(config(format!("the operator's {UNIVERSE_VARIABLE} must be a domain name")));
+        }
+        Ok(Self { context: context.clone(), http: context.http(LABEL, Options::default())?, universe })
+    }
+
+    /// Moves the `origin` of a public API into the configured universe.
+    pub(crate) fn in_universe(&self, origin: &str) -> String {
+        origin
+            .strip_suffix(DEFAULT_UNIVERSE)
+            .map_or(origin.to_owned(), |api| format!("{api}{}", self.universe))
+    }
+
+    /// Rejects credentials of another universe, whose tokens must not reach this one.
+    pub(super) fn check_universe(&self, of_credentials: Option<&str>) -> Result<()> {
+        let (own, theirs) = (&self.universe, of_credentials.filter(|domain| !domain.is_empty()));
+        if own == theirs.unwrap_or(DEFAULT_UNIVERSE) {
+            return Ok(());
+        }
+        Err(config(format!(
+            "the credentials do not belong to the universe domain {own}; \
+             their universe_domain must equal the operator's {UNIVERSE_VARIABLE}"
+        )))
+    }
+
+    /// The URL of a service account's `method` in the IAM Credentials API.
+    pub(super) fn account_url(&self, email: &str, method: &str) -> String {
+        let email = escape(email).replace("%40", "@");
+        format!("https://iamcredentials.{}/v1/projects/-/serviceAccounts/{email}:{method}", self.universe)
     }
 
     /// A new token from the first method that `auth` sets.
@@ -71,6 +110,10 @@ impl Login {
     }
 
     async fn with_key(&self, file: &Json) -> Result<Grant> {
+        self.check_universe(file["universe_domain"].as_str())?;
+        if self.universe != DEFAULT_UNIVERSE {
+            return self.self_signed(file);
+        }
         let mut source =
             ServiceAccountTokenCredentialProvider::new(parse(file, INVALID_FILE)?).with_scope(SCOPE);
         if let Some(url) = file["token_uri"].as_str().filter(|url| !url.is_empty()) {
@@ -80,7 +123,24 @@ impl Login {
         self.load(source).await
     }
 
+    /// Other universes have no token endpoint for keys. Their APIs accept a JWT as the access token.
+    fn self_signed(&self, file: &Json) -> Result<Grant> {
+        let field =
+            |name| file[name].as_str().ok_or_else(|| config(format!("{INVALID_FILE}: {name} is missing")));
+        let (email, now) = (field("client_email")?, self.context.clock().now().as_second());
+        let expiry = now + SELF_SIGNED_SECONDS;
+        let claims = json!({"iss": email, "sub": email, "scope": SCOPE, "iat": now, "exp": expiry});
+        let key = RsaKey::from_pem(field("private_key")?.as_bytes())?;
+        let token = key.sign_jwt(&[("kid", field("private_key_id")?)], &claims)?;
+        Ok((token, lifetime_until(&self.context, Some(expiry))))
+    }
+
     pub(super) async fn with_workload_identity(&self, identity: &WorkloadIdentity) -> Result<Grant> {
+        if self.universe != DEFAULT_UNIVERSE {
+            return Err(config(format!(
+                "workloadIdentity does not work with {UNIVERSE_VARIABLE}; use workloadIdentityFederation"
+            )));
+        }
         let selector = &identity.service_account_ref;
         let email = self.linked_account(selector).await?;
         let (project, location, name) = futures::try_join!(
@@ -101,7 +161,9 @@ impl Login {
         let grant = oauth::grant(&self.http, "GenerateIDBindToken", request).await;
         let grant = grant.map_err(|error| error.context("unable to fetch identitybindingtoken"))?;
         match email {
-            Some(email) => self.impersonate(&grant.0, &account_url(&email, "generateAccessToken")).await,
+            Some(email) => {
+                self.impersonate(&grant.0, &self.account_url(&email, "generateAccessToken"), None).await
+            }
             None => Ok(grant),
         }
     }
@@ -126,7 +188,11 @@ impl Login {
         match file["type"].as_str() {
             Some("service_account") => self.with_key(&file).await,
             Some("external_account") => self.with_external_account(&parse(&file, INVALID_FILE)?).await,
-            _ => self.load(StaticCredentialProvider::new(file.to_string()).with_scope(SCOPE)).await,
+            _ => {
+                // The library knows only the public cloud.
+                self.check_universe(None)?;
+                self.load(StaticCredentialProvider::new(file.to_string()).with_scope(SCOPE)).await
+            }
         }
     }
 
@@ -136,8 +202,17 @@ impl Login {
         Ok(account.annotations.remove("iam.gke.io/gcp-service-account").filter(|email| !email.is_empty()))
     }
 
-    pub(super) async fn impersonate(&self, token: &SecretBytes, url: &str) -> Result<Grant> {
-        let request = Request::post(url).bearer(token).json(&json!({"scope": [SCOPE]}));
+    pub(super) async fn impersonate(
+        &self,
+        token: &SecretBytes,
+        url: &str,
+        seconds: Option<u32>,
+    ) -> Result<Grant> {
+        let mut body = json!({"scope": [SCOPE]});
+        if let Some(seconds) = seconds.filter(|seconds| 0 < *seconds) {
+            body["lifetime"] = format!("{seconds}s").into();
+        }
+        let request = Request::post(url).bearer(token).json(&body);
         let (token, body) = self.iam("GenerateAccessToken", request, "accessToken").await?;
         let expiry = body["expireTime"].as_str().and_then(|time| time.parse().ok()).map(Timestamp::as_second);
         Ok((token, lifetime_until(&self.context, expiry)))
@@ -186,11 +261,6 @@ pub(super) fn exchange_fields<'a>(
         ("subject_token_type", kind),
         ("subject_token", token),
     ]
-}
-
-pub(super) fn account_url(email: &str, method: &str) -> String {
-    let email = escape(email).replace("%40", "@");
-    format!("https://iamcredentials.googleapis.com/v1/projects/-/serviceAccounts/{email}:{method}")
 }
 
 pub(super) fn credential_file(content: &[u8]) -> Result<Json> {

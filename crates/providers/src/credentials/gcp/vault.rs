@@ -3,7 +3,6 @@
 use coffer_types::SecretBytes;
 use serde_json::json;
 
-use super::login::account_url;
 use super::{Login, SecretRef, WorkloadIdentity};
 use crate::client::Request;
 use crate::contract::{ProviderContext, Result, config};
@@ -41,6 +40,6 @@ pub(crate) async fn vault_jwt(
         .ok_or_else(|| config("the ServiceAccount needs the annotation iam.gke.io/gcp-service-account"))?;
     let (token, _) = login.with_workload_identity(identity).await?;
     let body = json!({"payload": claims(&email).to_string()});
-    let request = Request::post(account_url(&email, "signJwt")).bearer(&token).json(&body);
+    let request = Request::post(login.account_url(&email, "signJwt")).bearer(&token).json(&body);
     Ok(login.iam("SignJwt", request, "signedJwt").await?.0)
 }

@@ -158,6 +158,6 @@ async fn listed(
         }
         Ok(())
     };
-    api.pages(action, input, &mut collect).await?;
+    api.pages(action, input, list, &mut collect).await?;
     Ok(names)
 }

@@ -43,8 +43,11 @@ impl Client {
             .map_err(|error| error.context(NO_PROJECT))?;
         let location =
             if spec.location.is_empty() { String::new() } else { format!("/locations/{}", spec.location) };
-        let secrets =
-            format!("{}/v1/projects/{}{location}/secrets", origin(&spec.location)?, segment(&project)?);
+        let secrets = format!(
+            "{}/v1/projects/{}{location}/secrets",
+            login.in_universe(&origin(&spec.location)?),
+            segment(&project)?
+        );
         let tokens = TokenCache::new(context.clock().clone());
         let client = Self { spec, secrets, writing: tokio::sync::Mutex::default(), login, tokens };
         client.authenticate().await?;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coffer_http::HttpsError;
 use coffer_sim::mocks::{Request, Response};
 
 use super::*;
@@ -22,7 +23,7 @@ fn respond(request: &Request) -> Option<Response> {
             &json!({"Code": "Success", "AccessKeyId": id, "SecretAccessKey": "s", "Token": "t", "Expiration": EXPIRY}),
         )
     };
-    let in_session = request.header("x-aws-ec2-metadata-token") == "session";
+    let in_session = request.header("x-aws-ec2-metadata-token") == "session" || request.host == "v1.test";
     Some(match request.path.as_str() {
         "/pod" if request.header("authorization") == "jwt" => key("pod"),
         "/latest/api/token" if request.method == "PUT" => Response::new(200, "session"),
@@ -54,7 +55,12 @@ fn world(variables: &[(&str, &str)]) -> World {
     }
     serve(
         &world,
-        &["metadata.test", "sts.eu-west-1.amazonaws.com", "secretsmanager.eu-west-1.amazonaws.com"],
+        &[
+            "metadata.test",
+            "v1.test",
+            "sts.eu-west-1.amazonaws.com",
+            "secretsmanager.eu-west-1.amazonaws.com",
+        ],
         respond,
     );
     world
@@ -164,4 +170,161 @@ async fn invalid_specs_are_rejected_before_any_request() {
         "jwt auth cannot be used",
     );
     assert!(world.network.reset().is_empty());
+}
+
+const PROFILES: &str = "
+[profile keyed] # a comment
+aws_access_key_id = keyed ; another
+aws_secret_access_key = s
+s3 =
+  role_arn = nested
+[profile plain]
+region = eu-west-1
+[profile hop]
+role_arn = hop
+credential_source = Ec2InstanceMetadata
+[profile chained]
+role_arn = last
+source_profile = hop
+[profile sourced]
+role_arn = r
+source_profile = keyed
+[profile own]
+role_arn = r
+source_profile = own
+aws_access_key_id = own
+aws_secret_access_key = s
+[profile web]
+role_arn = r
+web_identity_token_file = /token
+[profile process]
+credential_process = /bin/helper
+[profile sso]
+sso_session = corp
+[profile via-sso]
+role_arn = r
+source_profile = sso
+[profile half]
+aws_access_key_id = half
+[profile cycle]
+role_arn = r
+source_profile = cycle
+[profile container]
+role_arn = r
+credential_source = EcsContainer
+[profile roleless]
+source_profile = keyed
+[unprefixed]
+aws_access_key_id = unprefixed
+aws_secret_access_key = s
+";
+
+fn with_profile(name: &str) -> World {
+    let mut world = world(&[("AWS_CONFIG_FILE", "/config"), ("AWS_PROFILE", name)]);
+    world.environment.files.insert("/config".to_owned(), PROFILES.to_owned().into());
+    world
+}
+
+#[tokio::test]
+async fn a_profile_supplies_a_key_or_a_chain_of_roles() {
+    for (name, expected) in [
+        ("keyed", "keyed"),
+        ("plain", "node"),
+        ("hop", "node-hop"),
+        ("chained", "node-hop-last"),
+        ("sourced", "keyed-r"),
+        ("own", "own-r"),
+        ("web", "jwt-r"),
+    ] {
+        assert_eq!(caller(&with_profile(name), json!({})).await.as_deref(), Ok(expected));
+    }
+}
+
+#[tokio::test]
+async fn a_misspelled_or_unsupported_profile_never_selects_the_node_role() {
+    for (world, message) in [
+        (with_profile("typo"), r#"profile "typo" does not exist"#),
+        (with_profile("unprefixed"), "does not exist"),
+        (with_profile("process"), "uses credential_process"),
+        (with_profile("sso"), "uses sso_session"),
+        (with_profile("via-sso"), "uses sso_session"),
+        (with_profile("half"), "needs both"),
+        (with_profile("cycle"), "source_profile cycle"),
+        (with_profile("container"), "EcsContainer needs"),
+        (with_profile("roleless"), "needs role_arn"),
+        (world(&[("AWS_SHARED_CREDENTIALS_FILE", "/typo")]), "cannot read /typo"),
+    ] {
+        assert_fails(caller(&world, json!({})).await, message);
+        assert!(world.network.reset().is_empty(), "{message}");
+    }
+}
+
+#[tokio::test]
+async fn imds_v1_is_used_if_no_session_starts_unless_it_is_disabled() {
+    for (fault, disabled, expected) in [
+        (Ok(Response::new(403, "")), "", Some("node")),
+        (Err(HttpsError::TimedOut(5)), "", Some("node")),
+        (Ok(Response::new(400, "")), "", None),
+        (Ok(Response::new(403, "")), "true", None),
+    ] {
+        let world = world(&[
+            ("AWS_EC2_METADATA_SERVICE_ENDPOINT", "http://v1.test"),
+            ("AWS_EC2_METADATA_V1_DISABLED", disabled),
+        ]);
+        world.network.inject(0..1, fault);
+        assert_eq!(caller(&world, json!({})).await.ok().as_deref(), expected);
+    }
+}
+
+#[tokio::test]
+async fn aws_ca_bundle_verifies_the_endpoint() {
+    let server = MockServer::https(respond);
+    let mut world = world(&[("AWS_ENDPOINT_URL", server.url())]);
+    assert_fails(caller(&world, json!({})).await, "invalid peer certificate");
+    world.environment.variables.insert("AWS_CA_BUNDLE".to_owned(), "/ca.pem".to_owned());
+    assert_fails(caller(&world, json!({})).await, "AWS_CA_BUNDLE: cannot read /ca.pem");
+    world.environment.files.insert("/ca.pem".to_owned(), server.ca_pem().to_owned().into());
+    assert_eq!(caller(&world, json!({})).await.as_deref(), Ok("node"));
+}
+
+#[tokio::test]
+async fn aws_max_attempts_limits_the_attempts() {
+    for (value, attempts) in [("1", 1), ("5", 5), ("0", 3), ("many", 0)] {
+        let world = world(&[("HOME", "/home"), ("AWS_MAX_ATTEMPTS", value)]);
+        world.network.inject(0..usize::MAX, Ok(Response::new(500, "")));
+        caller(&world, json!({})).await.unwrap_err();
+        assert_eq!(world.network.reset().len(), attempts, "{value}");
+    }
+}
+
+#[tokio::test]
+async fn a_throttled_write_is_retried() {
+    let world = world(&[("HOME", "/home")]);
+    let throttled = std::sync::atomic::AtomicBool::new(false);
+    world.network.route("ssm.eu-west-1.amazonaws.com", move |request| {
+        match request.headers()["x-amz-target"] == "AmazonSSM.PutParameter" {
+            true if throttled.swap(true, std::sync::atomic::Ordering::Relaxed) => {
+                Response::json(200, &json!({"Version": 1}))
+            }
+            true => Response::json(400, &json!({"__type": "ThrottlingException"})),
+            false => Response::json(400, &json!({"__type": "ParameterNotFound"})),
+        }
+    });
+    let clients = world.open("aws", &spec(json!({"service": "ParameterStore"}))).await.unwrap();
+    push_secret(&clients, "/p", &[("k", "v")], json!({})).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_page_may_leave_out_its_empty_list() {
+    let world = world(&[("HOME", "/home")]);
+    let page = json!({"Parameters": [{"Name": "/a", "Value": "1"}]});
+    world.network.route("ssm.eu-west-1.amazonaws.com", move |_| Response::json(200, &page));
+    let clients = world.open("aws", &spec(json!({"service": "ParameterStore"}))).await.unwrap();
+    for (first, expected) in [
+        (Response::json(200, &json!({"NextToken": "next"})), json!({"/a": "1"})),
+        (Response::json(200, &json!({})).header("x-amzn-requestid", "1"), json!({})),
+    ] {
+        world.network.inject(0..1, Ok(first));
+        assert_eq!(find(&clients, Some(".*"), None, &[]).await, Ok(expected));
+    }
 }

@@ -1,7 +1,7 @@
 //! The authentication methods of `gcpsm`.
 
 use coffer_sim::mocks::google::Google;
-use coffer_sim::mocks::{Request, Response};
+use coffer_sim::mocks::{Request, Response, verify_rs256};
 
 use super::google::{Project, key_file};
 use super::*;
@@ -157,4 +157,58 @@ async fn an_unsafe_credential_configuration_is_rejected_before_any_request() {
     }
     assert_fails(project.federate(json!({})).await, "exactly one of");
     assert!(project.world.network.reset().is_empty());
+}
+
+#[tokio::test]
+async fn a_workforce_pool_sends_its_project_and_the_tokens_lifetime() {
+    let mut project = Project::new();
+    project.write_file("/var/run/token", "subject");
+    let granted = json!({"access_token": "t", "accessToken": "t"});
+    let services = serve(
+        &project.world,
+        &["sts.googleapis.com", "iamcredentials.googleapis.com"],
+        move |_: &Request| Some(Response::json(200, &granted)),
+    );
+    let mut changes = json!({
+        "workforce_pool_user_project": "123",
+        "service_account_impersonation": {"token_lifetime_seconds": 600},
+    });
+    let open = async |changes: &Json| {
+        let federation =
+            with(project.cred_config(changes.clone()), json!({"gcpServiceAccountEmail": Google::EMAIL}));
+        let spec = json!({"projectID": Google::PROJECT, "auth": {"workloadIdentityFederation": federation}});
+        project.world.open("gcpsm", &spec).await.map(drop)
+    };
+    assert_fails(open(&changes).await, "needs the audience of a workforce pool");
+    changes["audience"] = "//iam.googleapis.com/locations/global/workforcePools/w/providers/p".into();
+    open(&changes).await.unwrap();
+    let sent = services.requests();
+    assert_eq!(sent[0].request.form("options").unwrap(), r#"{"userProject":"123"}"#);
+    assert_eq!(sent[1].request.json()["lifetime"], "600s");
+}
+
+#[tokio::test]
+async fn another_universe_gets_all_requests_and_only_its_own_credentials() {
+    let mut project = Project::new();
+    let key_spec = project.spec();
+    project.world.environment.variables.extend(strings(&[("GOOGLE_CLOUD_UNIVERSE_DOMAIN", "cloud.test")]));
+    assert_fails(project.method(key_spec.clone()).await, "do not belong to the universe domain cloud.test");
+
+    let hosts = ["sts.cloud.test", "iamcredentials.cloud.test", "secretmanager.cloud.test"];
+    let body = json!({"access_token": "t", "accessToken": "t", "name": "v/1", "payload": {"data": "dg=="}});
+    let universe = serve(&project.world, &hosts, move |_: &Request| Some(Response::json(200, &body)));
+    let account = project.world.service_account("app", &LINKED, "subject");
+    let federation = json!({"serviceAccountRef": account, "audience": Google::AUDIENCE});
+    let key = with(key_file(), json!({"universe_domain": "cloud.test", "private_key_id": "1"}));
+    project.world.secret("google", "key.json", key.to_string());
+    for spec in
+        [with(key_spec.clone(), json!({"auth": {"workloadIdentityFederation": federation}})), key_spec]
+    {
+        assert_eq!(read(&project.world.open("gcpsm", &spec).await.unwrap(), "db", "").await.unwrap(), "v");
+    }
+    let sent = universe.requests();
+    assert_eq!(sent.iter().take(3).map(|sent| sent.request.host.as_str()).collect::<Vec<_>>(), hosts);
+    let claims = verify_rs256(sent[3].request.bearer(), &SigningKey::shared().public_der).unwrap();
+    assert_eq!(claims["sub"], Google::EMAIL);
+    assert!(project.server.requests().is_empty(), "the public cloud got a request");
 }

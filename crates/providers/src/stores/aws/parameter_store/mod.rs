@@ -44,7 +44,7 @@ impl ParameterStore {
             Ok(())
         };
         let input = json!({"Path": path, "Recursive": true, "WithDecryption": true});
-        self.api.pages("GetParametersByPath", input, &mut collect).await?;
+        self.api.pages("GetParametersByPath", input, "Parameters", &mut collect).await?;
         Ok(found)
     }
 }

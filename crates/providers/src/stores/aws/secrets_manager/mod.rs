@@ -82,7 +82,7 @@ impl SecretsManager {
             }
             Ok(())
         };
-        self.api.pages("BatchGetSecretValue", input, &mut collect).await?;
+        self.api.pages("BatchGetSecretValue", input, "SecretValues", &mut collect).await?;
         Ok(found)
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_providers::catalog;
+use coffer_providers::client::ignored_variables;
 use coffer_providers::contract::{Capabilities, Maintenance, ProviderError, Validation};
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::events::{Reference, Severity};
@@ -49,6 +50,12 @@ struct Verdict {
 
 impl Controller {
     pub(crate) fn new(shared: Arc<Shared>, queue: Arc<Queue>) -> Self {
+        if let Some(ambient) = &shared.options.ambient {
+            let ignored = ignored_variables(ambient.environment.variables());
+            if !ignored.is_empty() {
+                tracing::warn!("some environment variables have no effect: {}", ignored.join("; "));
+            }
+        }
         Self { shared, queue, users: Mutex::default() }
     }
 
@@ -123,12 +130,16 @@ impl Controller {
                 return Outcome::Retry;
             }
         };
+        self.shared.manager.expire(key);
         let verdict = self.validate(&store).await;
         for secret in self.shared.manager.credentials_of(key).await {
             self.users.lock().entry(secret).or_default().insert(key.clone());
         }
         self.event(&store, verdict.event.0, verdict.ready.1, &verdict.event.1);
         self.maintenance(&store);
+        if let Some(warning) = &store.retry_warning {
+            self.event(&store, Severity::Warning, "InvalidRetrySettings", warning);
+        }
         if verdict.failed {
             tracing::warn!(store = %key, error = verdict.event.1, "a store could not be validated");
         }

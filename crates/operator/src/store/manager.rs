@@ -1,4 +1,7 @@
-//! Connections to stores, kept while the store and its credentials stay what they are.
+//! Cached connections to stores.
+//!
+//! A connection holds a login, which a change of its role or ServiceAccount does not reach. It is therefore
+//! replaced after each validation of its store, for an edited ExternalSecret, and at a maximum age.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -6,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use coffer_providers::client::Pauses;
 use coffer_providers::contract::{
     Address, Ambient, Calls, Context, Destination, Found, Provider, ProviderContext, ProviderError, Push,
     PushRef, RetrySettings, Scope, SecretWriter, SecretsClient,
@@ -14,7 +18,9 @@ use coffer_runtime::api::ObjectKey;
 use coffer_runtime::queue::core::backoff;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
+use futures::StreamExt as _;
 use parking_lot::Mutex;
+use tokio::sync::{RwLock, RwLockReadGuard};
 
 use super::StoreKey;
 use super::spec::Store;
@@ -23,18 +29,38 @@ use crate::reads::Reads;
 
 /// A connection that used what no watch tells about (a token, a ConfigMap) is made anew after this time.
 const UNWATCHED_AGE: Duration = Duration::from_secs(600);
-/// A replaced connection is closed when whoever still uses it has surely ended.
+/// The age at which any connection is replaced, for stores that are validated rarely or never.
+const MAX_AGE: Duration = Duration::from_secs(3600);
+/// A login of up to this age counts as fresh, so that many edits at once share one.
+const FRESH_AGE: Duration = Duration::from_secs(5);
+/// The time between searches for connections that nobody uses.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+/// Logouts in flight at shutdown. One at a time would not fit into the grace period.
+const CLOSES_AT_ONCE: usize = 16;
+/// A replaced connection is checked at this interval, and closed when nobody uses it.
 const CLOSE_AFTER: Duration = Duration::from_secs(60);
 const BACKOFF_BASE: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
-/// A connection with a number of its own.
+/// The clients of one login.
 #[derive(Clone)]
 pub(crate) struct Connection {
+    /// Identifies the store's spec and credentials. A new login with the same ones keeps the number.
     pub(crate) number: u64,
     pub(crate) client: Arc<dyn SecretsClient>,
     pub(crate) provider: Arc<dyn Provider>,
     writer: Option<Arc<dyn SecretWriter>>,
+    /// The number of this login. Its reference count shows whether anybody uses the connection.
+    login: Arc<u64>,
+    /// The login that is writing, shared by all connections with the same `number`.
+    writing: Arc<RwLock<u64>>,
+}
+
+impl Connection {
+    /// Whether anybody but the manager holds it.
+    fn is_in_use(&self) -> bool {
+        1 < Arc::strong_count(&self.login)
+    }
 }
 
 /// All connections.
@@ -46,9 +72,28 @@ pub(crate) struct Manager {
     calls: Arc<dyn Calls>,
     reads: Arc<Reads>,
     ambient: Ambient,
-    /// By store and namespace. The slot without a namespace is shared by all of them.
-    slots: Mutex<HashMap<(StoreKey, Option<String>), SharedSlot>>,
+    stores: Mutex<HashMap<StoreKey, StoreState>>,
+    /// Replaced connections that are not closed yet, by login.
+    retired: Arc<Mutex<HashMap<u64, Connection>>>,
+    swept: Mutex<Duration>,
     next: AtomicU64,
+}
+
+#[derive(Default)]
+struct StoreState {
+    /// By namespace. The slot without a namespace is shared by all of them.
+    slots: HashMap<Option<String>, SharedSlot>,
+    validations: u64,
+    /// Kept here, so that `Retry-After` also holds for the next login and for other namespaces.
+    pauses: Pauses,
+}
+
+impl StoreState {
+    /// Connections of an earlier epoch are not reused. The first validation starts no epoch, so that it shares
+    /// its login with the syncs that the operator's start triggers.
+    fn epoch(&self) -> u64 {
+        self.validations.saturating_sub(1)
+    }
 }
 
 /// Held while a connection is made, so that others wait for it instead of making another.
@@ -64,9 +109,24 @@ struct Made {
     uid: String,
     generation: i64,
     at: Duration,
+    epoch: u64,
     recording: Arc<Recording>,
     context: ProviderContext,
     result: Result<Connection, ProviderError>,
+}
+
+impl Made {
+    fn is_expired(&self, epoch: u64, now: Duration) -> bool {
+        let limit = if self.recording.unwatched.load(Ordering::Relaxed) { UNWATCHED_AGE } else { MAX_AGE };
+        self.epoch < epoch || limit <= now.saturating_sub(self.at)
+    }
+
+    /// Whether it expired and nobody has needed a successor for a while.
+    fn is_abandoned(&self, epoch: u64, now: Duration) -> bool {
+        self.is_expired(epoch, now)
+            && UNWATCHED_AGE <= now.saturating_sub(self.at)
+            && !self.result.as_ref().is_ok_and(Connection::is_in_use)
+    }
 }
 
 impl Slot {
@@ -75,20 +135,27 @@ impl Slot {
         self.made.as_ref().filter(|made| made.uid == store.uid && made.generation == store.generation)
     }
 
+    /// What was made for the store's current spec and credentials.
+    fn unchanged(&self, store: &Store) -> Option<&Made> {
+        self.current(store).filter(|made| made.recording.is_current())
+    }
+
     /// The earlier connection or failure, if it still applies.
     fn reusable(
         &self,
         store: &Store,
+        epoch: u64,
         now: Duration,
         fresh: bool,
     ) -> Option<Result<Connection, ProviderError>> {
-        let made = self.current(store).filter(|made| made.recording.is_current())?;
-        let age = now.saturating_sub(made.at);
-        let reusable = match made.result {
-            Ok(_) => age < UNWATCHED_AGE || !made.recording.unwatched.load(Ordering::Relaxed),
-            Err(_) => !fresh && age < backoff(BACKOFF_BASE, BACKOFF_MAX, self.failures.saturating_sub(1)),
+        let made = self.unchanged(store).filter(|made| !made.is_expired(epoch, now))?;
+        let limit = match (&made.result, fresh) {
+            (Ok(_), false) => Duration::MAX,
+            (Ok(_), true) => FRESH_AGE,
+            (Err(_), false) => backoff(BACKOFF_BASE, BACKOFF_MAX, self.failures.saturating_sub(1)),
+            (Err(_), true) => BACKOFF_BASE,
         };
-        reusable.then(|| made.result.clone())
+        (now.saturating_sub(made.at) < limit).then(|| made.result.clone())
     }
 }
 
@@ -102,9 +169,19 @@ impl Manager {
         reads: Arc<Reads>,
     ) -> Self {
         let providers = providers.into_iter().map(|provider| (provider.key(), provider)).collect();
-        let (slots, next) = (Mutex::default(), AtomicU64::new(1));
-        let ambient = Ambient::direct(clock.clone());
-        Self { providers, credentials, clock, random, calls, reads, ambient, slots, next }
+        Self {
+            providers,
+            credentials,
+            ambient: Ambient::direct(clock.clone()),
+            clock,
+            random,
+            calls,
+            reads,
+            stores: Mutex::default(),
+            retired: Arc::default(),
+            swept: Mutex::default(),
+            next: AtomicU64::new(1),
+        }
     }
 
     /// Gives providers a network and an environment. By default they have no proxies, variables or files.
@@ -127,13 +204,21 @@ impl Manager {
         Ok((provider, spec))
     }
 
-    /// A connection for who asks from `namespace` ("" for the store itself). `fresh` ignores an earlier failure.
+    /// Starts a validation: the next use of each of the store's connections logs in again.
+    pub(super) fn expire(&self, key: &StoreKey) {
+        self.with_state(key, |state| state.validations += 1);
+        self.sweep();
+    }
+
+    /// A connection for a caller in `namespace` ("" for the store itself). With `fresh`, only a login of the last
+    /// [`FRESH_AGE`] or a failure of the last [`BACKOFF_BASE`] is reused.
     pub(crate) async fn connect(
         &self,
         store: &Store,
         namespace: &str,
         fresh: bool,
     ) -> Result<Connection, ProviderError> {
+        self.sweep();
         let (provider, spec) = self.provider(store)?;
         let namespace = if store.key.cluster { namespace } else { &store.key.namespace };
         let scope = Scope {
@@ -148,24 +233,31 @@ impl Manager {
             drop(slot);
             (shared, slot) = (false, self.lock(store, Some(namespace)).await);
         }
-        if let Some(result) = slot.reusable(store, self.clock.monotonic(), fresh) {
+        let (epoch, pauses) = self.with_state(&store.key, |state| (state.epoch(), state.pauses.clone()));
+        if let Some(result) = slot.reusable(store, epoch, self.clock.monotonic(), fresh) {
             return result;
         }
-        let (recording, context) = self.context(scope, store.retry);
+        let (recording, context) = self.context(scope, store.retry, pauses);
         let clients = provider.open(&spec, &context).await;
         if shared {
             context.try_share();
         }
-        let number = self.next.fetch_add(1, Ordering::Relaxed);
+        let login = self.next.fetch_add(1, Ordering::Relaxed);
+        let previous = slot
+            .unchanged(store)
+            .filter(|made| made.context.is_per_namespace() == context.is_per_namespace())
+            .and_then(|made| made.result.as_ref().ok());
         let result = clients.map(|clients| Connection {
-            number,
+            number: previous.map_or(login, |previous| previous.number),
             client: clients.reader,
             provider,
             writer: clients.writer,
+            login: Arc::new(login),
+            writing: previous.map(|previous| previous.writing.clone()).unwrap_or_default(),
         });
         slot.failures = if result.is_err() { slot.failures.saturating_add(1) } else { 0 };
         let (uid, generation, at) = (store.uid.clone(), store.generation, self.clock.monotonic());
-        let made = Made { uid, generation, at, recording, context, result: result.clone() };
+        let made = Made { uid, generation, at, epoch, recording, context, result: result.clone() };
         if let Some(old) = slot.made.replace(made) {
             self.retire(old);
         }
@@ -178,18 +270,28 @@ impl Manager {
         store: &Store,
         namespace: &str,
     ) -> Result<Arc<dyn SecretWriter>, ProviderError> {
-        let Connection { number, provider, writer, .. } = self.connect(store, namespace, false).await?;
-        let writer = writer
-            .ok_or_else(|| ProviderError::Config(format!("the {} provider is read-only", provider.key())))?;
-        Ok(Arc::new(InvalidatingWriter { writer, reads: self.reads.clone(), connection: number }))
+        let connection = self.connect(store, namespace, false).await?;
+        let writer = connection.writer.clone().ok_or_else(|| {
+            ProviderError::Config(format!("the {} provider is read-only", connection.provider.key()))
+        })?;
+        Ok(Arc::new(InvalidatingWriter { writer, reads: self.reads.clone(), connection }))
     }
 
     /// The context of a generator. Its references resolve only in `namespace`.
     pub(crate) fn generator_context(&self, namespace: &str) -> ProviderContext {
-        self.context(Scope { cluster: false, store: String::new(), namespace: namespace.to_owned() }, None).1
+        self.sweep();
+        // The generators of a namespace share their pauses, as a store without a name.
+        let key = StoreKey { namespace: namespace.to_owned(), ..StoreKey::default() };
+        let pauses = self.with_state(&key, |state| state.pauses.clone());
+        self.context(Scope { cluster: false, store: key.name, namespace: key.namespace }, None, pauses).1
     }
 
-    fn context(&self, scope: Scope, retry: Option<RetrySettings>) -> (Arc<Recording>, ProviderContext) {
+    fn context(
+        &self,
+        scope: Scope,
+        retry: Option<RetrySettings>,
+        pauses: Pauses,
+    ) -> (Arc<Recording>, ProviderContext) {
         let recording = Arc::new(Recording::new(self.credentials.clone()));
         let base = Context {
             access: recording.clone(),
@@ -198,24 +300,22 @@ impl Manager {
             calls: self.calls.clone(),
             retry,
         };
-        (recording, ProviderContext::new(scope, base, self.ambient.clone()))
+        (recording, ProviderContext::new(scope, base, self.ambient.clone()).with_pauses(pauses))
+    }
+
+    fn with_state<T>(&self, key: &StoreKey, action: impl FnOnce(&mut StoreState) -> T) -> T {
+        action(self.stores.lock().entry(key.clone()).or_default())
     }
 
     async fn lock(&self, store: &Store, namespace: Option<&str>) -> tokio::sync::OwnedMutexGuard<Slot> {
-        let key = (store.key.clone(), namespace.map(str::to_owned));
-        let slot = self.slots.lock().entry(key).or_default().clone();
+        let namespace = namespace.map(str::to_owned);
+        let slot = self.with_state(&store.key, |state| state.slots.entry(namespace).or_default().clone());
         slot.lock_owned().await
     }
 
     /// The Secrets that a store's connections read.
     pub(crate) async fn credentials_of(&self, key: &StoreKey) -> Vec<ObjectKey> {
-        let slots: Vec<_> = self
-            .slots
-            .lock()
-            .iter()
-            .filter(|((store, _), _)| store == key)
-            .map(|(_, slot)| slot.clone())
-            .collect();
+        let slots: Vec<_> = self.with_state(key, |state| state.slots.values().cloned().collect());
         let mut found = Vec::new();
         for slot in slots {
             if let Some(made) = &slot.lock().await.made {
@@ -227,12 +327,8 @@ impl Manager {
 
     /// Ends the connections of a store that is gone.
     pub(crate) async fn forget(&self, key: &StoreKey) {
-        let slots: Vec<_> = {
-            let mut all = self.slots.lock();
-            let keys: Vec<_> = all.keys().filter(|(store, _)| store == key).cloned().collect();
-            keys.iter().filter_map(|key| all.remove(key)).collect()
-        };
-        for slot in slots {
+        let state = self.stores.lock().remove(key).unwrap_or_default();
+        for slot in state.slots.into_values() {
             if let Some(old) = slot.lock().await.made.take() {
                 self.retire(old);
             }
@@ -241,21 +337,55 @@ impl Manager {
 
     /// Ends all connections, at shutdown.
     pub(crate) async fn close(&self) {
-        let slots: Vec<_> = self.slots.lock().drain().map(|(_, slot)| slot).collect();
+        let slots: Vec<_> =
+            self.stores.lock().drain().flat_map(|(_, state)| state.slots.into_values()).collect();
+        let mut connections: Vec<_> = self.retired.lock().drain().map(|(_, old)| old).collect();
         for slot in slots {
-            if let Some(Made { result: Ok(connection), .. }) = slot.lock().await.made.take() {
-                connection.client.close().await;
-            }
+            connections.extend(slot.lock().await.made.take().and_then(|made| made.result.ok()));
         }
+        let close = |connection: Connection| async move { connection.client.close().await };
+        futures::stream::iter(connections).for_each_concurrent(CLOSES_AT_ONCE, close).await;
+    }
+
+    /// Drops the connections that nobody uses, such as those of deleted namespaces.
+    fn sweep(&self) {
+        let now = self.clock.monotonic();
+        {
+            let mut swept = self.swept.lock();
+            if now.saturating_sub(*swept) < SWEEP_INTERVAL {
+                return;
+            }
+            *swept = now;
+        }
+        let mut abandoned = Vec::new();
+        self.stores.lock().retain(|_, state| {
+            let epoch = state.epoch();
+            state.slots.retain(|_, slot| {
+                // Somebody else holds the slot or waits for it.
+                let Some(slot) = Arc::get_mut(slot) else { return true };
+                let made = &mut slot.get_mut().made;
+                abandoned.extend(made.take_if(|made| made.is_abandoned(epoch, now)));
+                made.is_some()
+            });
+            0 < state.validations || !state.slots.is_empty() || !state.pauses.is_idle(now)
+        });
+        abandoned.into_iter().for_each(|old| self.retire(old));
     }
 
     fn retire(&self, old: Made) {
         let Ok(connection) = old.result else { return };
         self.reads.forget(connection.number);
-        let clock = self.clock.clone();
+        let (clock, retired, login) = (self.clock.clone(), self.retired.clone(), *connection.login);
+        retired.lock().insert(login, connection);
         tokio::spawn(async move {
             clock.sleep(CLOSE_AFTER).await;
-            connection.client.close().await;
+            while retired.lock().get(&login).is_some_and(Connection::is_in_use) {
+                clock.sleep(CLOSE_AFTER).await;
+            }
+            let unused = retired.lock().remove(&login);
+            if let Some(connection) = unused {
+                connection.client.close().await;
+            }
         });
     }
 }
@@ -264,21 +394,26 @@ impl Manager {
 struct InvalidatingWriter {
     writer: Arc<dyn SecretWriter>,
     reads: Arc<Reads>,
-    connection: u64,
+    connection: Connection,
+}
+
+impl InvalidatingWriter {
+    async fn write<T>(&self, write: impl Future<Output = T>) -> T {
+        let _turn = turn_to_write(&self.connection.writing, *self.connection.login).await;
+        let result = write.await;
+        self.reads.forget(self.connection.number);
+        result
+    }
 }
 
 #[async_trait]
 impl SecretWriter for InvalidatingWriter {
     async fn push(&self, push: &Push<'_>) -> Result<(), ProviderError> {
-        let result = self.writer.push(push).await;
-        self.reads.forget(self.connection);
-        result
+        self.write(self.writer.push(push)).await
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<(), ProviderError> {
-        let result = self.writer.delete(remote).await;
-        self.reads.forget(self.connection);
-        result
+        self.write(self.writer.delete(remote)).await
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool, ProviderError> {
@@ -294,8 +429,37 @@ impl SecretWriter for InvalidatingWriter {
     }
 
     async fn delete_at(&self, destination: &Destination) -> Result<(), ProviderError> {
-        let result = self.writer.delete_at(destination).await;
-        self.reads.forget(self.connection);
-        result
+        self.write(self.writer.delete_at(destination)).await
+    }
+}
+
+/// Waits until no other login writes. Providers lock their read-modify-write cycles per client, which does not
+/// exclude the client that this one replaced.
+async fn turn_to_write(writing: &RwLock<u64>, login: u64) -> RwLockReadGuard<'_, u64> {
+    let turn = writing.read().await;
+    if *turn == login {
+        return turn;
+    }
+    drop(turn);
+    let mut turn = writing.write().await;
+    *turn = login;
+    turn.downgrade()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_writes_of_the_same_login_overlap() {
+        let writing = RwLock::default();
+        let first = turn_to_write(&writing, 1).await;
+        assert!(turn_to_write(&writing, 1).now_or_never().is_some());
+        assert!(turn_to_write(&writing, 2).now_or_never().is_none());
+        drop(first);
+        let _second = turn_to_write(&writing, 2).await;
+        assert!(turn_to_write(&writing, 1).now_or_never().is_none());
     }
 }

@@ -28,6 +28,8 @@ pub(crate) struct Store {
     /// The provider's key and its specification, or why there is not exactly one.
     pub(crate) provider: Result<(String, Json), String>,
     pub(crate) retry: Option<RetrySettings>,
+    /// Names the part of `retrySettings` that is invalid and has no effect.
+    pub(crate) retry_warning: Option<String>,
     pub(crate) refresh_interval: Result<Option<Duration>, String>,
     pub(crate) admits: Vec<Admission>,
     pub(crate) capabilities: String,
@@ -65,6 +67,7 @@ impl Store {
             finalizers: strings(&metadata["finalizers"]),
             class: spec["controller"].as_str().unwrap_or_default().to_owned(),
             retry: retry(&spec["retrySettings"]),
+            retry_warning: retry_warning(&spec["retrySettings"]),
             refresh_interval: refresh_interval(&spec["refreshInterval"]),
             admits: spec["conditions"].as_array().into_iter().flatten().map(admission).collect(),
             capabilities: status["capabilities"].as_str().unwrap_or_default().to_owned(),
@@ -120,9 +123,15 @@ fn provider(name: &str, union: &Json) -> Result<(String, Json), String> {
 fn retry(settings: &Json) -> Option<RetrySettings> {
     settings.as_object()?;
     Some(RetrySettings {
-        max_retries: settings["maxRetries"].as_u64().and_then(|count| u32::try_from(count).ok()),
+        // A negative count means no retries, not the default.
+        max_retries: settings["maxRetries"].as_i64().map(|count| u32::try_from(count).unwrap_or(0)),
         interval: settings["retryInterval"].as_str().and_then(|text| duration::parse(text).ok()),
     })
+}
+
+fn retry_warning(settings: &Json) -> Option<String> {
+    let why = duration::parse(settings["retryInterval"].as_str()?).err()?;
+    Some(format!("retrySettings.retryInterval is ignored: {why}; use a duration such as 5s"))
 }
 
 fn refresh_interval(value: &Json) -> Result<Option<Duration>, String> {

@@ -9,6 +9,7 @@ mod features;
 mod generators;
 mod handover;
 mod lead;
+mod logins;
 mod memory;
 mod notifications;
 mod outage;

@@ -113,7 +113,7 @@ async fn o1_o7_a_new_one_and_another_store_do_not_wait() {
 }
 
 /// What the metric says is what the store itself has counted, for values and for a key that is missing; and all
-/// of it was done with one login, which is given back at the end.
+/// refreshes share one login. Every token is revoked at the end.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn o13_the_metric_is_the_stores_own_count_and_one_login_serves_all() {
     for (provider, label) in [("openBao", "OpenBao"), ("vault", "HashiCorp/Vault")] {
@@ -144,6 +144,7 @@ async fn o13_the_metric_is_the_stores_own_count_and_one_login_serves_all() {
         for index in 0..5 {
             world.secret(&format!("yes-{index}"), &[("k", "2")]).await;
         }
+        let edited = world.clock.monotonic();
         // A read that the stop interrupted would be in the audit log only.
         for name in (0..5).flat_map(|index| [format!("yes-{index}"), format!("no-{index}")]) {
             world.patch(&EXTERNAL_SECRETS, &name, json!({"spec": {"data": []}})).await;
@@ -162,8 +163,11 @@ async fn o13_the_metric_is_the_stores_own_count_and_one_login_serves_all() {
         let audited = world.plane.audited(&user);
         let count = |path: &str| audited.iter().filter(|line| line.contains(path)).count();
         assert_eq!(calls("success") + calls("error"), audited.len() as f64, "{label}: {audited:?}");
-        assert_eq!(count("auth/userpass/login/"), 1, "{label}: {audited:?}");
-        assert_eq!(count("auth/token/revoke-self"), 1, "{label}: {audited:?}");
+        // The ten edits log in again, at most once in 5 s.
+        let logins = count("auth/userpass/login/");
+        let limit = 2.0 + world.seconds_since(edited) / 5.0;
+        assert!((1.0..=limit).contains(&(logins as f64)), "{label}: {audited:?}");
+        assert_eq!(count("auth/token/revoke-self"), logins, "{label}: {audited:?}");
         assert!(4 < count("/db"), "{label}: {audited:?}");
         // At 0, 1, 3, 7, 15 s: for all five together.
         assert!(

@@ -151,3 +151,14 @@ async fn find_walks_folders_to_a_limited_depth() {
     domain.world.network.inject(0..usize::MAX, Ok(Response::json(200, &json!({"data": {"keys": ["a/"]}}))));
     assert!(reader.get_all_secrets(&under("")).await.unwrap_err().to_string().contains("64 levels"));
 }
+
+#[tokio::test]
+async fn a_property_is_merged_and_its_removal_checks_the_version() {
+    let domain = with_token();
+    domain.server.mock().put("db", json!({"id": 9_007_199_254_740_993_u64}));
+    let (clients, remote) = (domain.world.open("ovh", &domain.spec).await.unwrap(), push_ref("db", "outer"));
+    push(&clients, &remote, b"v").await.unwrap();
+    clients.writer.unwrap().delete(&remote).await.unwrap();
+    assert_eq!(domain.server.requests().pop().unwrap().request.parameter("cas").as_deref(), Some("2"));
+    assert_eq!(domain.server.mock().secrets["db"][2], json!({"id": 9_007_199_254_740_993_u64}));
+}

@@ -60,17 +60,22 @@ impl SecretWriter for Client {
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
         let _writing = self.writing.lock().await;
-        let secret = self.secret(&remote.key).await?;
-        let Some(secret) = secret.filter(|secret| cloud::is_managed(&tags_of(&secret["labels"]))) else {
-            return Ok(());
-        };
+        let Some(secret) = self.secret(&remote.key).await? else { return Ok(()) };
+        let marked = cloud::is_managed(&tags_of(&secret["labels"]));
         if !remote.property.is_empty() {
             let current = self.access(&remote.key, "latest", false).await?.map(|current| current.content);
             match cloud::without_property(current.as_deref(), &remote.property)? {
                 Rest::Unchanged => return Ok(()),
                 Rest::Document(rest) => return self.add_version(&remote.key, rest.into()).await,
+                // A push may add a property to any secret, which then stays its author's.
+                Rest::Nothing if !marked => {
+                    return self.add_version(&remote.key, "{}".to_owned().into()).await;
+                }
                 Rest::Nothing => {}
             }
+        }
+        if !marked {
+            return Ok(());
         }
         let etag = secret["etag"].as_str().unwrap_or_default();
         let request = Request::new(Method::DELETE, self.url(&remote.key)?).query("etag", etag);

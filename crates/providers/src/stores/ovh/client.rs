@@ -91,11 +91,12 @@ impl SecretWriter for Api {
         if selected(&members, property).is_some_and(|stored| is_same(&stored, &data)) {
             return Ok(());
         }
+        let cas = self.cas_required.then(|| number.ok_or_else(|| malformed("currentVersion"))).transpose()?;
         if property.is_empty() {
-            return self.update(path, &data, number).await;
+            return self.update(path, &data, cas).await;
         }
         members.insert(property.clone(), data);
-        self.update(path, &encode(&members), number).await
+        self.update(path, &encode(&members), cas).await
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
@@ -139,10 +140,10 @@ impl Api {
         Ok(Some((members.map(|(name, value)| (name, value.to_string())).collect(), number)))
     }
 
-    async fn update(&self, path: &str, data: &str, number: Option<u64>) -> Result<()> {
+    async fn update(&self, path: &str, data: &str, cas: Option<u64>) -> Result<()> {
         let mut request = self.secret(Method::PUT, path)?;
-        if self.cas_required {
-            request = request.query("cas", &number.ok_or_else(|| malformed("currentVersion"))?.to_string());
+        if let Some(version) = cas {
+            request = request.query("cas", &version.to_string());
         }
         self.write("UpdateSecret", request, format!(r#"{{"version":{{"data":{data}}}}}"#)).await
     }

@@ -180,7 +180,12 @@ impl Aws {
         let foreign = self.call("CertificateManager.ImportCertificate", foreign)["CertificateArn"].clone();
         assert_eq!(writer.inspect(&push).await, Ok(Found::Marked { equal: false }));
         let receipt = writer.deliver(&push).await.unwrap();
-        assert_eq!(writer.inspect(&push).await, Ok(Found::Marked { equal: true }));
+        // moto adds a root to every chain.
+        let stored = self.call("CertificateManager.GetCertificate", json!({"CertificateArn": foreign}));
+        let chain = format!("{}{}", *CERTIFICATE, stored["CertificateChain"].as_str().unwrap());
+        let mut with_root = secret.clone();
+        with_root.data.insert("tls.crt".to_owned(), chain.into());
+        assert_eq!(writer.inspect(&entry.push(&with_root)).await, Ok(Found::Marked { equal: true }));
         assert_eq!(writer.exists(&remote).await, Ok(true));
         writer.retract(&receipt).await.unwrap();
         assert_eq!(writer.inspect(&push).await, Ok(Found::Absent));

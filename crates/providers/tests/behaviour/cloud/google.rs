@@ -137,8 +137,12 @@ async fn pushing_a_property_neither_adopts_nor_replaces_a_foreign_secret() {
     project.seed("plain", b"12345");
     let (clients, remote) = (project.open(json!({})).await, push_ref("shared", "a.b"));
     push(&clients, &remote, b"v").await.unwrap();
-    clients.writer.as_ref().unwrap().delete(&remote).await.unwrap();
     assert_eq!(project.stored("shared").unwrap(), br#"{"z": 1,"a":{"b":"v"}}"#);
+    project.seed("only", br#"{"a":"v"}"#);
+    for (remote, rest) in [(remote, r#"{"z":1}"#), (push_ref("only", "a"), "{}")] {
+        clients.writer.as_ref().unwrap().delete(&remote).await.unwrap();
+        assert_eq!(project.stored(&remote.key).unwrap(), rest.as_bytes());
+    }
     assert_fails(push(&clients, &push_ref("plain", "a"), b"v").await, "requires a json secret");
 }
 

@@ -3,7 +3,7 @@
 //! Values live in arenas, so they are `Copy`, a map may contain itself without leaking,
 //! and stored strings are zeroed when the render ends.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{OnceCell, RefCell};
 
 use coffer_types::SecretBytes;
 use typed_arena::Arena;
@@ -11,6 +11,7 @@ use typed_arena::Arena;
 use crate::engine::Engine;
 use crate::error::{Fallible, Fault};
 use crate::limits;
+use crate::meter::Meter;
 use crate::value::{Entries, List, ListType, Map, MapType, Value};
 
 /// Estimated bytes of an allocation's bookkeeping, a map entry and a map's first tree node.
@@ -22,21 +23,19 @@ pub(crate) struct Context<'a> {
     pub(crate) engine: &'a Engine,
     pub(crate) name: &'a str,
     pub(crate) source: &'a [u8],
-    steps_left: Cell<usize>,
-    memory_left: Cell<usize>,
+    pub(crate) meter: &'a Meter,
     strings: OnceCell<Arena<SecretBytes>>,
     lists: OnceCell<Arena<Vec<Value<'a>>>>,
     maps: OnceCell<Arena<RefCell<Entries<'a>>>>,
 }
 
 impl<'a> Context<'a> {
-    pub(crate) fn new(engine: &'a Engine, name: &'a str, source: &'a [u8]) -> Self {
+    pub(crate) fn new(engine: &'a Engine, meter: &'a Meter, name: &'a str, source: &'a [u8]) -> Self {
         Self {
             engine,
             name,
             source,
-            steps_left: Cell::new(limits::STEPS),
-            memory_left: Cell::new(limits::MEMORY),
+            meter,
             strings: OnceCell::new(),
             lists: OnceCell::new(),
             maps: OnceCell::new(),
@@ -44,9 +43,7 @@ impl<'a> Context<'a> {
     }
 
     pub(crate) fn spend(&self, steps: usize) -> Fallible {
-        let Some(left) = self.steps_left.get().checked_sub(steps) else { return Err(Fault::Steps) };
-        self.steps_left.set(left);
-        Ok(())
+        Ok(self.meter.spend(steps)?)
     }
 
     /// Pays for reading `bytes` once.
@@ -61,13 +58,11 @@ impl<'a> Context<'a> {
 
     /// Checks a size before it is allocated.
     pub(crate) fn fits(&self, bytes: usize) -> Fallible {
-        if self.memory_left.get() < bytes { Err(Fault::Memory) } else { Ok(()) }
+        Ok(self.meter.fits(bytes)?)
     }
 
     pub(crate) fn allocate(&self, bytes: usize) -> Fallible {
-        self.fits(bytes)?;
-        self.memory_left.set(self.memory_left.get() - bytes);
-        Ok(())
+        Ok(self.meter.allocate(bytes)?)
     }
 
     /// Appends to a string under construction.
@@ -96,7 +91,8 @@ impl<'a> Context<'a> {
         of: ListType,
         items: impl IntoIterator<Item = Value<'a>>,
     ) -> Fallible<Value<'a>> {
-        let mut items: Vec<_> = items.into_iter().take(self.memory_left.get() / size_of::<Value>()).collect();
+        let mut items: Vec<_> =
+            items.into_iter().take(self.meter.memory_left() / size_of::<Value>()).collect();
         items.shrink_to_fit();
         // The overhead exceeds one item, so a list that was cut short above fails here.
         self.allocate(size_of_val(items.as_slice()) + OVERHEAD)?;

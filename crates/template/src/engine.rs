@@ -10,6 +10,7 @@ use coffer_types::time::Clock;
 use crate::context::Context;
 use crate::error::Error;
 use crate::functions::PatternCache;
+use crate::meter::Meter;
 use crate::{execute, syntax};
 
 /// Renders templates. Clones are cheap and share one cache of regular expressions.
@@ -21,6 +22,7 @@ pub struct Engine {
     pub(crate) left: Arc<str>,
     pub(crate) right: Arc<str>,
     pub(crate) missing_key: MissingKey,
+    meter: Option<Meter>,
 }
 
 /// The result of `.name` when the map has no such key.
@@ -46,7 +48,15 @@ impl Engine {
     /// An engine with the delimiters `{{` and `}}` that fails on a missing key.
     pub fn new(clock: Arc<dyn Clock>, random: Arc<dyn Random>) -> Self {
         let (left, right) = ("{{".into(), "}}".into());
-        Self { clock, random, patterns: Arc::default(), left, right, missing_key: MissingKey::Error }
+        Self {
+            clock,
+            random,
+            patterns: Arc::default(),
+            left,
+            right,
+            missing_key: MissingKey::Error,
+            meter: None,
+        }
     }
 
     /// A copy with other delimiters. An empty string selects the default.
@@ -63,15 +73,30 @@ impl Engine {
         Self { missing_key, ..self.clone() }
     }
 
+    /// A copy whose renders all draw on `meter`. Otherwise each render has the full limits.
+    #[must_use]
+    pub fn with_meter(&self, meter: &Meter) -> Self {
+        Self { meter: Some(meter.clone()), ..self.clone() }
+    }
+
+    /// The meter that the next render draws on.
+    pub fn meter(&self) -> Meter {
+        self.meter.clone().unwrap_or_default()
+    }
+
     /// Parses `source` without executing it. `name` appears in errors.
     pub fn check(&self, name: &str, source: &[u8]) -> Result<(), Error> {
-        syntax::parse(&Context::new(self, name, source)).map(drop)
+        let meter = self.meter();
+        meter.freeing(|| syntax::parse(&Context::new(self, &meter, name, source)).map(drop))
     }
 
     /// Parses and executes `source`. `name` appears in errors.
     pub fn render(&self, name: &str, source: &[u8], data: Data<'_>) -> Result<SecretBytes, Error> {
-        let context = Context::new(self, name, source);
-        let tree = syntax::parse(&context)?;
-        execute::run(&context, &tree, data)
+        let meter = self.meter();
+        meter.freeing(|| {
+            let context = Context::new(self, &meter, name, source);
+            let tree = syntax::parse(&context)?;
+            execute::run(&context, &tree, data)
+        })
     }
 }

@@ -4,6 +4,7 @@ use std::fmt;
 
 use crate::context::Context;
 use crate::limits;
+use crate::meter::Limit;
 
 /// A template could not be parsed or executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,10 +73,8 @@ impl std::error::Error for Error {}
 pub(crate) enum Fault {
     #[error("{0}")]
     Invalid(String),
-    #[error("exceeded the limit of {} steps", limits::STEPS)]
-    Steps,
-    #[error("exceeded the memory limit of {} MiB", limits::MEMORY >> 20)]
-    Memory,
+    #[error(transparent)]
+    Limit(#[from] Limit),
     #[error("exceeded the output limit of {} MiB", limits::OUTPUT >> 20)]
     Output,
     #[error("exceeded maximum template depth ({})", limits::DEPTH)]

@@ -9,6 +9,7 @@ use coffer_types::SecretBytes;
 use crate::context::Context;
 use crate::engine::Data;
 use crate::error::{Error, Fallible, Fault, Phase};
+use crate::meter::Limit;
 use crate::syntax::{Block, Keyword, Node, Pipeline, Span, Tree};
 use crate::text::{quote, runes, utf8};
 use crate::value::{Map, MapType, Value};
@@ -33,10 +34,11 @@ pub(crate) fn run<'a>(
     };
     let result = root(context, data).and_then(|dot| {
         executor.frame.root = dot;
-        executor.nodes(dot, &tree.root)
+        executor.nodes(dot, &tree.root)?;
+        Ok(context.meter.copy(executor.out.len())?)
     });
     let out = SecretBytes::new(mem::take(&mut executor.out));
-    result.map(|_| out).map_err(|fault| {
+    result.map(|()| out).map_err(|fault| {
         let (name, node) = (quote(executor.frame.name), executor.source(executor.at));
         let message = format!("executing {name} at <{node}>: {fault}");
         Error::new(context, Phase::Execute, executor.at.reported as usize, message)
@@ -112,8 +114,11 @@ impl<'a> Executor<'_, 'a> {
                 Node::Continue => flow = Flow::Continue,
             }
             if limits::OUTPUT < self.out.len() {
+                // No target can hold that much either.
+                self.context.meter.exceed(Limit::Target);
                 return Err(Fault::Output);
             }
+            self.context.fits(self.out.len())?;
             if flow != Flow::Next {
                 break;
             }

@@ -17,6 +17,8 @@ use crate::value::Value;
 /// Prices in steps: one render may compute about 50 bcrypt hashes or 10 derived passwords.
 const BCRYPT_STEPS: usize = 95_000;
 const SCRYPT_STEPS: usize = 475_000;
+/// The table that scrypt builds with the parameters of `derivePassword`.
+const SCRYPT_MEMORY: usize = 32 << 20;
 
 pub(super) const FUNCTIONS: &[Function] = &[
     function("sha1sum", &[Str], |c, a| sum(c, &SHA1, a[0])),
@@ -99,6 +101,7 @@ fn derive_password<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Out
     let Some(shapes) = shapes(kind) else {
         return context.string([b"cannot find password template ", kind].concat());
     };
+    context.fits(SCRYPT_MEMORY)?;
     context.spend(SCRYPT_STEPS)?;
     let scoped =
         |name: &[u8]| [&b"com.lyndir.masterpassword"[..], &(name.len() as u32).to_be_bytes(), name].concat();

@@ -10,9 +10,6 @@ use crate::error::{Fallible, Fault};
 use crate::format;
 use crate::value::{Entries, ListType, MapType, Value};
 
-/// A bound on the bytes that a decoder's tree needs for one byte of input.
-const TREE_GROWTH: usize = 32;
-
 pub(super) const FUNCTIONS: &[Function] = &[
     function("mustFromJson", &[Str], from_json),
     function("fromJson", &[Str], |c, a| or_else(from_json(c, a), Value::Nil)),
@@ -30,13 +27,8 @@ pub(super) fn or_else<'a>(outcome: Outcome<'a>, fallback: Value<'a>) -> Outcome<
     if let Err(Fault::Invalid(_)) = outcome { Ok(fallback) } else { outcome }
 }
 
-fn before_decoding(context: &Context<'_>, document: &[u8]) -> Fallible {
-    context.fits(document.len().saturating_mul(TREE_GROWTH))?;
-    context.spend(document.len() / 8)
-}
-
 fn from_json<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
-    before_decoding(context, arguments[0].bytes())?;
+    context.meter.decode_json(arguments[0].bytes())?;
     match json::decode_untyped(arguments[0].bytes()) {
         Ok(decoded) => import(context, decoded.object, 0),
         Err(error) if error.0.contains("exceeded max depth") => Err(Fault::Depth),
@@ -45,15 +37,13 @@ fn from_json<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'
 }
 
 fn from_yaml<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
-    before_decoding(context, arguments[0].bytes())?;
+    context.meter.decode_yaml(arguments[0].bytes())?;
     let message = match yaml::decode_untyped(arguments[0].bytes()).map(|decoded| decoded.object) {
         Ok(Tree::Null) => return context.map(MapType::Any, Entries::new()),
         Ok(tree @ Tree::Object(_)) => return import(context, tree, 0),
         Ok(other) => crate::yaml::type_error(&other, "map[string]interface {}"),
         Err(error) => crate::yaml::syntax_error(&error),
     };
-    // Aliases may have been expanded before the document was rejected.
-    context.spend(if arguments[0].bytes().contains(&b'*') { 100_000 } else { 0 })?;
     context.map(MapType::Any, Entries::from([(&b"Error"[..], context.string(message)?)]))
 }
 
@@ -90,7 +80,7 @@ fn to_pretty_json<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outc
 
 fn to_yaml<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
     let compact = to_json(context, arguments)?.bytes();
-    before_decoding(context, compact)?;
+    context.meter.decode_json(compact)?;
     let mut out = Vec::new();
     yaml::from_json(compact, &mut out).map_err(|_| Fault::Depth)?;
     out.pop_if(|last| *last == b'\n');

@@ -2,23 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
-
-use coffer_lang::regex::Pattern;
+use std::sync::{Mutex, PoisonError};
 
 use super::Type::{Int, Str};
 use super::json::or_else;
 use super::{Function, Outcome, function, strings};
 use crate::context::Context;
 use crate::error::{Fallible, Fault};
-use crate::limits;
+use crate::meter::{Limit, Meter};
+use crate::regexp::Regexp;
 use crate::text::utf8;
 use crate::value::{ListType, Value};
 
-/// The most patterns that an engine keeps compiled.
-const CACHED: usize = 32;
-/// Below this length of a subject, the number of matches does not need to be limited.
-const SHORT: usize = 512;
+/// The most bytes of compiled patterns that an engine keeps: 128 ordinary ones.
+const CACHED: usize = 2 << 20;
 
 pub(super) const FUNCTIONS: &[Function] = &[
     function("mustRegexMatch", &[Str, Str], is_match),
@@ -31,10 +28,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         found => c.list(ListType::Strings, found.into_iter().map(|range| Value::Str(&a[1].bytes()[range]))),
     }),
     function("regexReplaceAll mustRegexReplaceAll", &[Str, Str, Str], |c, a| {
-        if SHORT <= a[1].bytes().len() {
-            find(c, a, -1)?;
-        }
-        c.string(compile(c, a)?.replace_all_bytes(a[1].bytes(), a[2].bytes()).ok_or(Fault::Memory)?)
+        c.string(compile(c, a)?.replace_all(c.meter, a[1].bytes(), a[2].bytes())?.ok_or(Limit::Memory)?)
     }),
     function("regexReplaceAllLiteral mustRegexReplaceAllLiteral", &[Str, Str, Str], |c, a| {
         strings::join(c, a[2].bytes(), &mut between(a[1].bytes(), &find(c, a, -1)?))
@@ -49,52 +43,46 @@ pub(super) const FUNCTIONS: &[Function] = &[
 
 /// Compiling takes far longer than a whole render.
 #[derive(Default)]
-pub(crate) struct PatternCache(Mutex<BTreeMap<String, Arc<Pattern>>>);
+pub(crate) struct PatternCache(Mutex<BTreeMap<String, Regexp>>);
 
 impl PatternCache {
-    fn get(&self, source: &str) -> Result<Arc<Pattern>, String> {
+    /// Returns a clone, so that the states of its searches are freed with it.
+    fn get(&self, meter: &Meter, source: &str) -> Result<Regexp, String> {
         let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(pattern) = lock().get(source) {
-            return Ok(Arc::clone(pattern));
+            return Ok(pattern.clone());
         }
-        let pattern = Arc::new(Pattern::new(source)?);
+        let pattern = Regexp::new(meter, source)?;
         let mut cache = lock();
-        if CACHED <= cache.len() {
+        if CACHED < cache.iter().map(|(source, cached)| source.len() + cached.size()).sum::<usize>() {
             cache.clear();
         }
-        cache.insert(source.to_owned(), Arc::clone(&pattern));
+        cache.insert(source.to_owned(), pattern.clone());
         Ok(pattern)
     }
 }
 
-/// Compiles the first argument and pays for searching the second. The price is the same with and without the cache.
-fn compile(context: &Context<'_>, arguments: &[Value<'_>]) -> Fallible<Arc<Pattern>> {
-    let (source, subject) = (arguments[0].bytes(), arguments[1].bytes());
-    context.fits(source.len().saturating_mul(1024))?;
-    context.spend(4 * source.len())?;
+/// Compiles the first argument.
+fn compile(context: &Context<'_>, arguments: &[Value<'_>]) -> Fallible<Regexp> {
+    let source = arguments[0].bytes();
     let source_text = str::from_utf8(source).map_err(|_| "error parsing regexp: invalid UTF-8")?;
-    let pattern =
-        context.engine.patterns.get(source_text).map_err(|message| match message.split_once(": `") {
-            None => Fault::Memory,
+    context.engine.patterns.get(context.meter, source_text).map_err(|message| {
+        match message.split_once(": `") {
+            None => Fault::Limit(context.meter.exceeded().unwrap_or(Limit::Memory)),
             Some(_) if context.is_literal(source) => message.into(),
             Some((reason, _)) => reason.to_owned().into(),
-        })?;
-    context.spend((pattern.size() >> 14) * (128 + subject.len() / 2))?;
-    Ok(pattern)
+        }
+    })
 }
 
 fn is_match<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
-    Ok(Value::Bool(compile(context, arguments)?.is_match(&utf8(arguments[1].bytes()))))
+    Ok(Value::Bool(compile(context, arguments)?.is_match(context.meter, &utf8(arguments[1].bytes()))?))
 }
 
 /// A negative count finds all matches.
 fn find(context: &Context<'_>, arguments: &[Value<'_>], count: i64) -> Fallible<Vec<Range<usize>>> {
-    // Each search can read to the end of the subject, so finding all matches can be quadratic.
-    let price = 2 + arguments[1].bytes().len() / SHORT;
-    let most = usize::try_from(count).unwrap_or(usize::MAX).min(limits::STEPS / price + 1);
-    let found = compile(context, arguments)?.find_all(arguments[1].bytes(), most);
-    context.spend(price * found.len())?;
-    Ok(found)
+    let most = usize::try_from(count).unwrap_or(usize::MAX);
+    Ok(compile(context, arguments)?.find_all(context.meter, arguments[1].bytes(), most)?)
 }
 
 fn between<'a>(text: &'a [u8], found: &[Range<usize>]) -> impl Iterator<Item = &'a [u8]> {

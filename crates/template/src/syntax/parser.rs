@@ -11,6 +11,9 @@ use crate::error::Error;
 use crate::limits;
 use crate::text::{quote, runes, utf8};
 
+/// Estimated bytes of syntax tree for one token.
+const TOKEN: usize = 256;
+
 pub(crate) fn parse<'a>(context: &'a Context<'a>) -> Result<Tree<'a>, Error> {
     let mut parser = Parser {
         lexer: Lexer::new(context),
@@ -24,6 +27,7 @@ pub(crate) fn parse<'a>(context: &'a Context<'a>) -> Result<Tree<'a>, Error> {
     if limits::SOURCE < context.source.len() {
         return Err(parser.error(format!("template is larger than {} MiB", limits::SOURCE >> 20)));
     }
+    context.scan(context.source).map_err(|fault| parser.error(fault.to_string()))?;
     let mut root = match parser.nodes()? {
         (root, Stop::Source) => root,
         (_, Stop::End) => return Err(parser.error("unexpected {{end}}")),
@@ -62,7 +66,7 @@ impl<'a> Parser<'a> {
     pub(super) fn advance(&mut self) -> Result<(), Error> {
         self.consumed = self.token.end();
         self.token = self.lexer.token()?;
-        Ok(())
+        self.lexer.context.allocate(TOKEN).map_err(|fault| self.error(fault.to_string()))
     }
 
     pub(super) fn error(&self, message: impl Into<String>) -> Error {

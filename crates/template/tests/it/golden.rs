@@ -13,7 +13,7 @@ use crate::support::{VALUES, data, engine};
 pub(crate) static DATA: LazyLock<BTreeMap<String, SecretBytes>> =
     LazyLock::new(|| [VALUES, include_str!("../golden/test_keys.json")].into_iter().flat_map(data).collect());
 
-fn records(name: &str) -> Vec<Value> {
+pub(crate) fn records(name: &str) -> Vec<Value> {
     let text =
         std::fs::read_to_string(format!("{}/tests/golden/{name}.jsonl", env!("CARGO_MANIFEST_DIR"))).unwrap();
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()

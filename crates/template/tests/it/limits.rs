@@ -2,7 +2,10 @@
 
 use coffer_template::limits::{DEPTH, MEMORY, NESTING, OUTPUT, SOURCE, STEPS};
 
+use coffer_template::{Data, Limit, Meter};
+
 use crate::render;
+use crate::support::engine;
 
 fn fails(source: &str, expected: &str) {
     let message = render(source).map(|out| out.len()).expect_err(source).to_string();
@@ -19,13 +22,13 @@ fn boundary(most: usize, margin: usize, expected: &str, source: impl Fn(usize) -
 fn sizes_are_limited() {
     boundary(SOURCE, 1, "larger than 1 MiB", |size| "a".repeat(size));
     boundary(OUTPUT, 1, "output limit", |size| format!("{{{{ repeat {size} .a }}}}"));
-    boundary(MEMORY - 100, 101, "memory limit", |size| format!("{{{{ $_ := repeat {size} .a }}}}"));
+    boundary(MEMORY - 4096, 4096, "memory limit", |size| format!("{{{{ $_ := repeat {size} .a }}}}"));
 }
 
 #[test]
 fn steps_are_limited() {
     let body = "{{ continue }}".repeat(99);
-    boundary(STEPS / 100 - 1, 1, "steps", |count| format!("{{{{ range {count} }}}}{body}{{{{ end }}}}"));
+    boundary(STEPS / 100 - 20, 20, "steps", |count| format!("{{{{ range {count} }}}}{body}{{{{ end }}}}"));
 }
 
 #[test]
@@ -79,4 +82,56 @@ fn functions_that_multiply_their_input_are_limited() {
     }
     fails("{{ $s := .a }}{{ range 64 }}{{ $s = print $s $s }}{{ end }}", "exceeded");
     fails("{{ $l := .rsa }}{{ range 64 }}{{ $l = list $l $l }}{{ end }}{{ $l }}", "exceeded");
+}
+
+fn metered(meter: &Meter, source: &str) -> Option<Limit> {
+    let result = engine().with_meter(meter).render("t", source.as_bytes(), Data::Flat(&crate::golden::DATA));
+    assert!(result.is_err() || meter.exceeded().is_none());
+    meter.exceeded()
+}
+
+#[test]
+fn renders_share_the_steps_of_a_meter_and_return_its_memory() {
+    let meter = Meter::new(100_000, 2 << 20, 0);
+    let renders = (0..100).take_while(|_| metered(&meter, "{{ $_ := repeat 1280000 .a }}").is_none());
+    assert_eq!(renders.count(), 4);
+    assert_eq!(meter.exceeded(), Some(Limit::Steps));
+}
+
+#[test]
+fn a_cancelled_meter_fails_the_next_step() {
+    let meter = Meter::default();
+    meter.cancel();
+    assert_eq!(metered(&meter, "text"), Some(Limit::Steps));
+}
+
+#[test]
+fn expensive_work_exceeds_a_small_allowance() {
+    let aliases = r#"{{ fromYaml (print "a: &a [1]\nb: [" (repeat 20 "*a,") "]") }}"#;
+    for (source, limit) in [
+        ("{{ bcrypt .a }}", Limit::Steps),
+        (r#"{{ genCA "a" 1 }}"#, Limit::Steps),
+        (r#"{{ regexMatch (print "(?i)" (repeat 20 `\pL`)) .a }}"#, Limit::Steps),
+        (r#"{{ derivePassword 1 "pin" .a .a .a }}"#, Limit::Memory),
+        (r#"{{ regexReplaceAll "" (repeat 500 .a) (repeat 9000 .a) }}"#, Limit::Memory),
+        (r#"{{ regexMatch (repeat 400 "(a)") .a }}"#, Limit::Memory),
+        (aliases, Limit::Memory),
+        (&"{{1}}".repeat(5000), Limit::Memory),
+    ] {
+        assert_eq!(metered(&Meter::new(50_000, 2 << 20, 0), source), Some(limit), "{source:.80}");
+    }
+}
+
+#[test]
+fn the_templates_of_common_manifests_use_a_small_part_of_one_budget_together() {
+    let meter = Meter::default();
+    for record in crate::golden::records("manifests") {
+        assert_eq!(metered(&meter, record["in"].as_str().unwrap()), None);
+    }
+    let used = STEPS - meter.steps_left();
+    assert!(used < STEPS / 20, "{used} steps");
+    let credentials = r#"{{ range 10 }}{{ htpasswd "user" $.a }}{{ end }}{{ $ca := genCA "ca" 1 }}
+        {{ range 3 }}{{ $leaf := genSignedCert "leaf" nil nil 1 $ca }}
+        {{ pemToPkcs12 $leaf.Cert $leaf.Key | b64dec | pkcs12key }}{{ end }}"#;
+    assert_eq!(metered(&meter, credentials), None);
 }

@@ -5,6 +5,7 @@ mod behaviour;
 mod golden;
 mod limits;
 mod support;
+mod yaml;
 
 use coffer_template::{Data, Error};
 

@@ -9,6 +9,7 @@ mod jwk;
 mod key;
 mod pem;
 mod pkcs12;
+mod rounds;
 
 use self::issue::Request;
 use super::Type::{Certificate, Int, List, Str};

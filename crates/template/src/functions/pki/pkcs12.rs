@@ -6,6 +6,7 @@ use p12_keystore::{Certificate, KeyStore, KeyStoreEntry, Pkcs12Archive, PrivateK
 use super::chain::{self, Link, MALFORMED};
 use super::key::{Key, UNREADABLE};
 use super::pem::Blocks;
+use super::rounds;
 use crate::context::Context;
 use crate::error::{Fallible, Fault};
 use crate::functions::Outcome;
@@ -17,6 +18,8 @@ use crate::value::Value;
 const ITERATIONS: u32 = 2048;
 /// The price of one archive, in steps.
 const ARCHIVE_STEPS: usize = 100_000;
+/// The price of one round of key derivation when an archive is read.
+const ROUND_STEPS: usize = 2;
 /// Upstream leaves the key unnamed, and Java calls an unnamed entry `1`.
 const KEY_ALIAS: &str = "1";
 
@@ -45,7 +48,8 @@ fn read(
     password: Value<'_>,
     archive: Value<'_>,
 ) -> Fallible<Pkcs12Archive> {
-    context.spend(ARCHIVE_STEPS)?;
+    let rounds = rounds::total(archive.bytes()).ok_or("pkcs12: scrypt is not supported; use PBKDF2")?;
+    context.spend(rounds.saturating_mul(ROUND_STEPS).saturating_add(ARCHIVE_STEPS))?;
     let reason = match Pkcs12Archive::from_pkcs12(archive.bytes(), &utf8(password.bytes())) {
         Ok(archive) if archive.certs.is_empty() => "pkcs12: certificate missing",
         Ok(archive) if archive.keys.len() != 1 => "pkcs12: expected exactly one key bag",

@@ -1,15 +1,22 @@
 //! Rendered YAML, read as External Secrets reads it.
 
+mod floats;
+mod position;
+
 use std::collections::BTreeMap;
 
 use coffer_types::codec::{DecodeError, json, yaml};
 use coffer_types::{SecretBytes, Value};
+
+pub use position::{diagnose, position};
 
 /// Reads the output of a `KeysAndValues` template: a map of scalars.
 ///
 /// Numbers and booleans become strings by the rules of YAML 1.1, so `yes` is `true` and `007` is `7`.
 /// The error contains nothing of the document.
 pub fn string_map(document: &[u8]) -> Result<BTreeMap<String, SecretBytes>, String> {
+    let quoted = floats::quoted(document);
+    let document = quoted.as_ref().map_or(document, SecretBytes::expose);
     let members = match yaml::decode_string_map(document).map_err(|error| syntax_error(&error))? {
         Value::Null => return Ok(BTreeMap::new()),
         Value::Object(members) => members,

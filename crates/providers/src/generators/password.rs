@@ -1,12 +1,14 @@
 //! Random passwords with a fixed number of letters, digits and symbols.
 
 use async_trait::async_trait;
+use coffer_template::Meter;
 use coffer_types::SecretBytes;
 use coffer_types::random::Random;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use zeroize::Zeroizing;
 
+use crate::budget::Budget;
 use crate::contract::{
     Generated, GeneratorBackend, ProviderContext, ProviderError, Result, SecretMap, config,
 };
@@ -16,6 +18,8 @@ const DEFAULT_SYMBOLS: &str = r#"~!@#$%^&*()_+`-={}|[]\:"<>?,./"#;
 /// The most characters in all passwords of one run.
 const LENGTH_LIMIT: usize = 65_536;
 const SYMBOL_LIMIT: usize = 1024;
+/// The price of one character: two random numbers.
+const CHARACTER_STEPS: usize = 8;
 
 /// The Password generator.
 pub struct Password;
@@ -57,15 +61,8 @@ impl GeneratorBackend for Password {
         if spec.secret_keys.is_empty() {
             spec.secret_keys.push("password".to_owned());
         }
-        let classes = spec.classes()?;
-        let mut data = SecretMap::new();
-        for key in &spec.secret_keys {
-            let password = draw(&classes, spec.allow_repeat, context.random().as_ref())?;
-            if key.is_empty() || data.insert(key.clone(), spec.encode(password)).is_some() {
-                return Err(config("secretKeys must be non-empty and unique"));
-            }
-        }
-        Ok(data.into())
+        let random = context.random().clone();
+        Budget::current().run(move |meter| spec.generate(meter, random.as_ref())).await?.map(Generated::from)
     }
 }
 
@@ -77,6 +74,21 @@ struct Class {
 }
 
 impl Spec {
+    fn generate(&self, meter: &Meter, random: &dyn Random) -> Result<SecretMap> {
+        let classes = self.classes()?;
+        let mut data = SecretMap::new();
+        for key in &self.secret_keys {
+            meter.spend(
+                classes.iter().map(|class| CHARACTER_STEPS * class.count + class.pool.len() / 8).sum(),
+            )?;
+            let password = draw(&classes, self.allow_repeat, random)?;
+            if key.is_empty() || data.insert(key.clone(), self.encode(password)).is_some() {
+                return Err(config("secretKeys must be non-empty and unique"));
+            }
+        }
+        Ok(data)
+    }
+
     fn classes(&self) -> Result<[Class; 3]> {
         let length = usize::try_from(self.length).ok().filter(|length| 0 < *length).unwrap_or(DEFAULT_LENGTH);
         if LENGTH_LIMIT < length.saturating_mul(self.secret_keys.len()) {

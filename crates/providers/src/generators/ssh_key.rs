@@ -11,7 +11,11 @@ use ssh_key::private::KeypairData;
 use ssh_key::{LineEnding, PrivateKey};
 use zeroize::Zeroizing;
 
+use crate::budget::Budget;
 use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap, config};
+
+/// The price of an RSA key of 8192 bits, which can take a minute.
+const LARGEST_STEPS: usize = 2_000_000;
 
 /// The SSHKey generator.
 pub struct SshKey;
@@ -36,10 +40,24 @@ impl GeneratorBackend for SshKey {
     type Spec = Spec;
 
     async fn create(spec: Spec, _: &ProviderContext) -> Result<Generated> {
-        // A large RSA key takes seconds.
-        let keys = tokio::task::spawn_blocking(move || generate(&spec)).await;
-        let keys = keys.unwrap_or_else(|_| Err("it was interrupted".to_owned()));
+        let budget = Budget::current();
+        let keys = match spec.steps() {
+            steps @ LARGEST_STEPS => budget.run_uninterruptible(steps, move || generate(&spec)).await?,
+            steps => budget.run(move |meter| meter.spend(steps).map(|()| generate(&spec))).await??,
+        };
         keys.map(Generated::from).map_err(|why| config(format!("unable to generate SSH key: {why}")))
+    }
+}
+
+impl Spec {
+    /// The price of the key, as in templates.
+    fn steps(&self) -> usize {
+        match (self.key_type.as_str(), self.key_size) {
+            ("" | "rsa", None | Some(2048)) => 200_000,
+            ("" | "rsa", Some(3072 | 4096)) => 1_200_000,
+            ("" | "rsa", Some(8192)) => LARGEST_STEPS,
+            _ => 5000,
+        }
     }
 }
 

@@ -21,6 +21,8 @@ const MAX_PATH: usize = 4096;
 const MAX_DEPTH: usize = 128;
 /// The work of one lookup, in bytes read: enough for several passes over the largest response.
 const MAX_WORK: usize = 128 << 20;
+/// The work that one step of a reconcile's budget pays for.
+const WORK_PER_STEP: usize = 32;
 /// The work of writing one byte and of visiting one element. These also bound memory.
 const WRITE: usize = 4;
 const ELEMENT: usize = 64;
@@ -32,9 +34,15 @@ pub fn get(text: &str, path: &str) -> Result<Option<String>, ProviderError> {
     if MAX_PATH < path.len() {
         return Err(ProviderError::Config(format!("property is longer than {MAX_PATH} bytes")));
     }
-    let found = select::get(Budget { work: &Cell::new(MAX_WORK), depth: MAX_DEPTH }, text, path).map_err(
-        |Exceeded| ProviderError::Config(format!("property {path:?} exceeds the limit on depth or work")),
-    )?;
+    let meter = crate::budget::meter();
+    let allowed = MAX_WORK.min(meter.steps_left() * WORK_PER_STEP);
+    let work = Cell::new(allowed);
+    let found = select::get(Budget { work: &work, depth: MAX_DEPTH }, text, path);
+    // A lookup that the meter cut short costs more than the meter has left.
+    meter.spend((allowed - work.get()) / WORK_PER_STEP + usize::from(found.is_err()))?;
+    let found = found.map_err(|Exceeded| {
+        ProviderError::Config(format!("property {path:?} exceeds the limit on depth or work"))
+    })?;
     Ok((!found.is_empty()).then(|| scan::display(&found).into_owned()))
 }
 
@@ -50,8 +58,9 @@ struct Budget<'w> {
 
 impl Budget<'_> {
     fn spend(self, work: usize) -> Limited<()> {
-        self.work.set(self.work.get().checked_sub(work).ok_or(Exceeded)?);
-        Ok(())
+        let left = self.work.get().checked_sub(work);
+        self.work.set(left.unwrap_or(0));
+        left.map(drop).ok_or(Exceeded)
     }
 
     /// The budget of a nested step that reads `bytes`.

@@ -178,13 +178,13 @@ pub(super) async fn read_all<F: Future<Output = Result<Option<Document>>>>(
     read: impl Fn(String) -> F,
 ) -> Result<SecretMap> {
     let mut documents = stream::iter(names.clone()).map(read).buffered(FIND_CONCURRENCY);
-    let mut found = SecretMap::new();
+    let mut found = crate::budget::Found::default();
     for name in names {
         if let Some(document) = documents.next().await.transpose()?.flatten() {
-            found.insert(name, std::sync::Arc::unwrap_or_clone(document.content));
+            found.insert(name, std::sync::Arc::unwrap_or_clone(document.content))?;
         }
     }
-    Ok(found)
+    Ok(found.into_map())
 }
 
 /// Checks the namespaces of references, each given with its name in ESO's message.

@@ -55,15 +55,15 @@ impl SecretsClient for Client {
         };
         let (path, selector) = (secrets_path(&self.namespace)?, selector(&find.tags)?);
         let listed = self.api.list("ListSecrets", &path, "Secret", &selector).await;
-        let mut found = SecretMap::new();
+        let mut found = crate::budget::Found::default();
         for Listed { name, .. } in listed.map_err(|error| error.context("unable to list secrets"))? {
             if pattern.as_ref().is_none_or(|pattern| pattern.is_match(&name))
                 && let Some(secret) = self.get(&self.namespace, &name).await?
             {
-                found.insert(name, go_json::object(&secret.values()?, false));
+                found.insert(name, go_json::object(&secret.values()?, false))?;
             }
         }
-        strategies::convert_keys(&find.conversion, found).map_err(config)
+        strategies::convert_keys(&find.conversion, found.into_map()).map_err(config)
     }
 
     async fn current_version(&self, key: &str) -> Result<Option<String>> {

@@ -129,17 +129,17 @@ pub(crate) async fn all<C: SecretsClient>(
     client: &C,
     keys: impl IntoIterator<Item = (String, String)>,
 ) -> Result<SecretMap, ProviderError> {
-    let mut found = SecretMap::new();
+    let mut found = crate::budget::Found::default();
     for (name, key) in keys {
         match client.fetch(&RemoteKey { key, ..RemoteKey::default() }).await {
             Ok(document) => {
-                found.insert(name, value(document.text()?, "")?);
+                found.insert(name, value(document.text()?, "")?)?;
             }
             Err(ProviderError::NotFound) => {}
             Err(error) => return Err(error),
         }
     }
-    Ok(found)
+    Ok(found.into_map())
 }
 
 /// The names in the response to a LIST.

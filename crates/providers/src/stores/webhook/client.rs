@@ -1,10 +1,12 @@
 //! The store's operations, each with its own `.remoteRef` in templates.
 
 use async_trait::async_trait;
+use coffer_template::Meter;
 use coffer_types::SecretBytes;
 
 use super::endpoint::{Endpoint, Operation};
 use super::select;
+use crate::budget::{self, Budget};
 use crate::contract::{
     Address, Destination, Document, Find, Found, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result,
     SecretMap, SecretWriter, SecretsClient, Validation, config,
@@ -33,8 +35,20 @@ impl Client {
         self.endpoint.call(Operation::Read, self.variables(remote)).await.map(Document::new)
     }
 
-    fn path(&self, remote: &RemoteRef) -> Result<SecretBytes> {
-        self.endpoint.render("jsonPath", &self.json_path, &self.variables(remote))
+    /// The computation that renders `jsonPath` and applies `select` to the response.
+    fn selection<T>(
+        &self,
+        document: &Document,
+        variables: SecretMap,
+        select: fn(&SecretBytes, &str) -> Result<T>,
+    ) -> impl Fn(&Meter) -> Result<T> + use<T> {
+        let (templates, template) = (self.endpoint.templates.clone(), self.json_path.clone());
+        let content = document.content.clone();
+        move |meter: &Meter| {
+            let path = templates.render(meter, "jsonPath", &template, &variables)?;
+            meter.spend(content.len() / 16)?;
+            select(&content, utf8(&path)?)
+        }
     }
 }
 
@@ -45,11 +59,11 @@ impl SecretsClient for Client {
     }
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
-        select::value(&document.content, utf8(&self.path(remote)?)?)
+        self.selection(document, self.variables(remote), select::value)(&budget::meter())
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
-        select::map(&document.content, utf8(&self.path(remote)?)?)
+        self.selection(document, self.variables(remote), select::map)(&budget::meter())
     }
 
     /// Templates can put the property into the request.
@@ -58,11 +72,13 @@ impl SecretsClient for Client {
     }
 
     async fn get_secret(&self, remote: &RemoteRef) -> Result<SecretBytes> {
-        self.value(&self.read(remote).await?, remote)
+        let document = self.read(remote).await?;
+        Budget::current().run(self.selection(&document, self.variables(remote), select::value)).await?
     }
 
     async fn get_secret_map(&self, remote: &RemoteRef) -> Result<SecretMap> {
-        self.map(&self.read(remote).await?, remote)
+        let document = self.read(remote).await?;
+        Budget::current().run(self.selection(&document, self.variables(remote), select::map)).await?
     }
 
     async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
@@ -113,7 +129,7 @@ impl SecretWriter for Client {
             secret_key => format!("{}/{secret_key}", used("remoteKey", &destination.remote.key)),
         };
         let address = Address::new(backend("webhook", &self.endpoint.origin(), &[]), object, "");
-        Ok(Address { fingerprint: self.endpoint.fingerprint(&location(destination)?), ..address })
+        Ok(Address { fingerprint: self.endpoint.fingerprint(location(destination)?).await?, ..address })
     }
 
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
@@ -127,9 +143,12 @@ impl SecretWriter for Client {
             Err(ProviderError::Config(_)) => return Ok(Found::Foreign),
             body => body?,
         };
-        let path = self.endpoint.render("jsonPath", &self.json_path, &variables);
-        let selected = path.and_then(|path| select::value(&body, utf8(&path)?));
-        Ok(Found::present(push, push.value().is_ok_and(|value| value == body || selected == Ok(value))))
+        let body = Document::new(body);
+        let selected = Budget::current().run(self.selection(&body, variables, select::value)).await?;
+        Ok(Found::present(
+            push,
+            push.value().is_ok_and(|value| value == *body.content || selected == Ok(value)),
+        ))
     }
 }
 

@@ -1,16 +1,18 @@
 //! Renders and sends the requests of a webhook store or generator.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_http::{Answer, redact_url};
-use coffer_template::{Data, Engine, MissingKey};
+use coffer_template::{Data, Engine, Limit, Meter, MissingKey, limits};
 use coffer_types::SecretBytes;
 use coffer_types::go::duration::parse_non_negative;
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 
 use super::ntlm::Ntlm;
 use super::spec::{RequestSpec, TemplateSecret};
+use crate::budget::{self, Budget};
 use crate::client::{HttpClient, Method, Options, Request, Response, Tls};
 use crate::contract::{ProviderContext, ProviderError, Result, SecretMap, config};
 use crate::references::SecretKeySelector;
@@ -40,11 +42,16 @@ pub(crate) enum Operation<'a> {
 }
 
 pub(crate) struct Endpoint {
+    pub(super) templates: Arc<Templates>,
+    http: HttpClient,
+    ntlm: Option<Ntlm>,
+}
+
+/// Everything that rendering needs, which may happen on another thread.
+pub(super) struct Templates {
     spec: RequestSpec,
     secrets: BTreeMap<String, SecretMap>,
     engine: Engine,
-    http: HttpClient,
-    ntlm: Option<Ntlm>,
 }
 
 impl Endpoint {
@@ -70,12 +77,16 @@ impl Endpoint {
         }
         let engine = Engine::new(context.clock().clone(), context.random().clone())
             .with_missing_key(MissingKey::NoValue);
-        Ok(Self { spec, secrets, engine, http: context.http(PROVIDER, options)?, ntlm })
+        Ok(Self {
+            templates: Arc::new(Templates { spec, secrets, engine }),
+            http: context.http(PROVIDER, options)?,
+            ntlm,
+        })
     }
 
     /// Sends a request and returns the response body. `remote` is `.remoteRef` in templates.
     pub(crate) async fn call(&self, operation: Operation<'_>, remote: SecretMap) -> Result<SecretBytes> {
-        let response = self.send(operation, self.request(operation, &remote)?.build()?).await;
+        let response = self.send(operation, self.request(operation, remote).await?.build()?).await;
         let response = response.map_err(|error| error.context("failed to call endpoint"))?;
         let can_be_absent = !matches!(operation, Operation::Push(_) | Operation::Generate);
         match response.status {
@@ -85,69 +96,66 @@ impl Endpoint {
         }
     }
 
-    pub(super) fn render(&self, part: &str, template: &str, remote: &SecretMap) -> Result<SecretBytes> {
-        let mut data = self.secrets.clone();
-        if !remote.is_empty() {
-            data.entry("remoteRef".to_owned()).or_default().extend(remote.clone());
-        }
-        let rendered = self.engine.render("webhooktemplate", template.as_bytes(), Data::Nested(&data));
-        rendered.map_err(|error| config(format!("failed to parse {part}: {error}")))
-    }
-
     /// Whether the URL or a header, which are all that a deletion sends, uses this member of `.remoteRef`.
     pub(super) fn is_selected_by(&self, variable: &str) -> bool {
-        self.spec.headers.values().chain([&self.spec.url]).any(|template| template.contains(variable))
+        self.templates
+            .spec
+            .headers
+            .values()
+            .chain([&self.templates.spec.url])
+            .any(|template| template.contains(variable))
     }
 
     /// Whether a GET is known to read what a push writes. A configured method applies to both.
     pub(super) fn can_read_pushes(&self) -> bool {
-        self.spec.method.is_empty() && self.is_selected_by("remoteKey")
+        self.templates.spec.method.is_empty() && self.is_selected_by("remoteKey")
     }
 
     pub(super) fn origin(&self) -> String {
-        origin(&self.spec)
+        origin(&self.templates.spec)
     }
 
     /// A digest of what may select a location: the rendered host, the URL template, and the templates of the
     /// headers that carry no credential.
-    pub(super) fn fingerprint(&self, remote: &SecretMap) -> String {
-        let rendered = self.render("url", &self.spec.url, remote).unwrap_or_default();
+    pub(super) async fn fingerprint(&self, remote: SecretMap) -> Result<String> {
+        let templates = self.templates.clone();
+        let render = move |meter: &Meter| templates.render(meter, "url", &templates.spec.url, &remote);
+        let rendered = Budget::current().run(render).await?.unwrap_or_default();
         let rendered = server(&String::from_utf8_lossy(rendered.expose()));
         let host = rendered.split('/').take(3);
-        let mut parts: Vec<_> = host.chain(self.spec.url.splitn(4, '/').nth(3)).map(str::to_owned).collect();
-        for (name, template) in &self.spec.headers {
+        let mut parts: Vec<_> =
+            host.chain(self.templates.spec.url.splitn(4, '/').nth(3)).map(str::to_owned).collect();
+        for (name, template) in &self.templates.spec.headers {
             let name = name.to_ascii_lowercase();
             if !CREDENTIAL_HEADERS.iter().any(|word| name.contains(word)) {
                 parts.push(format!("{name}: {template}"));
             }
         }
-        fingerprint(parts.join("\n").as_bytes())
+        Ok(fingerprint(parts.join("\n").as_bytes()))
     }
 
-    fn request(&self, operation: Operation<'_>, remote: &SecretMap) -> Result<Request> {
-        let method = match (operation, self.spec.method.as_str()) {
+    async fn request(&self, operation: Operation<'_>, remote: SecretMap) -> Result<Request> {
+        let spec = &self.templates.spec;
+        let method = match (operation, spec.method.as_str()) {
             (Operation::Delete, _) => Method::DELETE,
             (Operation::Push(_), "") => Method::POST,
             (Operation::Exists, _) | (_, "") => Method::GET,
             (_, method) => method.parse().map_err(|_| config(format!("invalid method {method:?}")))?,
         };
         let body = match operation {
-            Operation::Delete | Operation::Exists => SecretBytes::default(),
-            Operation::Push(value) if self.spec.body.is_empty() => value.clone(),
-            _ => self.render("body", &self.spec.body, remote)?,
+            Operation::Delete | Operation::Exists => Some(SecretBytes::default()),
+            Operation::Push(value) if spec.body.is_empty() => Some(value.clone()),
+            _ => None,
         };
-        let escaped = remote.iter().map(|(name, value)| (name.clone(), query_escape(value))).collect();
-        let url = self.render("url", &self.spec.url, &escaped)?;
-        let mut request = Request::new(method, percent_encode(url.expose(), UNSAFE).to_string()).body(body);
-        for (name, template) in &self.spec.headers {
-            // Go's client derives these itself and ignores configured ones.
-            if !["host", "content-length", "transfer-encoding"].contains(&name.to_ascii_lowercase().as_str())
-            {
-                let value = self.render(&format!("header {name}"), template, remote)?;
-                request = request.secret_header(name, value.expose().trim_ascii());
-            }
-        }
-        Ok(request)
+        // A push may hold a lock on its remote key, so it must not wait for room for data.
+        let counts = matches!(operation, Operation::Read | Operation::Generate);
+        let templates = self.templates.clone();
+        let render = move |meter: &Meter| -> Result<Request> {
+            let (request, size) = templates.request(meter, method.clone(), body.clone(), &remote)?;
+            meter.keep(if counts { size } else { 0 })?;
+            Ok(request)
+        };
+        Budget::current().run(render).await?
     }
 
     /// Follows redirects. Headers, body and NTLM credentials never reach another host.
@@ -156,7 +164,8 @@ impl Endpoint {
         for _ in 0..REDIRECT_LIMIT {
             let retry =
                 request.method().is_safe() && matches!(operation, Operation::Read | Operation::Exists);
-            let attempt = Request::from(request.clone()).label(origin(&self.spec)).idempotent(retry);
+            let attempt =
+                Request::from(request.clone()).label(origin(&self.templates.spec)).idempotent(retry);
             let response = match ntlm {
                 Some(ntlm) => ntlm.send(attempt).await?,
                 None => self.http.send(CALL, attempt).await?,
@@ -184,6 +193,54 @@ impl Endpoint {
             *request.uri_mut() = target;
         }
         Err(ProviderError::Retryable(format!("stopped after {REDIRECT_LIMIT} redirects")))
+    }
+}
+
+impl Templates {
+    pub(super) fn render(
+        &self,
+        meter: &Meter,
+        part: &str,
+        template: &str,
+        remote: &SecretMap,
+    ) -> Result<SecretBytes> {
+        meter.copy(self.secrets.values().chain([remote]).map(budget::size).sum())?;
+        let mut data = self.secrets.clone();
+        if !remote.is_empty() {
+            data.entry("remoteRef".to_owned()).or_default().extend(remote.clone());
+        }
+        let rendered =
+            self.engine.with_meter(meter).render("webhooktemplate", template.as_bytes(), Data::Nested(&data));
+        rendered.map_err(|error| config(format!("failed to parse {part}: {error}")))
+    }
+
+    /// The request, and the bytes that were rendered for it. `body` replaces the body's template.
+    fn request(
+        &self,
+        meter: &Meter,
+        method: Method,
+        body: Option<SecretBytes>,
+        remote: &SecretMap,
+    ) -> Result<(Request, usize)> {
+        let mut size = 0;
+        let mut render = |part: &str, template: &str, remote: &SecretMap| -> Result<SecretBytes> {
+            let output = self.render(meter, part, template, remote)?;
+            size += output.len();
+            if limits::TARGET < size { Err(meter.exceed(Limit::Target).into()) } else { Ok(output) }
+        };
+        let body = body.map_or_else(|| render("body", &self.spec.body, remote), Ok)?;
+        let escaped = remote.iter().map(|(name, value)| (name.clone(), query_escape(value))).collect();
+        let url = render("url", &self.spec.url, &escaped)?;
+        let mut request = Request::new(method, percent_encode(url.expose(), UNSAFE).to_string()).body(body);
+        for (name, template) in &self.spec.headers {
+            // Go's client derives these itself and ignores configured ones.
+            if !["host", "content-length", "transfer-encoding"].contains(&name.to_ascii_lowercase().as_str())
+            {
+                let value = render(&format!("header {name}"), template, remote)?;
+                request = request.secret_header(name, value.expose().trim_ascii());
+            }
+        }
+        Ok((request, size))
     }
 }
 

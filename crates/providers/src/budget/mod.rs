@@ -1,0 +1,322 @@
+//! What one reconcile may compute and hold, and where it computes.
+//!
+//! A computation first runs on the async worker with a small allowance. If it exceeds that, it starts again on a
+//! thread of the [`Pool`] with a larger one. It must therefore have no effect other than its result. Dropping the
+//! future cancels it.
+//!
+//! The budget belongs to the task, so that providers and generators draw on it without a change to their traits.
+
+mod thread;
+
+use std::collections::HashMap;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError, Weak};
+use std::task::Poll;
+
+use coffer_template::{Limit, Meter, limits};
+use coffer_types::SecretBytes;
+use tokio::sync::{Mutex as Turn, OnceCell, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
+
+use self::thread::Thread;
+use crate::contract::{ProviderError, SecretMap};
+
+/// The steps that may occupy an async worker: about 30 ms, and less than any password hash or RSA key.
+const INLINE_STEPS: usize = 50_000;
+const INLINE_MEMORY: usize = 2 << 20;
+/// The allowance of the thread for short work, on which a few hashes never wait for a template that takes seconds.
+const SHORT_STEPS: usize = 500_000;
+const SHORT_MEMORY: usize = 8 << 20;
+/// The bytes of data that any number of reconciles may hold.
+const SMALL_DATA: usize = 128 << 10;
+/// How many reconciles may hold more than [`SMALL_DATA`] at a time.
+const LARGE_RECONCILES: usize = 3;
+/// Estimated bytes of a map entry, apart from its key and value.
+const ENTRY: usize = 96;
+
+tokio::task_local! {
+    static BUDGET: Budget;
+    static METER: Meter;
+}
+
+/// The threads and the memory that all reconciles share. Threads start when they are first needed.
+pub struct Pool {
+    short: Thread,
+    long: Thread,
+    uninterruptible: Thread,
+    large: Arc<Semaphore>,
+    /// Each namespace queues for `large` with one reconcile at a time.
+    turns: Mutex<HashMap<String, Weak<Turn<()>>>>,
+}
+
+impl Default for Pool {
+    fn default() -> Self {
+        Self {
+            short: Thread::default(),
+            long: Thread::default(),
+            uninterruptible: Thread::default(),
+            large: Arc::new(Semaphore::new(LARGE_RECONCILES)),
+            turns: Mutex::default(),
+        }
+    }
+}
+
+impl Pool {
+    /// A full budget for one reconcile of an object in `namespace`.
+    pub fn budget(self: &Arc<Self>, namespace: &str) -> Budget {
+        Budget::new(self.clone(), namespace, OnceCell::new())
+    }
+
+    async fn admit(&self, namespace: &str) -> Admission {
+        let turn = {
+            let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+            turns.retain(|_, turn| 0 < turn.strong_count());
+            let turn = turns.get(namespace).and_then(Weak::upgrade).unwrap_or_default();
+            turns.insert(namespace.to_owned(), Arc::downgrade(&turn));
+            turn
+        };
+        let turn = turn.lock_owned().await;
+        Admission { _permit: self.large.clone().acquire_owned().await.ok(), _turn: Some(turn) }
+    }
+}
+
+/// The right to hold more than [`SMALL_DATA`].
+#[derive(Default)]
+struct Admission {
+    _permit: Option<OwnedSemaphorePermit>,
+    _turn: Option<OwnedMutexGuard<()>>,
+}
+
+/// The steps and bytes of one reconcile. Clones share them.
+#[derive(Clone)]
+pub struct Budget(Arc<Account>);
+
+struct Account {
+    seat: Arc<Seat>,
+    steps: AtomicUsize,
+    data: AtomicUsize,
+    exceeded: OnceLock<Limit>,
+}
+
+/// The standing of one reconcile in the pool.
+struct Seat {
+    pool: Arc<Pool>,
+    namespace: String,
+    /// The steps since the task last yielded.
+    inline: AtomicUsize,
+    /// How many computations wait for the pool.
+    waiting: AtomicUsize,
+    admission: OnceCell<Admission>,
+}
+
+impl Budget {
+    fn new(pool: Arc<Pool>, namespace: &str, admission: OnceCell<Admission>) -> Self {
+        let namespace = namespace.to_owned();
+        Self::seated(Arc::new(Seat { pool, namespace, inline: 0.into(), waiting: 0.into(), admission }))
+    }
+
+    fn seated(seat: Arc<Seat>) -> Self {
+        Self(Arc::new(Account { seat, steps: 0.into(), data: 0.into(), exceeded: OnceLock::new() }))
+    }
+
+    /// A full budget for predicting what another reconcile would compute, which must not fail because of this one.
+    #[must_use]
+    pub fn for_rehearsal(&self) -> Self {
+        Self::seated(self.0.seat.clone())
+    }
+
+    /// A full budget that never waits for other reconciles to end, for a caller that holds a lock they may need.
+    #[must_use]
+    pub fn under_lock(&self) -> Self {
+        let Seat { pool, namespace, .. } = &*self.0.seat;
+        Self::new(pool.clone(), namespace, OnceCell::new_with(Some(Admission::default())))
+    }
+
+    /// The budget of the enclosing [`Self::scope`]. Outside one, each call returns a new budget.
+    pub fn current() -> Self {
+        static POOL: LazyLock<Arc<Pool>> = LazyLock::new(Arc::default);
+        BUDGET
+            .try_with(Self::clone)
+            .unwrap_or_else(|_| Self::new(POOL.clone(), "", OnceCell::new_with(Some(Admission::default()))))
+    }
+
+    /// Makes this the current budget of `future`.
+    pub fn scope<F: Future>(self, future: F) -> impl Future<Output = F::Output> {
+        BUDGET.scope(self, future)
+    }
+
+    /// The first limit that this reconcile exceeded.
+    pub fn exceeded(&self) -> Option<Limit> {
+        self.0.exceeded.get().copied()
+    }
+
+    /// Records that `limit` was exceeded, and returns it.
+    pub fn exceed(&self, limit: Limit) -> Limit {
+        self.0.exceeded.get_or_init(|| limit);
+        limit
+    }
+
+    /// Counts data that the reconcile holds. It may wait until other large reconciles end.
+    pub async fn keep(&self, bytes: usize) -> Result<(), Limit> {
+        self.run(move |meter| meter.keep(bytes)).await?
+    }
+
+    /// Runs `work`, possibly several times. If it exceeds a limit, its result is discarded, whatever it is.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        work: impl Fn(&Meter) -> T + Send + Sync + 'static,
+    ) -> Result<T, Limit> {
+        let Seat { pool, namespace, admission, inline, .. } = &*self.0.seat;
+        let work = Arc::new(move |meter: &Meter| METER.sync_scope(meter.clone(), || work(meter)));
+        let stages = [
+            (None, INLINE_STEPS, INLINE_MEMORY),
+            (Some(&pool.short), SHORT_STEPS, SHORT_MEMORY),
+            (Some(&pool.long), limits::STEPS, limits::MEMORY),
+        ];
+        let mut stage = 0;
+        loop {
+            if INLINE_STEPS <= inline.load(Relaxed) {
+                inline.store(0, Relaxed);
+                tokio::task::yield_now().await;
+            }
+            let (thread, allowance, memory) = stages[stage];
+            let left = limits::STEPS.saturating_sub(self.0.steps.load(Relaxed));
+            let room = if admission.initialized() { limits::DATA } else { SMALL_DATA };
+            let (steps, data) = (allowance.min(left), room.saturating_sub(self.0.data.load(Relaxed)));
+            let meter = Meter::new(steps, memory, data);
+            let _cancel = CancelOnDrop(meter.clone());
+            let result = match thread {
+                None => {
+                    let result = work(&meter);
+                    inline.fetch_add(steps - meter.steps_left(), Relaxed);
+                    result
+                }
+                Some(thread) => {
+                    let (work, meter) = (work.clone(), meter.clone());
+                    self.wait(thread.run(namespace, move || work(&meter))).await
+                }
+            };
+            match meter.exceeded() {
+                None => {
+                    self.charge(steps - meter.steps_left(), data - meter.data_left());
+                    return Ok(result);
+                }
+                Some(Limit::Steps) if steps < left => stage += 1,
+                Some(Limit::Memory) if memory < limits::MEMORY => stage += 1,
+                Some(Limit::Data) if room < limits::DATA => {
+                    drop(result);
+                    self.wait(admission.get_or_init(|| pool.admit(namespace))).await;
+                }
+                Some(limit) => {
+                    // A caller that continues after the error must not get the same time again.
+                    self.charge(steps - meter.steps_left(), 0);
+                    return Err(self.exceed(limit));
+                }
+            }
+        }
+    }
+
+    /// Runs one library call that can take a minute and cannot be stopped. Only other such calls wait for it, and
+    /// neither a deletion nor the end of the process does.
+    pub(crate) async fn run_uninterruptible<T: Send + 'static>(
+        &self,
+        steps: usize,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Limit> {
+        self.run(move |meter| meter.spend(steps)).await??;
+        Ok(self.wait(self.0.seat.pool.uninterruptible.run(&self.0.seat.namespace, work)).await)
+    }
+
+    /// Runs `future`. Once `signal` has completed, drops it as soon as it waits for the pool, and returns `None`.
+    /// A request in flight is not interrupted.
+    pub async fn interruptible<F: Future>(
+        &self,
+        signal: impl Future<Output = ()>,
+        future: F,
+    ) -> Option<F::Output> {
+        let (mut signal, mut future) = (pin!(signal), pin!(future));
+        let poll = poll_fn(|context| match future.as_mut().poll(context) {
+            Poll::Ready(output) => Poll::Ready(Some(output)),
+            Poll::Pending if self.0.seat.waiting.load(Relaxed) == 0 => Poll::Pending,
+            Poll::Pending => signal.as_mut().poll(context).map(|()| None),
+        });
+        poll.await
+    }
+
+    async fn wait<F: Future>(&self, future: F) -> F::Output {
+        self.0.seat.waiting.fetch_add(1, Relaxed);
+        let _waiting = Waiting(&self.0.seat.waiting);
+        future.await
+    }
+
+    fn charge(&self, steps: usize, data: usize) {
+        self.0.steps.fetch_add(steps, Relaxed);
+        self.0.data.fetch_add(data, Relaxed);
+    }
+}
+
+struct Waiting<'a>(&'a AtomicUsize);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
+    }
+}
+
+struct CancelOnDrop(Meter);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.cancel();
+    }
+}
+
+/// The meter of the enclosing [`Budget::run`], or a full one.
+pub(crate) fn meter() -> Meter {
+    METER.try_with(Meter::clone).unwrap_or_default()
+}
+
+/// The bytes that one entry of a map counts for.
+pub fn entry_size(key: &str, value: &SecretBytes) -> usize {
+    ENTRY + key.len() + value.len()
+}
+
+/// The bytes that a map counts for.
+pub fn size(map: &SecretMap) -> usize {
+    map.iter().map(|(key, value)| entry_size(key, value)).sum()
+}
+
+/// The results of a search, which fails as soon as they exceed what any reconcile may hold.
+///
+/// It does not draw on the current budget, because other reconciles share the search and its failure.
+#[derive(Default)]
+pub(crate) struct Found {
+    map: SecretMap,
+    size: usize,
+}
+
+impl Found {
+    pub(crate) fn insert(&mut self, key: String, value: SecretBytes) -> Result<(), ProviderError> {
+        self.size += entry_size(&key, &value);
+        if limits::DATA < self.size {
+            return Err(Budget::current().exceed(Limit::Data).into());
+        }
+        self.map.insert(key, value);
+        Ok(())
+    }
+
+    pub(crate) fn into_map(self) -> SecretMap {
+        self.map
+    }
+}
+
+impl From<Limit> for ProviderError {
+    fn from(limit: Limit) -> Self {
+        Self::Config(limit.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests;

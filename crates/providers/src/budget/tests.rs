@@ -1,0 +1,103 @@
+use std::sync::mpsc;
+
+use futures::FutureExt as _;
+use futures::future::join_all;
+
+use super::*;
+
+fn pool() -> Arc<Pool> {
+    Arc::default()
+}
+
+#[tokio::test]
+async fn only_cheap_work_runs_on_the_callers_thread() {
+    let (budget, here) = (pool().budget("a"), std::thread::current().id());
+    let thread = async |steps, memory| {
+        let work = move |meter: &Meter| {
+            meter.spend(steps).and(meter.fits(memory)).map(|()| std::thread::current().id())
+        };
+        budget.run(work).await.unwrap().unwrap()
+    };
+    assert_eq!(thread(INLINE_STEPS, INLINE_MEMORY).await, here);
+    let (short, long) = (thread(INLINE_STEPS + 1, 0).await, thread(SHORT_STEPS + 1, 0).await);
+    assert!(short != here && long != here && short != long);
+    assert_eq!([thread(0, INLINE_MEMORY + 1).await, thread(0, SHORT_MEMORY + 1).await], [short, long]);
+}
+
+#[tokio::test]
+async fn computations_share_the_limits_even_if_they_ignore_errors() {
+    let budget = pool().budget("a");
+    for steps in [1000, 100_000, limits::STEPS - 101_000] {
+        assert_eq!(budget.run(move |meter| meter.spend(steps)).await, Ok(Ok(())));
+    }
+    assert_eq!(budget.keep(limits::DATA).await, Ok(()));
+    assert_eq!(budget.exceeded(), None);
+    assert_eq!(budget.run(|meter| meter.spend(1).is_ok()).await, Err(Limit::Steps));
+    assert_eq!(budget.keep(1).await, Err(Limit::Data));
+    assert_eq!(budget.run(|meter| meter.fits(limits::MEMORY + 1)).await, Err(Limit::Memory));
+    assert_eq!(budget.exceeded(), Some(Limit::Steps));
+}
+
+#[tokio::test]
+async fn dropping_the_future_stops_the_work() {
+    let (pool, (started, running)) = (pool(), mpsc::channel());
+    let budget = pool.budget("a");
+    let endless = move |meter: &Meter| {
+        meter.spend(INLINE_STEPS + 1)?;
+        started.send(()).unwrap();
+        while meter.spend(0).is_ok() {}
+        Ok::<(), Limit>(())
+    };
+    let mut future = budget.run(endless).boxed();
+    for _ in 0..2 {
+        assert!(futures::poll!(&mut future).is_pending());
+    }
+    running.recv().unwrap();
+    drop(future);
+    assert_eq!(pool.budget("b").run(|meter| meter.spend(INLINE_STEPS + 1)).await, Ok(Ok(())));
+}
+
+#[tokio::test]
+async fn namespaces_take_turns_on_a_thread() {
+    let (thread, order) = (Thread::default(), Arc::new(Mutex::new(String::new())));
+    let (release, released) = mpsc::channel::<()>();
+    let mut first = thread.run("a", move || released.recv().unwrap()).boxed();
+    assert!(futures::poll!(&mut first).is_pending());
+    let mut others = join_all(["a", "a", "b", "c", "b"].map(|namespace| {
+        let order = order.clone();
+        thread.run(namespace, move || order.lock().unwrap().push_str(namespace))
+    }));
+    assert!(futures::poll!(&mut others).is_pending());
+    release.send(()).unwrap();
+    others.await;
+    assert_eq!(*order.lock().unwrap(), "bcaba");
+}
+
+#[tokio::test]
+async fn few_reconciles_hold_large_data_and_only_one_per_namespace() {
+    let pool = pool();
+    let admitted = |budget: &Budget, bytes| budget.keep(bytes).now_or_never().is_some();
+    let [first, same, second, third, fourth] =
+        ["a", "a", "b", "c", "d"].map(|namespace| pool.budget(namespace));
+    let large = [&first, &same, &second, &third, &fourth].map(|budget| admitted(budget, SMALL_DATA + 1));
+    assert_eq!(large, [true, false, true, true, false]);
+    assert!(admitted(&same, SMALL_DATA));
+    drop(first);
+    assert!(admitted(&same, 1));
+}
+
+#[tokio::test]
+async fn a_signal_interrupts_a_wait_for_the_pool_and_nothing_else() {
+    let pool = pool();
+    let (first, second) = (pool.budget("a"), pool.budget("a"));
+    assert_eq!(first.interruptible(async {}, tokio::task::yield_now()).await, Some(()));
+    assert_eq!(first.interruptible(async {}, first.keep(SMALL_DATA + 1)).await, Some(Ok(())));
+    assert_eq!(second.interruptible(async {}, second.keep(SMALL_DATA + 1)).await, None);
+}
+
+#[test]
+fn a_search_fails_as_its_results_accumulate() {
+    let mut found = Found::default();
+    let inserted = (0..2000).take_while(|key| found.insert(key.to_string(), vec![0; 500_000].into()).is_ok());
+    assert_eq!(inserted.count(), 16);
+}

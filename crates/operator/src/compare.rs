@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Ambient, SecretMap};
 use coffer_runtime::api::{Api, ApiError, NAMESPACES, ObjectKey, Resource};
 use coffer_runtime::events;
@@ -23,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use crate::external_secret::assemble::assemble;
 use crate::external_secret::sources::TemplateSources;
 use crate::external_secret::spec::{ExternalSecret, Spec};
-use crate::external_secret::target;
+use crate::external_secret::{budgeted, target};
 use crate::reads::WINDOW;
 use crate::secret::Secret;
 use crate::shared::{CLUSTER_SECRET_STORES, SECRET_STORES, Shared};
@@ -76,7 +77,7 @@ pub fn run<'a>(
         let object = ExternalSecret::parse(external).ok_or("the ExternalSecret cannot be decoded")?;
         let other = Engine::new(Arc::new(OtherTime(config.clock)), config.random);
         let result = tokio::select! {
-            result = compare(&shared, &other, &object, &secret) => result,
+            result = shared.pool.budget(&object.key.namespace).scope(compare(&shared, &other, &object, &secret)) => result,
             () = shared.clock.sleep(TIMEOUT) => Err(format!("no response within {} s", TIMEOUT.as_secs())),
         };
         tokio::select! {
@@ -138,8 +139,11 @@ async fn compare(
         Some(template) => TemplateSources::load(&shared.api, &object.key.namespace, template).await?,
         None => TemplateSources::default(),
     };
-    let render = |engine| target::content(object, spec, assembled.data.clone(), &sources, engine);
-    let (wanted, again) = (render(&shared.engine)?.data, render(other)?.data);
+    let wanted =
+        budgeted::content(object, spec, assembled.data.clone(), &sources, &shared.engine).await?.data;
+    // A sync renders once, so the second time has a budget of its own.
+    let again = budgeted::content(object, spec, assembled.data, &sources, other);
+    let again = Budget::current().for_rehearsal().scope(again).await?.data;
     for (key, value) in &wanted {
         match secret.data.get(key) {
             None => found.added += 1,

@@ -30,6 +30,7 @@ mod shutdown;
 pub mod source;
 mod store;
 pub mod store_check;
+mod tree;
 mod watches;
 pub mod webhook;
 mod wire;
@@ -151,6 +152,7 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
     let end = stop.child_token();
     let mut tasks = JoinSet::new();
     tasks.spawn(writer.run(end.clone()));
+    tasks.spawn(end.clone().run_until_cancelled_owned(shared.reads.clone().expire()).map(drop));
     let watches = Watches { shared: shared.clone(), namespace: config.namespace, stop: end.clone() };
     let secrets_queue = Arc::new(WorkQueue::new(queue_config, clock.clone()));
     let stores_queue = Arc::new(WorkQueue::new(queue_config, clock.clone()));
@@ -242,6 +244,7 @@ fn share(config: &OperatorConfig, options: Options, api: Api, recorder: events::
         caches,
         manager,
         reads,
+        pool: Arc::default(),
         metrics,
         recorder,
         settings,

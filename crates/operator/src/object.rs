@@ -82,7 +82,7 @@ impl Meta {
         wanted: bool,
     ) -> Result<Option<Json>, ApiError> {
         match finalizer_patch(&self.finalizers, &self.resource_version, finalizer, wanted) {
-            Some(patch) => api.merge_patch(resource, &self.key(), "", &patch, FIELD_MANAGER).await.map(Some),
+            Some(patch) => self.patch(api, resource, "", &patch).await.map(Some),
             None => Ok(None),
         }
     }
@@ -95,7 +95,19 @@ impl Meta {
         status: Json,
     ) -> Result<Json, ApiError> {
         let patch = json!({"metadata": {"uid": self.uid}, "status": status});
-        api.merge_patch(resource, &self.key(), "status", &patch, FIELD_MANAGER).await
+        self.patch(api, resource, "status", &patch).await
+    }
+
+    async fn patch(
+        &self,
+        api: &Api,
+        resource: &Resource,
+        subresource: &str,
+        patch: &Json,
+    ) -> Result<Json, ApiError> {
+        let written: wire::Object =
+            api.merge_patch(resource, &self.key(), subresource, patch, FIELD_MANAGER).await?;
+        Ok(written.into_json())
     }
 }
 
@@ -172,10 +184,8 @@ impl Watches {
         parse: impl Fn(Meta, &Json) -> T,
         changed: impl Fn(Change<'_, T>),
     ) {
-        let events = wire::Object::watch(self.shared.api.client(), resource, &self.namespace);
-        let keep = |object: wire::Object| {
-            kept(&json!({"metadata": object.metadata, "spec": object.spec, "status": object.status}), &parse)
-        };
+        let events = self.events(resource);
+        let keep = |object: wire::Object| kept(&object.into_json(), &parse);
         cache.run(events, keep, changed, self.shared.clock.as_ref(), self.stop.clone()).await;
     }
 }

@@ -8,17 +8,26 @@
 use std::collections::HashMap;
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use coffer_providers::contract::{Document, Find, ProviderError, RemoteKey, SecretMap};
 use coffer_runtime::queue::core::backoff;
 use coffer_types::time::Clock;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 /// How old a value may be that is shared.
 pub(crate) const WINDOW: Duration = Duration::from_secs(5);
 /// How long a value is kept at most.
 const KEPT: Duration = WINDOW;
+/// The time between sweeps, by which a value can outlive [`KEPT`].
+const SWEEP: Duration = Duration::from_secs(1);
+/// The bytes of all large values that are kept. Beyond it, such a value is read once for each caller.
+const LARGE_TOTAL: usize = 8 << 20;
+/// Values up to this size are always shared, so that large ones cannot end the sharing for everybody.
+const SMALL: usize = 16 << 10;
 const BACKOFF_BASE: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(420);
 /// A failure that nobody asked for again is forgotten.
@@ -43,6 +52,9 @@ pub(crate) struct Reads {
     clock: Arc<dyn Clock>,
     entries: Mutex<HashMap<(u64, What), Arc<Entry>>>,
     swept: Mutex<Duration>,
+    /// The bytes of large values, as of the last sweep plus those stored since.
+    large: AtomicUsize,
+    stored: Notify,
 }
 
 #[derive(Default)]
@@ -63,9 +75,27 @@ struct Last {
     result: Result<Answer, ProviderError>,
 }
 
+impl Last {
+    /// The size of a value that counts towards [`LARGE_TOTAL`], or zero.
+    fn large_size(&self) -> usize {
+        let size = match &self.result {
+            Ok(Answer::Document(document)) => document.content.len(),
+            Ok(Answer::Map(map)) => coffer_providers::budget::size(map),
+            Err(_) => 0,
+        };
+        if SMALL < size { size } else { 0 }
+    }
+}
+
 impl Reads {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { clock, entries: Mutex::default(), swept: Mutex::default() }
+        Self {
+            clock,
+            entries: Mutex::default(),
+            swept: Mutex::default(),
+            large: AtomicUsize::new(0),
+            stored: Notify::new(),
+        }
     }
 
     /// What `read` gives, or what it gave to somebody at most `max_age` ago. With a `max_age` of zero only a
@@ -81,7 +111,7 @@ impl Reads {
         Fut: Future<Output = Result<Answer, ProviderError>>,
     {
         let asked = self.clock.monotonic();
-        self.sweep(asked);
+        self.sweep_if_due(asked);
         let entry = self.entries.lock().entry((client, what)).or_default().clone();
         let mut state = entry.state.lock().await;
         if let Some(last) = &state.last {
@@ -97,30 +127,62 @@ impl Reads {
                 return last.result.clone();
             }
         }
+        // No sweep reaches this entry while the read hangs.
+        state.last.take_if(|last| last.result.is_ok());
         let began = self.clock.monotonic();
         let result = read().await;
         state.failures = if result.is_err() { state.failures.saturating_add(1) } else { 0 };
-        state.last = Some(Last { began, result: result.clone() });
+        let last = Last { began, result: result.clone() };
+        let size = last.large_size();
+        let fits = size == 0 || self.large.load(Relaxed) + size <= LARGE_TOTAL;
+        state.last = fits.then_some(last);
+        if fits && result.is_ok() {
+            self.large.fetch_add(size, Relaxed);
+            self.stored.notify_one();
+        }
         result
     }
 
-    /// Drops what is too old, at most once a second.
-    fn sweep(&self, now: Duration) {
-        {
-            let mut swept = self.swept.lock();
-            if now.saturating_sub(*swept) < Duration::from_secs(1) {
-                return;
+    /// Drops values as they become too old, also when nothing reads. It never returns.
+    pub(crate) async fn expire(self: Arc<Self>) {
+        loop {
+            self.stored.notified().await;
+            loop {
+                self.clock.sleep(SWEEP).await;
+                if !self.sweep(self.clock.monotonic()) {
+                    break;
+                }
             }
-            *swept = now;
         }
+    }
+
+    fn sweep_if_due(&self, now: Duration) {
+        let swept = *self.swept.lock();
+        if SWEEP <= now.saturating_sub(swept) {
+            self.sweep(now);
+        }
+    }
+
+    /// Drops what is too old. Returns whether a value may remain.
+    fn sweep(&self, now: Duration) -> bool {
+        *self.swept.lock() = now;
+        let (mut large, mut has_values) = (0, false);
         self.entries.lock().retain(|_, entry| {
             // One that is locked is in use.
-            let Ok(state) = entry.state.try_lock() else { return true };
-            state.last.as_ref().is_some_and(|last| {
-                let kept = if last.result.is_ok() { KEPT } else { FAILURE_KEPT };
-                now.saturating_sub(last.began) < kept
-            })
+            let Ok(state) = entry.state.try_lock() else {
+                has_values = true;
+                return true;
+            };
+            let kept = |last: &&Last| {
+                now.saturating_sub(last.began) < if last.result.is_ok() { KEPT } else { FAILURE_KEPT }
+            };
+            let Some(last) = state.last.as_ref().filter(kept) else { return false };
+            large += last.large_size();
+            has_values |= last.result.is_ok();
+            true
         });
+        self.large.store(large, Relaxed);
+        has_values
     }
 
     /// Forgets everything of a connection.
@@ -239,6 +301,20 @@ mod tests {
         assert!(bench.get(1, "k", 0, true).await, "an edit asks at once");
         assert!(bench.get(1, "k", 5000, true).await);
         assert_eq!(bench.calls(), 1);
+    }
+
+    #[tokio::test]
+    async fn large_values_are_kept_only_up_to_a_total() {
+        let reads = Bench::new().reads;
+        let mut held = Vec::new();
+        for (key, size) in (0..40).map(|key| (key, 500_000)).chain([(40, LARGE_TOTAL % 500_000), (41, SMALL)])
+        {
+            let document = Document::new(vec![0; size].into());
+            held.push(Arc::downgrade(&document.content));
+            let what = What::Key(RemoteKey { key: key.to_string(), ..RemoteKey::default() });
+            assert!(reads.get(1, what, WINDOW, || async { Ok(Answer::Document(document)) }).await.is_ok());
+        }
+        assert_eq!(held.iter().filter(|value| 0 < value.strong_count()).count(), 16 + 2);
     }
 
     #[tokio::test]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_providers::budget::Pool;
 use coffer_runtime::api::{Api, ObjectKey, Resource};
 use coffer_runtime::events::Recorder;
 use coffer_runtime::informer::Informer;
@@ -63,6 +64,7 @@ pub(crate) struct Shared {
     pub(crate) caches: Caches,
     pub(crate) manager: Manager,
     pub(crate) reads: Arc<Reads>,
+    pub(crate) pool: Arc<Pool>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) recorder: Recorder,
     pub(crate) settings: Settings,

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_runtime::api::{NAMESPACES, ObjectKey, Resource, SECRETS};
-use coffer_runtime::informer::{Change, Informer, Kept};
+use coffer_runtime::events::Severity;
+use coffer_runtime::informer::{Change, Informer, Kept, Source};
 use coffer_runtime::queue::{Urgency, WorkQueue};
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use futures::{FutureExt as _, TryStreamExt as _};
+use kube::runtime::watcher::Event;
 use serde::de::IgnoredAny;
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -18,6 +20,7 @@ use crate::access::SecretMeta;
 use crate::external_secret::spec::ExternalSecret;
 use crate::external_secret::target::{MANAGED_LABEL, OWNER_LABEL};
 use crate::generator::state::{self, GENERATOR_STATES, State};
+use crate::object::Meta;
 use crate::shared::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES, Shared};
 use crate::store::spec::Store;
 use crate::{external_secret, push_secret, store, wire};
@@ -120,9 +123,33 @@ impl Watches {
         keep: impl Fn(wire::Object<METADATA_ONLY>) -> Option<Kept<T>> + Send + 'static,
         changed: impl Fn(Change<'_, T>) + Send + 'static,
     ) -> BoxFuture<'static, ()> {
-        let events = wire::Object::watch(self.shared.api.client(), resource, &self.namespace);
+        let events = self.events(resource);
         let (cache, clock, stop) = (cache.clone(), self.shared.clock.clone(), self.stop.clone());
         async move { cache.run(events, keep, changed, clock.as_ref(), stop).await }.boxed()
+    }
+
+    /// The list and watch of `resource`. An object that exceeds a limit gets an event.
+    pub(crate) fn events<const METADATA_ONLY: bool>(
+        &self,
+        resource: &Resource,
+    ) -> wire::Events<wire::Object<METADATA_ONLY>> {
+        let Source { plural, events } =
+            wire::Object::watch(self.shared.api.client(), resource, &self.namespace);
+        let (shared, resource) = (self.shared.clone(), *resource);
+        let events = events.inspect_ok(move |event: &Event<wire::Object<METADATA_ONLY>>| {
+            if let Event::Apply(object) | Event::InitApply(object) = event
+                && let Some(problem) = object.problem
+                && let Some(meta) = Meta::of(&json!({"metadata": object.metadata}))
+            {
+                shared.recorder.record(
+                    &meta.reference(&resource),
+                    Severity::Warning,
+                    "Undecodable",
+                    problem.to_string(),
+                );
+            }
+        });
+        Source { plural, events: Box::pin(events) }
     }
 
     /// Waits for the first list of every required resource.
@@ -158,7 +185,10 @@ impl Watches {
 
 pub(crate) fn keep_store(object: wire::Object) -> Option<Kept<Store>> {
     let json = json!({"metadata": object.metadata, "spec": object.spec, "status": object.status});
-    let store = Store::parse(&json, object.metadata.namespace.as_deref().is_none_or(str::is_empty))?;
+    let mut store = Store::parse(&json, object.metadata.namespace.as_deref().is_none_or(str::is_empty))?;
+    if let Some(problem) = object.problem {
+        store.provider = Err(problem.to_string());
+    }
     object.keep(store)
 }
 

@@ -1,5 +1,6 @@
 //! The validating and conversion webhooks, at ESO's paths. They read nothing but the request.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -9,9 +10,12 @@ use coffer_providers::registry;
 use coffer_runtime::metrics::{Family, Registry};
 use coffer_runtime::serve::{Handler, Reply, reply, status_reply};
 use http::{Method, Request, StatusCode};
+use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value as Json, json};
 
 use crate::store::spec::Store;
+use crate::tree::{self, Tree};
 
 /// Room for two objects of the API server's largest size, as in controller-runtime.
 const BODY_LIMIT: usize = 7 * 1024 * 1024;
@@ -43,7 +47,7 @@ impl Handler for Webhook {
     async fn handle(&self, request: Request<Bytes>) -> Reply {
         let path = request.uri().path();
         let response = match validated_kind(path) {
-            Some(kind) => review(&request, "AdmissionReview", |request| admit(kind, request)),
+            Some(kind) => review(&request, "AdmissionReview", |request| admit(kind, request).into()),
             None if path == "/convert" => review(&request, "ConversionReview", convert),
             None => return status_reply(StatusCode::NOT_FOUND),
         };
@@ -61,37 +65,82 @@ fn validated_kind(path: &str) -> Option<&'static str> {
     KINDS.into_iter().find(|kind| matches!(version, "v1" | "v1beta1") && kind.to_lowercase() == name)
 }
 
+/// The parts of both kinds of review. Each object is decoded alone, so that none can fail the whole review.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Review<'a> {
+    api_version: Option<String>,
+    kind: String,
+    #[serde(borrow)]
+    request: Question<'a>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Question<'a> {
+    uid: Option<String>,
+    operation: String,
+    object: Tree,
+    old_object: Tree,
+    #[serde(rename = "desiredAPIVersion")]
+    desired_api_version: String,
+    #[serde(borrow)]
+    objects: Option<Vec<&'a RawValue>>,
+}
+
+/// The fields of a response. Converted objects stay undecoded.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Decision {
+    #[serde(flatten)]
+    fields: Json,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    converted_objects: Option<Vec<Box<RawValue>>>,
+}
+
+impl From<Json> for Decision {
+    fn from(fields: Json) -> Self {
+        Self { fields, converted_objects: None }
+    }
+}
+
 /// Unwraps a review, and wraps the decision in one of the same version.
-fn review(request: &Request<Bytes>, kind: &str, decide: impl Fn(&Json) -> Json) -> Reply {
+fn review(request: &Request<Bytes>, kind: &str, decide: impl Fn(Question<'_>) -> Decision) -> Reply {
     if request.method() != Method::POST {
         return status_reply(StatusCode::METHOD_NOT_ALLOWED);
     }
-    let review: Json = serde_json::from_slice(request.body()).unwrap_or_default();
-    if review["kind"] != kind || !review["request"].is_object() {
+    let review = serde_json::from_slice::<Review<'_>>(request.body()).ok();
+    let Some(Review { api_version, request, .. }) = review.filter(|review| review.kind == kind) else {
         return reply(
             StatusCode::BAD_REQUEST,
             "text/plain",
             format!("expected JSON of kind {kind} with a request\n"),
         );
-    }
-    let mut response = decide(&review["request"]);
-    response["uid"] = review["request"]["uid"].clone();
-    let review = json!({"apiVersion": review["apiVersion"], "kind": kind, "response": response});
-    reply(StatusCode::OK, "application/json", review.to_string())
+    };
+    let uid = json!(request.uid);
+    let mut decision = decide(request);
+    decision.fields["uid"] = uid;
+    let Ok(response) = serde_json::to_string(&decision) else {
+        return status_reply(StatusCode::INTERNAL_SERVER_ERROR);
+    };
+    let review = format!(r#"{{"apiVersion":{},"kind":"{kind}","response":{response}}}"#, json!(api_version));
+    reply(StatusCode::OK, "application/json", review)
 }
 
-fn admit(kind: &str, request: &Json) -> Json {
-    let object = &request["object"];
+fn admit(kind: &str, request: Question<'_>) -> Json {
+    let object = &request.object.into_marked();
     let result = match kind {
-        _ if request["operation"] == "DELETE" => Ok(Vec::new()),
+        _ if request.operation == "DELETE" => Ok(Vec::new()),
         _ if object["kind"] != kind => Err(format!("the object is not of kind {kind}")),
+        _ if let Err(problem) = tree::check(object) => Err(problem),
         "ExternalSecret" => crate::validate_external_secret(object).map(|()| Vec::new()),
         _ => validate_store(object, kind == "ClusterSecretStore"),
     };
     // A stored object that is invalid here must still be able to lose its finalizers.
-    let same_spec = request["operation"] == "UPDATE"
+    let same_spec = request.operation == "UPDATE"
         && object.is_object()
-        && request["oldObject"]["spec"] == object["spec"];
+        && (request.old_object.json["spec"] == object["spec"]
+            || request.old_object.problem.is_some() && tree::check(object).is_err());
     let warnings = match result {
         Ok(warnings) => warnings,
         Err(message) if same_spec => message.lines().map(str::to_owned).collect(),
@@ -117,18 +166,26 @@ fn validate_store(object: &Json, cluster: bool) -> Result<Vec<String>, String> {
         .map_err(|error| error.to_string())
 }
 
-fn convert(request: &Json) -> Json {
-    let known = |version: &Json| VERSIONS.iter().any(|known| version == known);
-    let desired = &request["desiredAPIVersion"];
-    let mut objects = request["objects"].as_array().cloned().unwrap_or_default();
-    for object in &mut objects {
-        let version = &object.get("apiVersion").cloned().unwrap_or_default();
-        if !known(version) || !known(desired) {
-            return json!({"result": {"status": "Failure", "message": format!("cannot convert {version} to {desired}")}});
+fn convert(request: Question<'_>) -> Decision {
+    let desired = request.desired_api_version.as_str();
+    let convert_one = |object: &RawValue| -> Result<Box<RawValue>, String> {
+        let mut members: BTreeMap<String, &RawValue> = serde_json::from_str(object.get()).unwrap_or_default();
+        let version = members.get("apiVersion").map_or("null", |version| version.get());
+        let failure = || format!("cannot convert {version} to {desired:?}");
+        let from = serde_json::from_str::<String>(version).unwrap_or_default();
+        if !VERSIONS.contains(&from.as_str()) || !VERSIONS.contains(&desired) {
+            return Err(failure());
         }
-        object["apiVersion"] = desired.clone();
+        let new = to_raw_value(desired).map_err(|_| failure())?;
+        members.insert("apiVersion".to_owned(), &new);
+        to_raw_value(&members).map_err(|_| failure())
+    };
+    match request.objects.iter().flatten().copied().map(convert_one).collect::<Result<Vec<_>, _>>() {
+        Ok(objects) => {
+            Decision { fields: json!({"result": {"status": "Success"}}), converted_objects: Some(objects) }
+        }
+        Err(message) => json!({"result": {"status": "Failure", "message": message}}).into(),
     }
-    json!({"result": {"status": "Success"}, "convertedObjects": objects})
 }
 
 #[cfg(test)]
@@ -162,15 +219,39 @@ mod tests {
             ("DELETE", Json::Null, true),
         ] {
             let request = json!({"operation": operation, "object": object, "oldObject": store("unknown")});
-            assert_eq!(admit("SecretStore", &request)["allowed"], allowed, "{request}");
+            assert_eq!(
+                admit("SecretStore", Question::deserialize(&request).unwrap())["allowed"],
+                allowed,
+                "{request}"
+            );
         }
     }
 
     #[test]
     fn other_versions_are_not_converted() {
         for object in [json!({"apiVersion": "external-secrets.io/v1alpha1"}), json!(1)] {
-            let response = convert(&json!({"desiredAPIVersion": VERSIONS[0], "objects": [object]}));
-            assert_eq!(response["result"]["status"], "Failure");
+            let request = json!({"desiredAPIVersion": VERSIONS[0], "objects": [object]}).to_string();
+            assert_eq!(
+                convert(serde_json::from_str(&request).unwrap()).fields["result"]["status"],
+                "Failure"
+            );
         }
+    }
+
+    #[test]
+    fn a_deep_object_is_denied_but_can_be_released_and_converted() {
+        let deep = "[".repeat(10_000) + &"]".repeat(10_000);
+        let object = format!(r#"{{"apiVersion":"{}","kind":"SecretStore","spec":{deep}}}"#, VERSIONS[1]);
+        for (operation, old, allowed) in
+            [("CREATE", "null", false), ("UPDATE", "{}", false), ("UPDATE", &object, true)]
+        {
+            let request = format!(r#"{{"operation":"{operation}","object":{object},"oldObject":{old}}}"#);
+            let response = admit("SecretStore", serde_json::from_str(&request).unwrap());
+            assert_eq!(response["allowed"], allowed);
+            assert!(response.to_string().contains("limit of 100 levels"), "{response}");
+        }
+        let request = format!(r#"{{"desiredAPIVersion":"{}","objects":[{object}]}}"#, VERSIONS[0]);
+        let response = serde_json::to_string(&convert(serde_json::from_str(&request).unwrap())).unwrap();
+        assert!(response.contains(&object.replace("v1beta1", "v1")));
     }
 }

@@ -11,20 +11,39 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference,
 use kube::core::{ApiResource, DynamicResourceScope};
 use kube::runtime::watcher;
 use serde::{Deserialize, Deserializer};
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
+
+use crate::tree::{self, Problem, Tree};
 
 /// Objects per list response. One page is in memory at a time, and annotations alone can be 256 KiB each.
 const PAGE_SIZE: u32 = 50;
 
 /// An object of any kind. `spec` and `status` stay untyped so that one malformed object cannot fail a list.
 #[derive(Clone, Deserialize)]
+#[serde(from = "Parts")]
 pub(crate) struct Object<const METADATA_ONLY: bool = false> {
-    #[serde(deserialize_with = "metadata")]
     pub(crate) metadata: ObjectMeta,
-    #[serde(default)]
     pub(crate) spec: Json,
-    #[serde(default)]
     pub(crate) status: Json,
+    /// Set if `spec` or `status` is incomplete. Such an object may only be reported and deleted.
+    pub(crate) problem: Option<Problem>,
+}
+
+#[derive(Deserialize)]
+struct Parts {
+    #[serde(deserialize_with = "metadata")]
+    metadata: ObjectMeta,
+    #[serde(default)]
+    spec: Tree,
+    /// Only operators write it. It records parts of the spec, a few levels deeper and once for each store.
+    #[serde(default)]
+    status: Tree<{ tree::DEPTH + 10 }, { usize::MAX }>,
+}
+
+impl<const METADATA_ONLY: bool> From<Parts> for Object<METADATA_ONLY> {
+    fn from(Parts { metadata, spec, status }: Parts) -> Self {
+        Self { metadata, spec: spec.json, status: status.json, problem: spec.problem.or(status.problem) }
+    }
 }
 
 /// An object of which the API server sends only the metadata.
@@ -45,6 +64,12 @@ impl<const METADATA_ONLY: bool> Object<METADATA_ONLY> {
     pub(crate) fn keep<T>(self, object: T) -> Option<Kept<T>> {
         let key = ObjectKey::new(self.metadata.namespace.unwrap_or_default(), self.metadata.name?);
         Some(Kept { key, resource_version: self.metadata.resource_version.unwrap_or_default(), object })
+    }
+
+    /// The object as JSON, for which [`tree::check`] fails if it is incomplete.
+    pub(crate) fn into_json(self) -> Json {
+        let members = [("metadata", json!(self.metadata)), ("spec", self.spec), ("status", self.status)];
+        Tree { json: members.into_iter().collect(), problem: self.problem }.into_marked()
     }
 
     /// The value of a label, or "".

@@ -90,7 +90,7 @@ impl Controller {
         let needed = watches.stop.child_token();
         let parse = |meta, object: &Json| Parent {
             meta,
-            spec: self.parse_spec(&object["spec"]),
+            spec: crate::tree::check(object).and_then(|()| self.parse_spec(&object["spec"])),
             status: object["status"].clone(),
         };
         let parents = watches.run(&self.kind.parent, &self.parents, parse, |change| {
@@ -268,7 +268,7 @@ impl Controller {
 
     async fn write_child(&self, parent: &Meta, key: &ObjectKey, desired: &Json, failures: &mut Failures) {
         let (api, resource) = (&self.shared.api, &self.kind.child);
-        let result: Result<Json, _> = match self.children.get(key).as_deref() {
+        let result: Result<serde::de::IgnoredAny, _> = match self.children.get(key).as_deref() {
             None => api.create(resource, key, "", desired, FIELD_MANAGER).await,
             Some(Some(child)) if child.parent == parent.name => {
                 let Some(patch) = child.patch(desired) else { return };

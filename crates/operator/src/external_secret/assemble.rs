@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_providers::contract::{ProviderError, RemoteRef, SecretMap};
+use coffer_providers::budget::{self, Budget};
+use coffer_providers::contract::{Document, ProviderError, RemoteRef, SecretMap, SecretsClient};
 use coffer_providers::strategies;
+use coffer_template::{Engine, Limit, Meter};
 use coffer_types::SecretBytes;
 use parking_lot::Mutex;
 
@@ -60,7 +62,8 @@ pub(crate) async fn assemble(
     max_age: Duration,
     generate: Option<(&Generators, &mut Run)>,
 ) -> Result<Assembled, Failure> {
-    let reader = Reader { shared, owner, spec, max_age, versions: Mutex::default() };
+    let reader =
+        Reader { shared, owner, spec, max_age, budget: Budget::current(), versions: Mutex::default() };
     let mut absent = Absent::default();
     let mut maps = Vec::with_capacity(spec.data_from.len());
     for (index, entry) in spec.data_from.iter().enumerate() {
@@ -166,11 +169,18 @@ impl From<ProviderError> for Problem {
     }
 }
 
+impl From<Limit> for Problem {
+    fn from(limit: Limit) -> Self {
+        Self::Failed(limit.to_string())
+    }
+}
+
 struct Reader<'a> {
     shared: &'a Shared,
     owner: &'a ExternalSecret,
     spec: &'a Spec,
     max_age: Duration,
+    budget: Budget,
     /// Of what was read so far.
     versions: Mutex<SourceVersions>,
 }
@@ -183,10 +193,14 @@ impl Reader<'_> {
                 ProviderError::NotFound => connection.client.missing_value(&entry.remote),
                 other => other,
             })?;
-            connection.client.value(&document, &entry.remote)?
+            self.select(&connection, document, &entry.remote, |client, document, remote| {
+                client.value(document, remote)
+            })
+            .await?
         } else {
             connection.client.get_secret(&entry.remote).await?
         };
+        self.budget.keep(budget::entry_size(&entry.secret_key, &value)).await?;
         let value = strategies::decode(&entry.decoding, value).map_err(|why| {
             Problem::Failed(format!("error applying decoding strategy {} to data: {why}", entry.decoding))
         })?;
@@ -201,11 +215,15 @@ impl Reader<'_> {
             Source::Nothing | Source::Generator(_) => return Ok(SecretMap::new()),
             Source::Extract(remote) => {
                 let connection = self.connection(entry.store.as_ref()).await?;
-                if connection.client.shares_reads() {
-                    connection.client.map(&self.document(&connection, remote).await?, remote)?
+                Arc::new(if connection.client.shares_reads() {
+                    let document = self.document(&connection, remote).await?;
+                    self.select(&connection, document, remote, |client, document, remote| {
+                        client.map(document, remote)
+                    })
+                    .await?
                 } else {
                     connection.client.get_secret_map(remote).await?
-                }
+                })
             }
             Source::Find(find) => {
                 let connection = self.connection(entry.store.as_ref()).await?;
@@ -219,10 +237,10 @@ impl Reader<'_> {
                 let Answer::Map(map) = answer else {
                     return Err(Problem::Failed("the search returned a single value".to_owned()));
                 };
-                (*map).clone()
+                map
             }
         };
-        self.refine(entry, map)
+        self.refine(entry, map).await
     }
 
     async fn generate(
@@ -234,39 +252,38 @@ impl Reader<'_> {
     ) -> Result<SecretMap, Problem> {
         let generator = generator.as_ref().map_err(|error| Problem::Failed(error.to_string()))?;
         let generated = run.generate(generator, &index.to_string()).await;
-        self.refine(entry, generated.map_err(|why| Problem::Failed(format!("error using generator: {why}")))?)
+        let generated = generated.map_err(|why| Problem::Failed(format!("error using generator: {why}")))?;
+        self.refine(entry, Arc::new(generated)).await
     }
 
-    /// Rewrites or converts the keys, validates them, and decodes the values.
-    fn refine(&self, entry: &FromEntry, map: SecretMap) -> Result<SecretMap, Problem> {
-        let failed = |what: &str, why: String| Problem::Failed(format!("error applying {what}: {why}"));
-        let map = if entry.rewrites.is_empty() && !matches!(entry.source, Source::Generator(_)) {
-            let what = format!("conversion strategy {} to keys", entry.conversion);
-            strategies::convert_keys(&entry.conversion, map).map_err(|why| failed(&what, why))?
-        } else {
-            rewrite::apply(&self.shared.engine, &entry.rewrites, map)
-                .map_err(|why| failed("rewrite to keys", why))?
+    async fn refine(&self, entry: &FromEntry, map: Arc<SecretMap>) -> Result<SecretMap, Problem> {
+        let (entry, engine) = (entry.clone(), self.shared.engine.clone());
+        let work = move |meter: &Meter| -> Result<SecretMap, Problem> {
+            let size = budget::size(&map);
+            meter.keep(size)?;
+            meter.copy(size)?;
+            refine(&engine.with_meter(meter), &entry, SecretMap::clone(&map))
         };
-        let map = strategies::validate_keys(map).map_err(|why| {
-            Problem::Failed(format!(
-                "invalid secret keys (TIP: use rewrite or conversionStrategy to change keys): {why}"
-            ))
-        })?;
-        let what = format!("decoding strategy {} to data", entry.decoding);
-        let map = strategies::decode_map(&entry.decoding, map).map_err(|why| failed(&what, why))?;
-        if entry.refuse_null_bytes {
-            for (key, value) in &map {
-                refuse_null_bytes(key, value)?;
-            }
-        }
-        Ok(map)
+        self.budget.run(work).await?
     }
 
-    async fn document(
+    /// Selects a part of a document. A property path pays for its own work.
+    async fn select<T: Send + 'static>(
         &self,
         connection: &Connection,
+        document: Document,
         remote: &RemoteRef,
-    ) -> Result<coffer_providers::contract::Document, ProviderError> {
+        select: fn(&dyn SecretsClient, &Document, &RemoteRef) -> Result<T, ProviderError>,
+    ) -> Result<T, Problem> {
+        let (client, remote) = (connection.client.clone(), remote.clone());
+        let work = move |meter: &Meter| -> Result<T, ProviderError> {
+            meter.copy(document.content.len())?;
+            select(client.as_ref(), &document, &remote)
+        };
+        Ok(self.budget.run(work).await??)
+    }
+
+    async fn document(&self, connection: &Connection, remote: &RemoteRef) -> Result<Document, ProviderError> {
         let (client, key) = (connection.client.clone(), remote.remote.clone());
         let read = || async move { client.fetch(&key).await.map(Answer::Document) };
         let what = What::Key(remote.remote.clone());
@@ -294,6 +311,30 @@ impl Reader<'_> {
         let connection = self.shared.manager.connect(&store, namespace, self.max_age.is_zero()).await;
         connection.map_err(|error| Problem::Failed(error.to_string()))
     }
+}
+
+/// Rewrites or converts the keys, validates them, and decodes the values.
+fn refine(engine: &Engine, entry: &FromEntry, map: SecretMap) -> Result<SecretMap, Problem> {
+    let failed = |what: &str, why: String| Problem::Failed(format!("error applying {what}: {why}"));
+    let map = if entry.rewrites.is_empty() && !matches!(entry.source, Source::Generator(_)) {
+        let what = format!("conversion strategy {} to keys", entry.conversion);
+        strategies::convert_keys(&entry.conversion, map).map_err(|why| failed(&what, why))?
+    } else {
+        rewrite::apply(engine, &entry.rewrites, map).map_err(|why| failed("rewrite to keys", why))?
+    };
+    let map = strategies::validate_keys(map).map_err(|why| {
+        Problem::Failed(format!(
+            "invalid secret keys (TIP: use rewrite or conversionStrategy to change keys): {why}"
+        ))
+    })?;
+    let what = format!("decoding strategy {} to data", entry.decoding);
+    let map = strategies::decode_map(&entry.decoding, map).map_err(|why| failed(&what, why))?;
+    if entry.refuse_null_bytes {
+        for (key, value) in &map {
+            refuse_null_bytes(key, value)?;
+        }
+    }
+    Ok(map)
 }
 
 fn refuse_null_bytes(key: &str, value: &SecretBytes) -> Result<(), Problem> {

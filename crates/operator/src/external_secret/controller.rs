@@ -109,7 +109,7 @@ impl Controller {
         };
         let outcome = tokio::select! {
             biased;
-            outcome = self.pass(&work) => outcome,
+            outcome = self.shared.pool.budget(namespace).scope(self.pass(&work)) => outcome,
             () = abandoned, if work.urgency != Urgency::Deletion => Outcome::Done,
         };
         let metrics = &self.shared.metrics;

@@ -1,7 +1,7 @@
 //! ExternalSecret: from a store's values to a Secret.
 
 pub(crate) mod assemble;
-mod blocking;
+pub(crate) mod budgeted;
 pub(crate) mod controller;
 pub(crate) mod generic;
 pub(crate) mod machine;

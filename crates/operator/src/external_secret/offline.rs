@@ -1,7 +1,7 @@
 //! Rendering an ExternalSecret without a cluster. Pure.
 
 use coffer_providers::contract::SecretMap;
-use coffer_template::Engine;
+use coffer_template::{Engine, Meter};
 use serde_json::Value as Json;
 
 use super::generic;
@@ -24,6 +24,7 @@ pub fn render_external_secret(
     let object = ExternalSecret::parse(manifest)
         .ok_or("invalid metadata: a name is required, and labels and annotations must be strings")?;
     let spec = object.spec.as_ref().map_err(String::clone)?;
+    let engine = &engine.with_meter(&Meter::default());
     if let Some(kind) = &spec.target.manifest {
         return generic::render::Inputs { owner: &object, spec, kind, data, sources, engine }.render(None);
     }

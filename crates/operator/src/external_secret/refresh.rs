@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coffer_providers::budget::Budget;
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::ApiError;
 use coffer_runtime::events::Severity;
@@ -16,7 +17,7 @@ use super::generic::{self, render::Inputs};
 use super::machine::{self, Ending, Next, Snapshot, Why};
 use super::sources::TemplateSources;
 use super::spec::{DEFAULT_INTERVAL, ExternalSecret, Spec};
-use super::{status, target};
+use super::{budgeted, status};
 use crate::generator::Run;
 use crate::reads::WINDOW;
 
@@ -146,7 +147,10 @@ impl Controller {
         let fetch = assemble(&self.shared, object, spec, max_age, Some((&generators, &mut run)));
         let fetched = cancelled.run_until_cancelled(fetch).await;
         let end = match fetched.filter(|_| !cancelled.is_cancelled() && self.alive(object).is_some()) {
-            Some(Ok(assembled)) => Some(self.deliver(object, spec, assembled).await),
+            Some(Ok(assembled)) => {
+                let deliver = self.deliver(object, spec, assembled).boxed();
+                Budget::current().interruptible(cancelled.cancelled(), deliver).await
+            }
             Some(Err(failure)) => Some(fetch_failed(failure)),
             None => None,
         };
@@ -194,7 +198,8 @@ impl Controller {
             return self.sync_generic(&inputs).boxed().await;
         }
         let is_empty = data.is_empty();
-        self.sync_secret(object, spec, is_empty, target::content(object, spec, data, &sources, engine)).await
+        let content = budgeted::content(object, spec, data, &sources, engine).await;
+        self.sync_secret(object, spec, is_empty, content).await
     }
 
     /// Writes what happened into the status, and says when to look again.
@@ -205,7 +210,8 @@ impl Controller {
             if is_generic { machine::conclude_generic(end.ending) } else { machine::conclude(end.ending) };
         let mut new = object.status.clone();
         if let Some((ready, reason, message)) = conclusion.ready {
-            let message = format!("{message}{}", end.message);
+            let limit = Budget::current().exceeded().filter(|_| !ready).map(|limit| format!(": {limit}"));
+            let message = format!("{message}{}{}", end.message, limit.unwrap_or_default());
             let now = self.shared.clock.now();
             new.conditions = status::set_condition(&new.conditions, "Ready", (ready, reason, &message), now);
             if !ready {

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use coffer_lang::regex::Pattern;
+use coffer_providers::budget;
 use coffer_providers::contract::SecretMap;
 use coffer_providers::json::{self, Numbers};
-use coffer_template::{Data, Engine, MissingKey};
+use coffer_template::{Data, Engine, Meter, MissingKey, Regexp};
 use coffer_types::SecretBytes;
 use serde_json::value::RawValue;
 
@@ -14,6 +14,11 @@ use super::template::text;
 
 /// The longest key between two operations. A Secret's keys have at most 253 bytes.
 const KEY_LIMIT: usize = 64 * 1024;
+
+/// Bytes of maps for one byte of merged JSON.
+const MERGE_GROWTH: usize = 16;
+/// The price of moving one entry to another map.
+const ENTRY_STEPS: usize = 4;
 
 /// Applies all operations in order.
 pub(crate) fn apply(engine: &Engine, rewrites: &[Rewrite], mut map: SecretMap) -> Result<SecretMap, String> {
@@ -25,24 +30,29 @@ pub(crate) fn apply(engine: &Engine, rewrites: &[Rewrite], mut map: SecretMap) -
 }
 
 fn apply_one(engine: &Engine, rewrite: &Rewrite, map: SecretMap) -> Result<SecretMap, String> {
+    let meter = &engine.meter();
+    meter.spend(ENTRY_STEPS * (1 + map.len()))?;
     let (name, result) = match rewrite {
-        Rewrite::Regexp { source, target } => ("regexp", regexp(source, target, map)),
+        Rewrite::Regexp { source, target } => ("regexp", regexp(meter, source, target, map)),
         Rewrite::Transform { template } => ("transform", transform(engine, template.as_bytes(), map)),
-        Rewrite::Merge(merge) => ("merge", merge_values(merge, map)),
+        Rewrite::Merge(merge) => ("merge", merge_values(meter, merge, map)),
     };
     result.map_err(|why| format!("{name} failed with {why}"))
 }
 
-fn regexp(source: &str, target: &str, map: SecretMap) -> Result<SecretMap, String> {
-    let pattern = Pattern::new(source).map_err(|why| format!("failed to compile: {why}"))?;
-    rename(map, &|key| pattern.replace_all(key, target).ok_or_else(too_long))
+fn regexp(meter: &Meter, source: &str, target: &str, map: SecretMap) -> Result<SecretMap, String> {
+    let pattern = Regexp::new(meter, source).map_err(|why| format!("failed to compile: {why}"))?;
+    rename(meter, map, &|key| {
+        let replaced = pattern.replace_all(meter, key.as_bytes(), target.as_bytes())?;
+        replaced.and_then(|key| String::from_utf8(key).ok()).ok_or_else(too_long)
+    })
 }
 
 fn transform(engine: &Engine, template: &[u8], map: SecretMap) -> Result<SecretMap, String> {
     // ESO applies neither its delimiter flags nor missingkey=error to a transform.
     let engine = engine.clone().with_delimiters("", "").with_missing_key(MissingKey::NoValue);
     engine.check("transform", template).map_err(|error| format!("failed to parse template: {error}"))?;
-    rename(map, &|key| {
+    rename(&engine.meter(), map, &|key| {
         let data = SecretMap::from([("value".to_owned(), SecretBytes::from(key.to_owned()))]);
         let rendered = engine.render("transform", template, Data::Flat(&data));
         rendered
@@ -52,10 +62,17 @@ fn transform(engine: &Engine, template: &[u8], map: SecretMap) -> Result<SecretM
 }
 
 /// If two keys get the same name, the later one in sorted order wins. ESO picks one at random.
-fn rename(map: SecretMap, new_name: &dyn Fn(&str) -> Result<String, String>) -> Result<SecretMap, String> {
+fn rename(
+    meter: &Meter,
+    map: SecretMap,
+    new_name: &dyn Fn(&str) -> Result<String, String>,
+) -> Result<SecretMap, String> {
     let entries = map.into_iter().map(|(key, value)| match new_name(&key)? {
-        key if KEY_LIMIT < key.len() => Err(too_long()),
-        key => Ok((key, value)),
+        new if KEY_LIMIT < new.len() => Err(too_long()),
+        new => {
+            meter.keep(new.len().saturating_sub(key.len()))?;
+            Ok((new, value))
+        }
     });
     entries.collect()
 }
@@ -64,7 +81,8 @@ fn too_long() -> String {
     format!("a key longer than {KEY_LIMIT} bytes")
 }
 
-fn merge_values(merge: &MergeRewrite, mut map: SecretMap) -> Result<SecretMap, String> {
+fn merge_values(meter: &Meter, merge: &MergeRewrite, mut map: SecretMap) -> Result<SecretMap, String> {
+    meter.spend(map.len().saturating_mul(merge.priority.len()) / 16)?;
     let strict = merge.priority_policy != "IgnoreNotFound";
     let mut order: Vec<&String> = map.keys().filter(|key| !merge.priority.contains(key)).collect();
     for key in &merge.priority {
@@ -75,9 +93,12 @@ fn merge_values(merge: &MergeRewrite, mut map: SecretMap) -> Result<SecretMap, S
         }
     }
     let mut merged = BTreeMap::new();
-    let mut conflicts = Vec::new();
+    let (mut conflicts, mut read) = (Vec::new(), 0);
     for key in order {
         let Some(value) = map.get(key) else { continue };
+        read += value.len();
+        meter.fits(read * MERGE_GROWTH)?;
+        meter.spend(value.len() / 4)?;
         // The decoder's error may quote the value.
         let object: Option<BTreeMap<String, &RawValue>> = serde_json::from_slice(value.expose())
             .map_err(|_| format!("failed to unmarshal JSON: the value of {key:?} is not a JSON object"))?;
@@ -101,12 +122,16 @@ fn merge_values(merge: &MergeRewrite, mut map: SecretMap) -> Result<SecretMap, S
         let text = serde_json::to_string(&merged)
             .ok()
             .and_then(|text| json::canonical(&text, Numbers::Float, false));
-        map.insert(merge.into.clone(), SecretBytes::from(text.ok_or_else(unreadable)?));
+        let value = SecretBytes::from(text.ok_or_else(unreadable)?);
+        meter.keep(budget::entry_size(&merge.into, &value))?;
+        map.insert(merge.into.clone(), value);
         return Ok(map);
     }
     let entries =
         merged.into_iter().map(|(key, value)| Some((key, json::bytes(value.get(), Numbers::Float)?)));
-    entries.collect::<Option<_>>().ok_or_else(unreadable)
+    let extracted = entries.collect::<Option<_>>().ok_or_else(unreadable)?;
+    meter.keep(budget::size(&extracted).saturating_sub(budget::size(&map)))?;
+    Ok(extracted)
 }
 
 #[cfg(test)]

@@ -1,9 +1,11 @@
 //! The ConfigMaps and Secrets from which `templateFrom` reads templates.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use coffer_providers::budget::{self, Budget};
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{Api, CONFIG_MAPS, ObjectKey, Resource, SECRETS};
 use coffer_types::SecretBytes;
@@ -28,8 +30,8 @@ impl SourceKind {
 }
 
 /// The ConfigMaps and Secrets that a template's `templateFrom` can read, by name.
-#[derive(Default)]
-pub struct TemplateSources(BTreeMap<(SourceKind, String), SecretMap>);
+#[derive(Clone, Default)]
+pub struct TemplateSources(BTreeMap<(SourceKind, String), Arc<SecretMap>>);
 
 impl TemplateSources {
     /// Adds the manifest of a ConfigMap or Secret.
@@ -43,7 +45,7 @@ impl TemplateSources {
             _ => return Err("a template source must be a ConfigMap or a Secret".to_owned()),
         };
         let name = manifest["metadata"]["name"].as_str().ok_or("a template source needs metadata.name")?;
-        self.insert(kind, name, manifest)
+        self.insert(kind, name, manifest).map(drop)
     }
 
     /// Reads the sources of `template`. A missing one is reported when the template is rendered.
@@ -57,13 +59,16 @@ impl TemplateSources {
             if let Some(object) =
                 found.map_err(|error| format!("error fetching templateFrom data: {error}"))?
             {
-                sources.insert(kind, name, &object)?;
+                let size = sources.insert(kind, name, &object)?;
+                drop(object);
+                Budget::current().keep(size).await?;
             }
         }
         Ok(sources)
     }
 
-    fn insert(&mut self, kind: SourceKind, name: &str, object: &Json) -> Result<(), String> {
+    /// Returns the size of the data.
+    fn insert(&mut self, kind: SourceKind, name: &str, object: &Json) -> Result<usize, String> {
         let mut data = SecretMap::new();
         for (field, encoded) in [("data", kind == SourceKind::Secret), ("stringData", false)] {
             for (key, value) in object[field].as_object().into_iter().flatten() {
@@ -78,8 +83,9 @@ impl TemplateSources {
                 data.insert(key.clone(), SecretBytes::new(bytes));
             }
         }
-        self.0.insert((kind, name.to_owned()), data);
-        Ok(())
+        let size = budget::size(&data);
+        self.0.insert((kind, name.to_owned()), Arc::new(data));
+        Ok(size)
     }
 
     pub(super) fn text(&self, kind: SourceKind, name: &str, key: &str) -> Result<&[u8], String> {
@@ -92,6 +98,6 @@ impl TemplateSources {
 
     /// Changes when the data of a source does.
     pub(super) fn fingerprint(&self) -> u64 {
-        self.0.values().fold(1, |before, data| hash::fingerprint(&before, data))
+        self.0.values().fold(1, |before, data| hash::fingerprint(&before, data.as_ref()))
     }
 }

@@ -257,6 +257,7 @@ impl ExternalSecret {
         let (uid, generation) = (metadata.uid.unwrap_or_default(), metadata.generation.unwrap_or_default());
         let spec = match cache.and_then(|cache| cache.get(&key)) {
             Some(cached) if cached.uid == uid && cached.generation == generation => cached.spec.clone(),
+            _ if let Some(problem) = object.problem => Err(problem.to_string()),
             _ => parse::parse_spec(&object.spec).map(Arc::new),
         };
         let mut annotations = metadata.annotations.unwrap_or_default();

@@ -3,19 +3,16 @@
 use std::collections::BTreeMap;
 
 use coffer_providers::contract::SecretMap;
-use coffer_providers::strategies;
-use coffer_template::{Data, Engine, yaml};
+use coffer_providers::{budget, strategies};
+use coffer_template::{Data, Engine, Limit, Meter, limits, yaml};
 use coffer_types::SecretBytes;
 use serde::Deserialize;
 
-use super::blocking;
 use super::sources::{SourceKind, TemplateSources};
 
 const SERVICE_ACCOUNT_TOKEN: &str = "kubernetes.io/service-account-token";
 const SERVICE_ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
 const BOOTSTRAP_TOKEN: &str = "bootstrap.kubernetes.io/token";
-/// The most that all parts of a template may render together. The API server accepts no larger request.
-const OUTPUT_LIMIT: usize = 3 * 1024 * 1024;
 
 /// `spec.target.template` of an ExternalSecret, or `spec.template` of a PushSecret.
 #[derive(Clone, PartialEq, Default, Deserialize)]
@@ -125,28 +122,36 @@ impl Part<'_> {
         data: &SecretMap,
         total: &mut usize,
     ) -> Result<SecretBytes, String> {
-        let output = blocking::isolate(self.text, || engine.render(self.key, self.text, Data::Flat(data)))
-            .map_err(|error| self.explain(&error))?;
+        let output =
+            engine.render(self.key, self.text, Data::Flat(data)).map_err(|error| self.explain(&error))?;
         *total += output.len();
-        if OUTPUT_LIMIT < *total {
-            return Err(format!("the template renders more than {OUTPUT_LIMIT} bytes"));
+        if limits::TARGET < *total {
+            return Err(engine.meter().exceed(Limit::Target).into());
         }
         Ok(output)
     }
 
     /// The decoded map entries that `output` stands for.
-    pub(super) fn entries(&self, output: SecretBytes) -> Result<SecretMap, String> {
-        if !self.is_document {
-            return Ok(SecretMap::from([(self.key.to_owned(), self.decode(self.key, output)?)]));
-        }
-        let entries = yaml::string_map(output.expose())
-            .map_err(|why| format!("could not unmarshal template to 'map[string][]byte': {why}"))?;
-        entries.into_iter().map(|(key, value)| self.decode(&key, value).map(|value| (key, value))).collect()
+    pub(super) fn entries(&self, meter: &Meter, output: SecretBytes) -> Result<SecretMap, String> {
+        let entries = if self.is_document {
+            meter.decode_yaml(output.expose())?;
+            let entries = yaml::string_map(output.expose())
+                .map_err(|why| format!("could not unmarshal template to 'map[string][]byte': {why}"))?;
+            let decoded = entries.into_iter().map(|(key, value)| Ok((key, self.decode(None, value)?)));
+            decoded.collect::<Result<_, String>>()?
+        } else {
+            SecretMap::from([(self.key.to_owned(), self.decode(Some(self.key), output)?)])
+        };
+        meter.keep(budget::size(&entries))?;
+        Ok(entries)
     }
 
-    pub(super) fn decode(&self, key: &str, value: SecretBytes) -> Result<SecretBytes, String> {
-        strategies::decode(self.decoding, value)
-            .map_err(|why| format!("failed to decode rendered template value for key {key}: {why}"))
+    /// `key` appears in the error, so it must not be one that a template rendered.
+    pub(super) fn decode(&self, key: Option<&str>, value: SecretBytes) -> Result<SecretBytes, String> {
+        strategies::decode(self.decoding, value).map_err(|why| match key {
+            Some(key) => format!("failed to decode rendered template value for key {key}: {why}"),
+            None => format!("failed to decode a rendered template value: {why}"),
+        })
     }
 
     fn explain(&self, error: &coffer_template::Error) -> String {
@@ -199,7 +204,9 @@ impl Template {
         let (mut rendered, mut total) = (Rendered::default(), 0);
         for part in self.parts(sources).map_err(wrap)? {
             let section = Section::parse(part.target).ok_or_else(|| invalid_target(part.target))?;
-            let entries = part.execute(engine, data, &mut total).and_then(|output| part.entries(output));
+            let entries = part
+                .execute(engine, data, &mut total)
+                .and_then(|output| part.entries(&engine.meter(), output));
             rendered.extend(section, entries.map_err(|why| wrap((part.origin, why)))?);
         }
         Ok(rendered)

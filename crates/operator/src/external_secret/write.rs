@@ -229,9 +229,8 @@ impl Controller {
 fn without_rendered_text(message: &str) -> String {
     let labels = ["metadata.labels: Invalid value", "metadata.annotations: Invalid value"];
     let labels = labels.into_iter().filter_map(|text| Some((message.find(text)?, text)));
-    let key = message
-        .find("data[")
-        .filter(|_| message.contains("a valid config key") || message.contains("no more than 253"));
+    let rules = ["a valid config key", "no more than 253", "must not be '.", "must not start with '..'"];
+    let key = message.find("data[").filter(|_| rules.iter().any(|rule| message.contains(rule)));
     match labels.chain(key.map(|at| (at, "data: Invalid key"))).min() {
         Some((at, text)) => format!("{}{text}", &message[..at]),
         None => message.to_owned(),

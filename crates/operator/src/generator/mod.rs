@@ -113,6 +113,9 @@ fn resource(kind: &'static str) -> Resource {
 
 async fn read_spec(shared: &Shared, resource: &Resource, key: &ObjectKey) -> Result<Json, Unresolved> {
     match shared.api.get::<crate::wire::Object>(resource, key).await {
+        Ok(Some(object)) if let Some(problem) = object.problem => {
+            Err(Unresolved::Failed(problem.to_string()))
+        }
         Ok(Some(object)) if object.metadata.name.is_some() => Ok(object.spec),
         Ok(_) => Err(Unresolved::Failed(format!("{}.{GROUP} {:?} not found", resource.kind, key.name))),
         Err(error) => Err(Unresolved::Failed(error.to_string())),

@@ -5,7 +5,6 @@ use coffer_runtime::api::{ApiError, NAMESPACES, SECRETS};
 use coffer_runtime::informer::Informer;
 use futures::StreamExt as _;
 use serde::Serialize;
-use serde_json::json;
 
 use super::list;
 use crate::object::kept;
@@ -88,12 +87,7 @@ pub(super) async fn run(
         return Ok(Vec::new());
     }
     let cache = Informer::default();
-    let keep = |object: wire::Object| {
-        kept(
-            &json!({"metadata": object.metadata, "spec": object.spec, "status": object.status}),
-            PushSecret::parse,
-        )
-    };
+    let keep = |object: wire::Object| kept(&object.into_json(), PushSecret::parse);
     match list(shared, &PUSH_SECRETS, namespace, &cache, keep).await {
         // The CRD is optional.
         Err(error) if error.is_not_found() => return Ok(Vec::new()),
@@ -105,7 +99,9 @@ pub(super) async fn run(
         list(shared, &NAMESPACES, "", &caches.namespaces, keep_namespace).await?;
         list(shared, &SECRETS, "", &caches.secrets, keep_secret).await?;
     }
-    let entries =
-        futures::stream::iter(0..objects.len()).map(|index| rehearse(shared, &cache, &objects[index]));
+    let entries = futures::stream::iter(0..objects.len()).map(|index| {
+        let object = &objects[index];
+        shared.pool.budget(object.namespace()).scope(rehearse(shared, &cache, object))
+    });
     Ok(entries.buffered(concurrent).collect().await)
 }

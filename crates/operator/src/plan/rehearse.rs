@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use coffer_providers::contract::{Scope, SecretMap};
 use coffer_runtime::api::SECRETS;
+use coffer_template::Meter;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use tokio::sync::OnceCell;
@@ -64,7 +65,8 @@ impl<'a> Rehearsal<'a> {
     }
 
     pub(super) async fn entry(&self, object: &ExternalSecret) -> Entry {
-        let found = self.gather(object).await.and_then(|case| case.judge());
+        let found = async { self.gather(object).await?.judge() };
+        let found = self.shared.pool.budget(&object.key.namespace).scope(found).await;
         let Finding { verdict, keys, detail } = found.unwrap_or_else(|finding| finding);
         let (namespace, name) = (object.key.namespace.clone(), object.key.name.clone());
         Entry {
@@ -165,7 +167,9 @@ impl Case<'_> {
             template
                 .check(target.manifest.as_ref().is_none_or(|kind| kind.is_secret()))
                 .map_err(unsupported)?;
-            template.check_syntax(&self.shared.engine, &self.sources).map_err(unknown)?;
+            template
+                .check_syntax(&self.shared.engine.with_meter(&Meter::default()), &self.sources)
+                .map_err(unknown)?;
         }
         let out_of_date = self.is_out_of_date();
         if !out_of_date && !self.spec.is_periodic() {
@@ -241,7 +245,7 @@ impl Case<'_> {
 
     fn wanted(&self) -> Result<Json, Finding> {
         let Self { object, spec, data, sources, .. } = self;
-        let engine = &self.shared.engine;
+        let engine = &self.shared.engine.with_meter(&Meter::default());
         if let Some(kind) = &spec.target.manifest {
             return Inputs { owner: object, spec, kind, data, sources, engine }
                 .build(self.existing.as_ref())

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_providers::budget::Budget;
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::Severity;
 use coffer_runtime::informer::{Change, Informer};
@@ -122,19 +123,22 @@ impl Controller {
         stop.run_until_cancelled(self.cache.wait_synced()).await;
         let running = self.queue.clone().run(stop.clone(), |work| {
             let (controller, stop) = (self.clone(), stop.clone());
-            async move { controller.perform(&work.key, &stop).await }
+            async move { controller.perform(&work.key, &stop, &work.cancelled).await }
         });
         running.await;
     }
 
-    async fn perform(&self, task: &Task, stop: &CancellationToken) -> Outcome {
+    /// `cancelled` also reports a deletion, which ends only the wait for a computation.
+    async fn perform(&self, task: &Task, stop: &CancellationToken, cancelled: &CancellationToken) -> Outcome {
         let result = match task {
             Task::Push(key) => {
                 shutdown::within(
                     shutdown::GRACE,
                     &*self.shared.clock,
                     stop,
-                    Box::pin(self.reconcile(key, stop)),
+                    Box::pin(
+                        self.shared.pool.budget(&key.namespace).scope(self.reconcile(key, stop, cancelled)),
+                    ),
                 )
                 .await
             }
@@ -162,12 +166,20 @@ impl Controller {
                 finalizer_patch(&store.finalizers, &store.resource_version, STORE_FINALIZER, needed)
         {
             let key = ObjectKey::new(&key.namespace, &key.name);
-            self.shared.api.merge_patch::<Json>(resource, &key, "", &patch, FIELD_MANAGER).await?;
+            self.shared
+                .api
+                .merge_patch::<serde::de::IgnoredAny>(resource, &key, "", &patch, FIELD_MANAGER)
+                .await?;
         }
         Ok(())
     }
 
-    async fn reconcile(&self, key: &ObjectKey, stop: &CancellationToken) -> Result<Outcome, ApiError> {
+    async fn reconcile(
+        &self,
+        key: &ObjectKey,
+        stop: &CancellationToken,
+        cancelled: &CancellationToken,
+    ) -> Result<Outcome, ApiError> {
         let Some(object) = self.cache.get(key) else {
             self.metrics.forget(&key.name, &key.namespace);
             return Ok(Outcome::Done);
@@ -177,8 +189,11 @@ impl Controller {
             self.metrics.condition(&key.name, &key.namespace, condition);
         }
         let attempt = Attempt::new(self, &object, stop);
-        let result =
-            if object.meta.is_deleting() { self.finalize(attempt).await } else { self.push(attempt).await };
+        let result = if object.meta.is_deleting() {
+            self.finalize(attempt).await
+        } else {
+            self.push(attempt, cancelled).await
+        };
         self.metrics.took(&key.name, &key.namespace, self.shared.clock.monotonic().saturating_sub(started));
         result
     }
@@ -200,7 +215,11 @@ impl Controller {
         Ok(Outcome::Done)
     }
 
-    async fn push(&self, mut attempt: Attempt<'_>) -> Result<Outcome, ApiError> {
+    async fn push(
+        &self,
+        mut attempt: Attempt<'_>,
+        cancelled: &CancellationToken,
+    ) -> Result<Outcome, ApiError> {
         let (object, stop, now) = (attempt.survey.object, attempt.survey.stop, self.shared.clock.now());
         attempt.journal.keep_finalizer().await?;
         let valid = object.spec.as_ref().map_err(String::clone).and_then(|spec| Ok((spec, interval(spec)?)));
@@ -212,7 +231,9 @@ impl Controller {
             Some(Duration::ZERO) => {}
             wait => return Ok(wait.map_or(Outcome::Done, Outcome::After)),
         }
-        let finished = self.bounded(stop, attempt.push(spec)).await;
+        let push = Box::pin(self.bounded(stop, attempt.push(spec)));
+        let finished = Budget::current().interruptible(cancelled.cancelled(), push).await;
+        let finished = finished.unwrap_or(Ok(Finished::Skipped));
         tracing::debug!(push_secret = %object.meta.key(), delivery = ?attempt.delivery(), "a push ended");
         let status = match finished {
             Err(message) => return self.fail(&mut attempt, &message).await,
@@ -255,7 +276,10 @@ impl Controller {
             json!({})
         } else {
             tracing::warn!(push_secret = %object.meta.key(), error = message, "a PushSecret failed");
-            self.report(object, (false, ERRORED, message))
+            let limit =
+                Budget::current().exceeded().map(String::from).filter(|limit| !message.contains(limit));
+            let message = limit.map_or_else(|| message.to_owned(), |limit| format!("{message}: {limit}"));
+            self.report(object, (false, ERRORED, &message))
         };
         attempt.save(status).await?;
         Ok(Outcome::Retry)

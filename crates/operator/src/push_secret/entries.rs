@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
 
-use coffer_lang::regex::Pattern;
+use coffer_providers::budget;
 use coffer_providers::contract::{SecretMap, SourceSecret};
-use coffer_template::{Data, Engine, MissingKey};
+use coffer_template::{Data, Engine, Limit, Meter, MissingKey, Regexp};
 use coffer_types::SecretBytes;
 use coffer_types::go::quote::go_quote;
 use regex::{Captures, Regex};
@@ -24,6 +24,7 @@ impl<'d> Write<'d> {
     pub(super) fn new(entry: &Entry, data: &'d SecretMap) -> Result<Self, String> {
         let data = match entry.conversion_strategy {
             Conversion::None => Cow::Borrowed(data),
+            conversion if data.keys().all(|key| conversion.key(key) == key.as_str()) => Cow::Borrowed(data),
             conversion => {
                 let keys = conversion.keys(data);
                 select(
@@ -33,6 +34,26 @@ impl<'d> Write<'d> {
             }
         };
         Ok(Self { entry: entry.clone(), data })
+    }
+
+    /// The entry, and its data unless that is the source's own.
+    pub(super) fn detach(self) -> (Entry, Option<SecretMap>) {
+        match self.data {
+            Cow::Borrowed(_) => (self.entry, None),
+            Cow::Owned(data) => (self.entry, Some(data)),
+        }
+    }
+
+    /// Pays for the copies that this write holds.
+    fn charged(self, meter: &Meter) -> Result<Self, Limit> {
+        let data = if let Cow::Owned(data) = &self.data { budget::size(data) } else { 0 };
+        let metadata = self.entry.metadata.as_ref().map_or(Ok(0), crate::tree::measure);
+        let size = data
+            + self.entry.route.remote_ref.remote_key.len()
+            + metadata.map_err(|_| meter.exceed(Limit::Data))?;
+        meter.keep(size)?;
+        meter.copy(size)?;
+        Ok(self)
     }
 
     pub(super) fn check_key(&self) -> Result<(), String> {
@@ -60,7 +81,7 @@ pub(super) fn expand<'a>(
     is_target: &dyn Fn(&StoreRef) -> bool,
     engine: &Engine,
 ) -> Result<Vec<Write<'a>>, String> {
-    let mut writes = Vec::new();
+    let (meter, mut writes) = (&engine.meter(), Vec::new());
     let mut origins = HashMap::new();
     let rules = spec.data_to.iter().filter(|rule| rule.store_ref.as_ref().is_some_and(is_target));
     for (index, rule) in rules.enumerate() {
@@ -80,6 +101,7 @@ pub(super) fn expand<'a>(
                     "duplicate remote key {remote} from source key {source} (conflicts with {other})"
                 )));
             }
+            meter.spend(spec.data.len() / 8)?;
             if !spec
                 .data
                 .iter()
@@ -90,7 +112,12 @@ pub(super) fn expand<'a>(
         }
     }
     for entry in &spec.data {
-        writes.push(Write::new(entry, data)?);
+        meter.spend(if entry.conversion_strategy == Conversion::None {
+            1
+        } else {
+            KEY_STEPS * data.len()
+        })?;
+        writes.push(Write::new(entry, data)?.charged(meter)?);
     }
     check_destinations(&writes).map_err(|error| format!("failed to merge data entries: {error}"))?;
     Ok(writes)
@@ -101,12 +128,15 @@ fn expand_rule<'a>(rule: &DataTo, data: &'a SecretMap, engine: &Engine) -> Resul
     if is_bundle && !rule.rewrite.is_empty() {
         return Err(BUNDLE_REWRITE.to_owned());
     }
+    let meter = &engine.meter();
+    meter.spend(KEY_STEPS * data.len())?;
     let mut keys =
         rule.conversion_strategy.keys(data).map_err(|error| format!("conversion failed: {error}"))?;
-    let filter = Pattern::new(&rule.filter.regexp).map_err(|error| {
+    let filter = Regexp::new(meter, &rule.filter.regexp).map_err(|error| {
         format!("match failed: failed to compile regexp pattern {}: {error}", go_quote(&rule.filter.regexp))
     })?;
-    keys.retain(|key, _| filter.is_match(key));
+    keys.retain(|key, _| filter.is_match(meter, key) == Ok(true));
+    meter.exceeded().map_or(Ok(()), Err)?;
     if keys.is_empty() {
         return Ok(Vec::new());
     }
@@ -119,7 +149,9 @@ fn expand_rule<'a>(rule: &DataTo, data: &'a SecretMap, engine: &Engine) -> Resul
         conversion_strategy: Conversion::None,
     };
     if is_bundle {
-        return Ok(vec![Write { entry: entry("", rule.remote_key.clone()), data: select(data, keys) }]);
+        return Ok(vec![
+            Write { entry: entry("", rule.remote_key.clone()), data: select(data, keys) }.charged(meter)?,
+        ]);
     }
     let mut remote_keys: Vec<String> = keys.keys().cloned().collect();
     for (index, operation) in rule.rewrite.iter().enumerate() {
@@ -130,19 +162,23 @@ fn expand_rule<'a>(rule: &DataTo, data: &'a SecretMap, engine: &Engine) -> Resul
         if remote_key.is_empty() {
             return Err(format!("empty remote key produced for source key {}", go_quote(&converted)));
         }
-        Ok(Write { entry: entry(original, remote_key), data: Cow::Borrowed(data) })
+        Ok(Write { entry: entry(original, remote_key), data: Cow::Borrowed(data) }.charged(meter)?)
     });
     writes.collect()
 }
 
 fn rewrite(index: usize, operation: &Rewrite, keys: &mut [String], engine: &Engine) -> Result<(), String> {
     let on_key = |key: &str, error: &str| format!("rewrite[{index}] on key {}: {error}", go_quote(key));
+    let meter = &engine.meter();
     if let Some(regexp) = &operation.regexp {
-        let pattern = Pattern::new(&regexp.source).map_err(|error| {
+        let pattern = Regexp::new(meter, &regexp.source).map_err(|error| {
             format!("rewrite[{index}]: invalid regexp {}: {error}", go_quote(&regexp.source))
         })?;
         for key in keys {
-            let rewritten = pattern.replace_all(key, &regexp.target).filter(|key| key.len() <= KEY_LIMIT);
+            let rewritten = pattern.replace_all(meter, key.as_bytes(), regexp.target.as_bytes())?;
+            let rewritten =
+                rewritten.and_then(|key| String::from_utf8(key).ok()).filter(|key| key.len() <= KEY_LIMIT);
+            meter.keep(rewritten.as_ref().map_or(0, String::len).saturating_sub(key.len()))?;
             *key = rewritten.ok_or_else(|| on_key(key, KEY_TOO_LONG))?;
         }
     } else if let Some(transform) = &operation.transform {
@@ -151,7 +187,10 @@ fn rewrite(index: usize, operation: &Rewrite, keys: &mut [String], engine: &Engi
             let input = SecretMap::from([("value".to_owned(), SecretBytes::new(key.as_bytes().to_vec()))]);
             *key = match engine.render("t", transform.template.as_bytes(), Data::Flat(&input)) {
                 Ok(output) if KEY_LIMIT < output.expose().len() => return Err(on_key(key, KEY_TOO_LONG)),
-                Ok(output) => String::from_utf8_lossy(output.expose()).into_owned(),
+                Ok(output) => {
+                    meter.keep(output.len().saturating_sub(key.len()))?;
+                    String::from_utf8_lossy(output.expose()).into_owned()
+                }
                 Err(error) if error.is_parse() => {
                     return Err(format!("rewrite[{index}]: invalid template: {error}"));
                 }
@@ -162,6 +201,8 @@ fn rewrite(index: usize, operation: &Rewrite, keys: &mut [String], engine: &Engi
     Ok(())
 }
 
+/// The price of converting one key.
+const KEY_STEPS: usize = 4;
 /// Bounds the memory of chained rewrites. Remote keys are also stored in the status.
 const KEY_LIMIT: usize = 4096;
 const KEY_TOO_LONG: &str = "the result is longer than 4096 bytes";

@@ -11,6 +11,7 @@ use super::ledger::{Key, Ledger, Record};
 use super::review::Want;
 use super::{PUSH_SECRETS, PushSecret};
 use crate::object::{FIELD_MANAGER, merge_diff};
+use crate::wire;
 
 /// Each conflict means another write to the object. After so many, the reconcile is retried instead.
 const CONFLICTS: usize = 5;
@@ -50,7 +51,8 @@ impl<'a> Journal<'a> {
     /// Reads the object past the cache. Fails if it is gone or was recreated.
     pub(super) async fn reload(&mut self) -> Result<(), ApiError> {
         let meta = &self.current.meta;
-        let found = self.controller.shared.api.get::<Json>(&PUSH_SECRETS, &meta.key()).await?;
+        let found = self.controller.shared.api.get::<wire::Object>(&PUSH_SECRETS, &meta.key()).await?;
+        let found = found.map(wire::Object::into_json);
         let found = found.filter(|found| found["metadata"]["uid"] == meta.uid.as_str()).ok_or_else(gone)?;
         self.accept(&found);
         Ok(())
@@ -99,9 +101,9 @@ impl<'a> Journal<'a> {
         }
         let patch = json!({"metadata": {"uid": meta.uid, "resourceVersion": meta.resource_version}, "status": status});
         let api = &self.controller.shared.api;
-        let written: Json =
+        let written: wire::Object =
             api.merge_patch(&PUSH_SECRETS, &meta.key(), "status", &patch, FIELD_MANAGER).await?;
-        self.accept(&written);
+        self.accept(&written.into_json());
         Ok(())
     }
 

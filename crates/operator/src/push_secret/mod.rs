@@ -16,6 +16,7 @@ pub(crate) mod spec;
 mod survey;
 mod sync;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_runtime::api::Resource;
@@ -44,7 +45,7 @@ const SYNCED_IF_NOT_EXISTS: &str = "PushSecret synced successfully. Existing sec
 
 pub(crate) struct PushSecret {
     meta: Meta,
-    spec: Result<Spec, String>,
+    spec: Result<Arc<Spec>, String>,
     /// Known even if the spec is invalid, so that such an object can still be finalized.
     deletion_policy: DeletionPolicy,
     status: Status,
@@ -63,7 +64,7 @@ struct Status {
 
 impl PushSecret {
     pub(crate) fn parse(meta: Meta, object: &Json) -> Self {
-        let spec = parse_spec(object);
+        let spec = parse_spec(object).map(Arc::new);
         let deletion_policy = match &spec {
             Ok(spec) => spec.deletion_policy,
             Err(_) => DeletionPolicy::deserialize(&object["spec"]["deletionPolicy"]).unwrap_or_default(),
@@ -91,6 +92,10 @@ impl PushSecret {
     pub(crate) fn uses_cluster_stores(&self) -> bool {
         self.spec.iter().flat_map(|spec| &spec.secret_store_refs).any(StoreRef::is_cluster)
             || self.status.synced_push_secrets.keys().any(|store| store.starts_with("ClusterSecretStore/"))
+    }
+
+    pub(crate) fn namespace(&self) -> &str {
+        &self.meta.namespace
     }
 
     fn deletes(&self) -> bool {
@@ -128,6 +133,7 @@ fn blocked(location: &Location) -> String {
 }
 
 fn parse_spec(object: &Json) -> Result<Spec, String> {
+    crate::tree::check(object)?;
     let spec = Spec::deserialize(&object["spec"]).map_err(|error| format!("invalid spec: {error}"))?;
     spec.validate()?;
     Ok(spec)

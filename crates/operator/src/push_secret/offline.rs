@@ -1,7 +1,7 @@
 //! Renders a PushSecret without a cluster or a store.
 
 use coffer_providers::contract::{Push, PushRef, SecretMap, SourceSecret};
-use coffer_template::Engine;
+use coffer_template::{Engine, Meter};
 use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 
@@ -31,7 +31,7 @@ pub fn render(
     sources: &TemplateSources,
     engine: &Engine,
 ) -> Result<Vec<Rendered>, String> {
-    let spec = parse_spec(manifest)?;
+    let (spec, engine) = (parse_spec(manifest)?, &engine.with_meter(&Meter::default()));
     let mut secret = SourceSecret { data: data.clone(), ..SourceSecret::default() };
     if let Some(template) = &spec.template {
         source::apply_template(&mut secret, template, sources, engine)?;

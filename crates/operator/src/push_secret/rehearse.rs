@@ -83,7 +83,7 @@ impl Rehearsal<'_> {
         for store in &stores {
             let id = store_id(&store.key);
             for source in &sources {
-                match (self.survey.open(&id).await, self.survey.writes(spec, store, source)) {
+                match (self.survey.open(&id).await, self.survey.writes(store, source).await) {
                     (Ok(remote), Ok(writes)) => {
                         for write in &writes {
                             let valid = if generated { Ok(()) } else { write.check_key() };

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Found, SourceSecret};
 use coffer_runtime::informer::Informer;
 
@@ -73,7 +74,8 @@ impl<'a> Review<'a> {
         let mut unrecorded = Vec::new();
         for owner in pending {
             let is_neighbour = owner.meta.namespace == meta.namespace;
-            let records = intentions(Survey::new(survey.shared, &owner, survey.stop), is_neighbour).await;
+            let records = Box::pin(intentions(Survey::new(survey.shared, &owner, survey.stop), is_neighbour));
+            let records = Budget::current().for_rehearsal().scope(records).await;
             // A broken store in another namespace must not hold up this one.
             let records = records.into_iter().filter(|record| is_neighbour || record.location.is_some());
             unrecorded.extend(records.map(|record| Want { owner: owner.clone(), record }));
@@ -154,7 +156,7 @@ impl<'a> Review<'a> {
     async fn inspect(&self, survey: &Survey<'_>, remote: &Remote, record: &Record) -> Result<Found, String> {
         let mut found = None;
         for source in self.sources {
-            if let Some(write) = rebuild(survey, record, source)
+            if let Some(write) = rebuild(survey, record, source).await
                 && found.is_none_or(|found| found == Found::Foreign)
             {
                 found = Some(remote.inspect(source, &write).await?);
@@ -208,12 +210,11 @@ fn remote_key(entry: &Entry) -> &str {
 }
 
 /// The write that `record` stands for, if `source` still has its key.
-fn rebuild<'s>(survey: &Survey<'_>, record: &Record, source: &'s SourceSecret) -> Option<Write<'s>> {
+async fn rebuild<'s>(survey: &Survey<'_>, record: &Record, source: &'s SourceSecret) -> Option<Write<'s>> {
     // Only the spec knows which keys a bundle of dataTo contains.
     if record.entry.route.secret_key.is_empty()
-        && let Ok(spec) = &survey.object.spec
         && let Some(store) = survey.shared.store(&survey.key_of(&record.store))
-        && let Ok(writes) = survey.writes(spec, &store, source)
+        && let Ok(writes) = Budget::current().under_lock().scope(survey.writes(&store, source)).await
         && let Some(write) = writes.into_iter().find(|write| write.entry == record.entry)
     {
         return Some(write);
@@ -240,9 +241,12 @@ async fn intentions(mut survey: Survey<'_>, is_neighbour: bool) -> Vec<Record> {
         }
         for store in survey.stores(spec).0 {
             let id = store_id(&store.key);
-            let writes =
-                sources.iter().filter_map(|source| survey.writes(spec, &store, source).ok()).flatten();
-            records.extend(writes.map(|write| Record::new(&id, &write.entry, None, Standing::Intended)));
+            for source in &sources {
+                let writes = survey.writes(&store, source).await.unwrap_or_default();
+                records.extend(
+                    writes.iter().map(|write| Record::new(&id, &write.entry, None, Standing::Intended)),
+                );
+            }
         }
     }
     for record in &mut records {

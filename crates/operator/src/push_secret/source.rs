@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use coffer_providers::budget::{self, Budget};
 use coffer_providers::contract::SourceSecret;
 use coffer_runtime::api::{ObjectKey, SECRETS, percent_encode};
-use coffer_template::Engine;
+use coffer_template::{Engine, Meter};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use serde::Deserialize;
 
 use super::PUSH_SECRETS;
@@ -17,6 +19,8 @@ use crate::secret::Secret;
 use crate::shared::Shared;
 
 const GENERATOR_STATE_KEY: &str = "__pushsecret";
+/// Secrets per list response, each of up to 1 MiB.
+const PAGE_SIZE: usize = 10;
 
 pub(super) enum Found {
     Secrets(Vec<SourceSecret>),
@@ -78,20 +82,34 @@ async fn get(shared: &Shared, namespace: &str, name: &str) -> Result<Option<Sour
         None if shared.caches.secrets.get(&key).is_some() => {
             Err("the Secret is cached but was not found".into())
         }
-        secret => Ok(secret.map(convert)),
+        None => Ok(None),
+        Some(secret) => hold(secret).await.map(Some),
     }
 }
 
 async fn list(shared: &Shared, namespace: &str, selector: &Selector) -> Result<Vec<SourceSecret>, String> {
     #[derive(Deserialize)]
     struct List {
+        #[serde(default)]
+        metadata: ListMeta,
         items: Vec<Secret>,
     }
     let mut path = SECRETS.path(namespace, "", "") + "?labelSelector=";
     percent_encode(&selector.valid()?.to_string(), &mut path);
-    let request = http::Request::get(path).body(Vec::new()).map_err(|error| error.to_string())?;
-    let list: List = shared.api.request(request).await.map_err(|error| error.to_string())?;
-    Ok(list.items.into_iter().map(convert).collect())
+    let (mut sources, mut next) = (Vec::new(), String::new());
+    loop {
+        let request = http::Request::get(format!("{path}&limit={PAGE_SIZE}{next}")).body(Vec::new());
+        let request = request.map_err(|error| error.to_string())?;
+        let list: List = shared.api.request(request).await.map_err(|error| error.to_string())?;
+        for secret in list.items {
+            sources.push(hold(secret).await?);
+        }
+        let Some(token) = list.metadata.continue_.filter(|token| !token.is_empty()) else {
+            return Ok(sources);
+        };
+        next = "&continue=".to_owned();
+        percent_encode(&token, &mut next);
+    }
 }
 
 async fn generate(shared: &Arc<Shared>, owner: &Meta, reference: &GeneratorRef) -> Result<Found, String> {
@@ -105,6 +123,15 @@ async fn generate(shared: &Arc<Shared>, owner: &Meta, reference: &GeneratorRef) 
     run.commit().await?;
     let (name, namespace) = ("___generated-secret".to_owned(), owner.namespace.clone());
     Ok(Found::Secrets(vec![SourceSecret { name, namespace, data, ..SourceSecret::default() }]))
+}
+
+/// Counts a source against the budget.
+async fn hold(secret: Secret) -> Result<SourceSecret, String> {
+    let source = convert(secret);
+    let texts = source.labels.iter().chain(&source.annotations).map(|(key, value)| key.len() + value.len());
+    let size = budget::size(&source.data) + texts.sum::<usize>();
+    Budget::current().keep(size).await?;
+    Ok(source)
 }
 
 fn convert(secret: Secret) -> SourceSecret {
@@ -128,7 +155,19 @@ pub(super) async fn render(
 ) -> Result<Result<(), String>, String> {
     let Some(template) = &spec.template else { return Ok(Ok(())) };
     let sources = TemplateSources::load(&shared.api, &owner.namespace, template).await?;
-    Ok(secrets.iter_mut().try_for_each(|secret| apply_template(secret, template, &sources, &shared.engine)))
+    let inputs = Arc::new((template.clone(), sources, shared.engine.clone()));
+    for secret in secrets {
+        let (inputs, original) = (inputs.clone(), secret.clone());
+        let render = move |meter: &Meter| -> Result<SourceSecret, String> {
+            let ((template, sources, engine), mut secret) = (&*inputs, original.clone());
+            apply_template(&mut secret, template, sources, &engine.with_meter(meter)).map(|()| secret)
+        };
+        match Budget::current().run(render).await.unwrap_or_else(|limit| Err(limit.into())) {
+            Ok(rendered) => *secret = rendered,
+            Err(why) => return Ok(Err(why)),
+        }
+    }
+    Ok(Ok(()))
 }
 
 /// The original keys remain, whatever the template's merge policy.

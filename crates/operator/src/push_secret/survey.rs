@@ -1,16 +1,19 @@
 //! Resolves the stores, entries and addresses of one PushSecret. It writes nothing.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use coffer_providers::contract::SourceSecret;
+use coffer_providers::budget::Budget;
+use coffer_providers::contract::{SecretMap, SourceSecret};
+use coffer_template::Meter;
 use tokio_util::sync::CancellationToken;
 
 use super::PushSecret;
 use super::entries::{self, Write};
 use super::ledger::{Key, Ledger, Location, Record};
 use super::remote::Remote;
-use super::spec::{Spec, StoreRef, store_id, store_key};
+use super::spec::{Entry, Spec, StoreRef, store_id, store_key};
 use crate::shared::Shared;
 use crate::store::StoreKey;
 use crate::store::spec::Store;
@@ -72,16 +75,30 @@ impl<'a> Survey<'a> {
     }
 
     /// The writes of one source to one store. This renders the rewrites of dataTo.
-    pub(super) fn writes<'s>(
+    pub(super) async fn writes<'s>(
         &self,
-        spec: &Spec,
-        store: &Store,
+        store: &Arc<Store>,
         source: &'s SourceSecret,
     ) -> Result<Vec<Write<'s>>, String> {
-        let is_target = |target: &StoreRef| {
-            if target.name.is_some() { target.matches_name(store) } else { target.matches_labels(store) }
+        let (spec, store, engine) = (self.object.spec.clone()?, store.clone(), self.shared.engine.clone());
+        let data = source.data.clone();
+        let expand = move |meter: &Meter| -> Result<Vec<(Entry, Option<SecretMap>)>, String> {
+            let is_target = |target: &StoreRef| {
+                if target.name.is_some() {
+                    target.matches_name(&store)
+                } else {
+                    target.matches_labels(&store)
+                }
+            };
+            let writes = entries::expand(&spec, &data, &is_target, &engine.with_meter(meter))?;
+            Ok(writes.into_iter().map(Write::detach).collect())
         };
-        entries::expand(spec, &source.data, &is_target, &self.shared.engine)
+        let writes = Budget::current().run(expand).await??;
+        let attach = |(entry, own): (Entry, Option<SecretMap>)| Write {
+            entry,
+            data: own.map_or(Cow::Borrowed(&source.data), Cow::Owned),
+        };
+        Ok(writes.into_iter().map(attach).collect())
     }
 
     pub(super) async fn open(&mut self, store: &str) -> Result<Arc<Remote>, String> {

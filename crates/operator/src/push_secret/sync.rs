@@ -115,7 +115,7 @@ impl<'a> Attempt<'a> {
         self.survey.locate_legacy().await;
         self.room = self.survey.ledger.room();
         let rules = object.rules(spec);
-        let pushed = self.push_all(spec, &stores, &secrets, rules).await;
+        let pushed = self.push_all(&stores, &secrets, rules).await;
         summary(unresolved.into_iter().chain(pushed.err()).collect())?;
         if self.delivery == Delivery::Some && !self.skipped {
             self.delivery = Delivery::All;
@@ -133,14 +133,13 @@ impl<'a> Attempt<'a> {
         if self.retracted {
             // Two addresses can name one value in ways that no writer reveals, so restore what went missing.
             let policy = if rules.adopt { rules.policy } else { UpdatePolicy::IfNotExists };
-            self.push_all(spec, &stores, &secrets, Rules { policy, ..rules }).await?;
+            self.push_all(&stores, &secrets, Rules { policy, ..rules }).await?;
         }
         cleared.map(|_| Finished::Pushed).map_err(|error| deletion_failed(&error))
     }
 
     async fn push_all(
         &mut self,
-        spec: &Spec,
         stores: &[Arc<Store>],
         secrets: &[SourceSecret],
         rules: Rules,
@@ -149,7 +148,7 @@ impl<'a> Attempt<'a> {
         for store in stores.iter().take(if secrets.is_empty() { 0 } else { stores.len() }) {
             match self.survey.open(&store_id(&store.key)).await {
                 Ok(remote) => {
-                    let items = self.items(spec, store, &remote, secrets, &mut errors).await;
+                    let items = self.items(store, &remote, secrets, &mut errors).await;
                     self.push_to(&remote, &items, rules, &mut errors).await;
                 }
                 Err(error) => errors.push(error),
@@ -160,15 +159,14 @@ impl<'a> Attempt<'a> {
 
     async fn items<'s>(
         &self,
-        spec: &Spec,
-        store: &Store,
+        store: &Arc<Store>,
         remote: &Remote,
         secrets: &'s [SourceSecret],
         errors: &mut Vec<String>,
     ) -> Vec<Item<'s>> {
         let mut items = Vec::new();
         for source in secrets {
-            let writes = self.survey.writes(spec, store, source).map_err(|error| errors.push(error));
+            let writes = self.survey.writes(store, source).await.map_err(|error| errors.push(error));
             for write in writes.unwrap_or_default() {
                 match remote.locate(&write.entry).await {
                     Ok(location) => {

@@ -7,11 +7,16 @@ use std::time::Duration;
 use coffer_lang::regex::Pattern;
 use coffer_providers::contract::RetrySettings;
 use coffer_providers::duration;
+use coffer_template::{Meter, Regexp};
 use serde_json::Value as Json;
 
 use super::StoreKey;
 use crate::external_secret::spec::{Condition, texts};
 use crate::object::Selector;
+
+/// The allowance for the namespace patterns of a SecretStore, which any tenant can write and nothing uses.
+const PATTERN_STEPS: usize = 100_000;
+const PATTERN_MEMORY: usize = 2 << 20;
 
 /// One store. No `Debug` of the provider's part: the fake's holds values.
 #[derive(Clone)]
@@ -54,6 +59,7 @@ impl Store {
         }
         let namespace = if cluster { String::new() } else { text("namespace") };
         let key = StoreKey { cluster, namespace, name: text("name") };
+        let meter = if cluster { Meter::default() } else { Meter::new(PATTERN_STEPS, PATTERN_MEMORY, 0) };
         let conditions = status["conditions"].as_array().into_iter().flatten();
         Some(Self {
             provider: provider(&key.name, &spec["provider"]),
@@ -69,7 +75,12 @@ impl Store {
             retry: retry(&spec["retrySettings"]),
             retry_warning: retry_warning(&spec["retrySettings"]),
             refresh_interval: refresh_interval(&spec["refreshInterval"]),
-            admits: spec["conditions"].as_array().into_iter().flatten().map(admission).collect(),
+            admits: spec["conditions"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .map(|condition| admission(&meter, condition))
+                .collect(),
             capabilities: status["capabilities"].as_str().unwrap_or_default().to_owned(),
             conditions: conditions
                 .filter_map(|condition| serde::Deserialize::deserialize(condition).ok())
@@ -157,8 +168,12 @@ fn strings(list: &Json) -> Vec<String> {
     list.as_array().into_iter().flatten().filter_map(|item| item.as_str().map(str::to_owned)).collect()
 }
 
-fn admission(condition: &Json) -> Admission {
-    let compile = |source: String| (Pattern::new(&source).map(Arc::new), source);
+fn admission(meter: &Meter, condition: &Json) -> Admission {
+    let compile = |source: String| {
+        let pattern = Regexp::new(meter, &source).map(|regexp| Arc::new(regexp.into_pattern()));
+        let too_many = |_| "the namespace patterns are too many or too large".to_owned();
+        (meter.exceeded().map(too_many).map_or(pattern, Err), source)
+    };
     Admission {
         selector: condition["namespaceSelector"].clone().into(),
         namespaces: strings(&condition["namespaces"]),

@@ -205,7 +205,7 @@ impl Server {
                 return true;
             }
             let object = if watch.partial { partial(object) } else { object.clone() };
-            let line = format!("{}\n", json!({"type": kind, "object": object}));
+            let line = event_line(kind, &object);
             watched += line.len();
             watch.sender.send(Bytes::from(line)).is_ok()
         });
@@ -323,8 +323,7 @@ impl Server {
                 && version.is_some_and(|it| since < it)
             {
                 let object = if partly { partial(object) } else { object.clone() };
-                let _ =
-                    sender.send(Bytes::from(format!("{}\n", json!({"type": "MODIFIED", "object": object}))));
+                let _ = sender.send(Bytes::from(event_line("MODIFIED", &object)));
             }
         }
         let (plural, namespace) = (place.0, place.1);
@@ -336,6 +335,11 @@ impl Server {
         response.headers_mut().insert("content-type", http::HeaderValue::from_static("application/json"));
         response
     }
+}
+
+/// The type precedes the object, as in kube-apiserver's events.
+fn event_line(kind: &str, object: &Json) -> String {
+    format!("{{\"type\":\"{kind}\",\"object\":{object}}}\n")
 }
 
 fn place(plural: &str, namespace: &str, name: &str) -> Place {

@@ -4,6 +4,7 @@
 
 mod access;
 mod api;
+mod budget;
 mod drift;
 mod features;
 mod generators;

@@ -1,7 +1,7 @@
 //! An external store that records every call, and answers late or never when told to.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -28,6 +28,8 @@ pub(crate) struct Call {
 struct State {
     values: BTreeMap<String, String>,
     calls: Vec<Call>,
+    /// Every value that was returned.
+    returned: Vec<Weak<SecretBytes>>,
 }
 
 /// The store. In `spec.provider.remote`, `token` names the Secret of the credentials (in the namespace of who
@@ -43,6 +45,11 @@ impl Remote {
     /// The reads since the last call.
     pub(crate) fn take(&self) -> Vec<Call> {
         std::mem::take(&mut self.0.lock().calls)
+    }
+
+    /// How many of the returned values are still in memory.
+    pub(crate) fn in_memory(&self) -> usize {
+        self.0.lock().returned.iter().filter(|value| 0 < value.strong_count()).count()
     }
 
     pub(crate) fn calls(&self) -> usize {
@@ -124,6 +131,7 @@ impl SecretsClient for Client {
         let value = self.remote.0.lock().values.get(&remote.key).cloned();
         let mut document = Document::new(value.ok_or(ProviderError::NotFound)?.into());
         document.version.clone_from(&remote.version);
+        self.remote.0.lock().returned.push(Arc::downgrade(&document.content));
         Ok(document)
     }
 

@@ -96,7 +96,11 @@ fn template_errors_are_esos_and_contain_no_value() {
         (json!({"engineVersion": "v1"}), "unsupported template engine version: v1"),
         (
             json!({"data": {"a": large, "b": large, "c": large, "d": large}}),
-            "renders more than 3145728 bytes",
+            "exceeded the limit of 3 MiB for the target",
+        ),
+        (
+            json!({"templateFrom": [{"literal": "{{ .password }}: '!'", "valuesDecodingStrategy": "Base64"}]}),
+            "failed to decode a rendered template value: illegal base64 data at input byte 0",
         ),
     ];
     for (template, expected) in cases {
@@ -133,7 +137,7 @@ fn templates_write_to_paths_of_a_generic_target() {
         ("a[10001]", "index 10001 exceeds maximum (10000)"),
         ("[0]", "path must start with a key"),
         ("spec[0]", "expected array at index 0 but found map[string]interface {}"),
-        ("metadata", "expected map at key \"name\" but found string"),
+        ("metadata", "cannot add an entry to a field that is not a map"),
         (&["a"; 33].join("."), "more than 32 levels"),
     ] {
         let error = generic(json!([{"target": path, "literal": "x"}])).unwrap_err();

@@ -12,6 +12,7 @@ use serde_json::Value as Json;
 
 use super::spec::Manifest;
 use super::target::{HASH_ANNOTATION, MANAGED_LABEL};
+use crate::tree::Tree;
 
 pub(crate) const DISABLED: &str =
     "generic targets are disabled. Enable with --unsafe-allow-generic-targets flag";
@@ -33,7 +34,7 @@ impl Kinds {
             Some(resource) => resource,
             None => self.discover(api, kind).await?,
         };
-        Ok((resource, api.get(&resource, key).await?))
+        Ok((resource, api.get(&resource, key).await?.map(Tree::into_marked)))
     }
 
     async fn discover(&self, api: &Api, kind: &Manifest) -> Result<Resource, ApiError> {

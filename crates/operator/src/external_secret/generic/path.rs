@@ -44,7 +44,7 @@ fn parse_segment<'a>(segment: &'a str, steps: &mut Vec<Step<'a>>) -> Result<(), 
     Ok(())
 }
 
-/// The place that `steps` lead to. Missing maps and list items are created, and their size is added to `total`.
+/// The place that `steps` lead to. Missing maps and list items are created, and the items' size is added to `total`.
 pub(super) fn place<'a>(
     mut at: &'a mut Json,
     steps: &[Step<'_>],
@@ -58,7 +58,7 @@ pub(super) fn place<'a>(
             (Step::Key(key), Json::Object(map)) => map.entry(*key).or_insert(Json::Null),
             (Step::Index(index), Json::Array(items)) => {
                 if items.len() <= *index {
-                    *total += (index - items.len()) * "null,".len();
+                    *total += (index + 1 - items.len()) * size_of::<Json>();
                     items.resize(index + 1, Json::Null);
                 }
                 &mut items[*index]

@@ -1,7 +1,8 @@
 //! What a generic target becomes. Pure.
 
 use coffer_providers::contract::SecretMap;
-use coffer_template::{Engine, yaml};
+use coffer_template::{Engine, Limit, Meter, yaml};
+use coffer_types::SecretBytes;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Deserialize as _;
 use serde_json::{Value as Json, json};
@@ -11,7 +12,7 @@ use crate::external_secret::sources::{SourceKind, TemplateSources};
 use crate::external_secret::spec::{ExternalSecret, Manifest, Spec};
 use crate::external_secret::target;
 use crate::external_secret::template::{Origin, Part, Section, Template, text};
-use crate::hash;
+use crate::{hash, tree};
 
 const LABELS: &[Step<'_>] = &[Step::Key("metadata"), Step::Key("labels")];
 const ANNOTATIONS: &[Step<'_>] = &[Step::Key("metadata"), Step::Key("annotations")];
@@ -32,6 +33,7 @@ pub(crate) struct Inputs<'a> {
 impl Inputs<'_> {
     /// The object to write in place of `existing`, with the operator's labels, hash and owner reference.
     pub(crate) fn build(&self, existing: Option<&Json>) -> Result<Json, String> {
+        existing.map_or(Ok(()), tree::check).map_err(|why| format!("cannot update the target: {why}"))?;
         let creation = self.spec.target.creation;
         let mut object = self.render(existing.filter(|_| creation.keeps_foreign_keys()))?;
         for field in ["uid", "resourceVersion", "ownerReferences", "finalizers"] {
@@ -45,6 +47,8 @@ impl Inputs<'_> {
             .map_err(|_| "the template renders invalid metadata")?;
         target::mark(&mut metadata, self.owner, creation, hash).map_err(target::Refusal::into_text)?;
         object["metadata"] = json!(metadata);
+        // A target that could not be read back could never be updated.
+        tree::measure(&object).map_err(|why| format!("cannot write the target: {why}"))?;
         Ok(object)
     }
 
@@ -98,7 +102,7 @@ impl Inputs<'_> {
     }
 
     fn apply_part(&self, object: &mut Json, part: &Part<'_>, total: &mut usize) -> Result<(), String> {
-        let output = part.execute(self.engine, self.data, total)?;
+        let (meter, output) = (self.engine.meter(), part.execute(self.engine, self.data, total)?);
         let map = match Section::parse(part.target) {
             Some(Section::Data) => Some(DATA),
             Some(Section::Labels) => Some(LABELS),
@@ -106,24 +110,33 @@ impl Inputs<'_> {
             None => (!part.is_document && part.target.eq_ignore_ascii_case("spec")).then_some(SPEC),
         };
         if let Some(map) = map {
-            return insert(object, map, texts(&part.entries(output)?));
+            return insert(object, map, texts(&part.entries(&meter, output)?));
         }
         let value = if part.is_document {
-            yaml::to_json(output.expose())
-                .map_err(|why| format!("could not unmarshal template YAML: {why}"))?
+            document(&meter, &output)?.map_err(|why| format!("could not unmarshal template YAML: {why}"))?
         } else {
-            let decoded = part.decode(part.key, output)?;
-            yaml::to_json(decoded.expose()).unwrap_or_else(|_| text(&decoded).into())
+            let decoded = part.decode(Some(part.key), output)?;
+            document(&meter, &decoded)?.unwrap_or_else(|_| text(&decoded).into())
         };
         let steps = path::parse(part.target)?;
-        let place = path::place(object, &steps, total)
+        let mut created = 0;
+        let place = path::place(object, &steps, &mut created)
             .map_err(|why| format!("failed to set path {}: {why}", part.target))?;
+        meter.keep(created + tree::measure(&value).map_err(|why| why.to_string())?)?;
         match (place, value) {
             (Json::Object(old), Json::Object(new)) if part.is_document && 1 < steps.len() => old.extend(new),
             (place, value) => *place = value,
         }
         Ok(())
     }
+}
+
+/// Decodes rendered YAML. The inner error means that it is not valid.
+fn document(meter: &Meter, text: &SecretBytes) -> Result<Result<Json, String>, Limit> {
+    meter.decode_yaml(text.expose())?;
+    // Every map has one of these characters, and is far larger in memory than in the text.
+    meter.fits(tree::MAP * text.expose().iter().filter(|byte| b":{?".contains(byte)).count())?;
+    Ok(yaml::to_json(text.expose()))
 }
 
 /// The part of a generic target that its hash annotation covers.
@@ -146,7 +159,9 @@ fn insert(
 ) -> Result<(), String> {
     for (key, value) in entries {
         let map = path::place(object, map, &mut 0)?;
-        *path::place(map, &[Step::Key(&key)], &mut 0)? = value.into();
+        // The key is not named, because a template may have rendered it from a value.
+        let place = path::place(map, &[Step::Key(&key)], &mut 0);
+        *place.map_err(|_| "cannot add an entry to a field that is not a map")? = value.into();
     }
     Ok(())
 }

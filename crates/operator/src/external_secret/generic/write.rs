@@ -5,6 +5,7 @@ use coffer_runtime::events::Severity;
 use serde_json::Value as Json;
 
 use super::render::{Inputs, content_hash};
+use crate::external_secret::budgeted;
 use crate::external_secret::controller::Controller;
 use crate::external_secret::machine::{self, Ending, Step};
 use crate::external_secret::refresh::{End, failed};
@@ -56,7 +57,7 @@ impl Controller {
                     failed(Ending::DeleteFailed, format!("failed to delete target resource: {error}"))
                 }
             },
-            Step::Write { .. } => match inputs.build(existing.as_ref()) {
+            Step::Write { .. } => match budgeted::generic(inputs, existing.as_ref()).await {
                 Ok(wanted) => self.put_generic(object, &resource, &wanted, existing.is_some()).await,
                 Err(why) => failed(Ending::TemplateFailed, why),
             },

@@ -1,0 +1,248 @@
+//! An object that is slow, huge or malformed fails alone.
+
+use std::sync::Arc;
+
+use coffer_runtime::api::{Api, ObjectKey, Preconditions, Resource};
+use coffer_runtime::random::SystemRandom;
+use coffer_types::random::{Random, RandomError};
+use serde_json::{Value as Json, json};
+
+use crate::world::{ES, STORES, World, encode, external_secret, ready, seconds, shown, with};
+
+/// Takes a quarter of the budget, without the time: a range that is left early pays for its whole body.
+fn expensive() -> String {
+    format!("{{{{ range 1250 }}}}{}{{{{ end }}}}", "{{ continue }}".repeat(1000))
+}
+
+/// Waits for the Ready condition's message. Settling does not wait for other threads.
+async fn message(world: &World, plural: &str, name: &str) -> String {
+    let started = std::time::Instant::now();
+    loop {
+        assert!(started.elapsed() < seconds(180), "{name} has no condition");
+        world.settle().await;
+        let object = world.api.get(plural, "ns", name).unwrap();
+        if let Some(message) = object["status"]["conditions"][0]["message"].as_str() {
+            return message.to_owned();
+        }
+    }
+}
+
+async fn delete(world: &World, plural: &'static str, namespace: &str, name: &str) {
+    let (api, resource) = (Api::new(world.api.client("user")), Resource::namespaced("any", "v1", plural, ""));
+    assert!(api.delete(&resource, &ObjectKey::new(namespace, name), Preconditions::default()).await.unwrap());
+}
+
+fn fake_store(world: &World, name: &str, values: impl IntoIterator<Item = (String, String)>) {
+    let data: Json = values.into_iter().map(|(key, value)| json!({"key": key, "value": value})).collect();
+    world.api.put(STORES, "ns", name, json!({"spec": {"provider": {"fake": {"data": data}}}}));
+}
+
+fn fake() -> Arc<dyn coffer_providers::contract::Provider> {
+    coffer_providers::all().into_iter().find(|provider| provider.key() == "fake").unwrap()
+}
+
+fn find(rewrite: Json) -> Json {
+    let from = json!([{"find": {"name": {"regexp": "^k"}}, "rewrite": rewrite}]);
+    with(external_secret("s", "1h", &[]), "dataFrom", from)
+}
+
+fn templated(object: Json, count: usize, text: &str) -> Json {
+    let data: Json = (0..count).map(|index| (format!("t{index}"), text)).collect();
+    with(object, "target", json!({"template": {"data": data}}))
+}
+
+fn entries(count: usize, remote: &str) -> Json {
+    let entries: Vec<_> = (0..count).map(|index| format!("e{index}={remote}")).collect();
+    external_secret("s", "1h", &entries.iter().map(String::as_str).collect::<Vec<_>>())
+}
+
+#[tokio::test]
+async fn everything_that_a_reconcile_computes_shares_one_budget() {
+    const STEPS: &str = "exceeded the limit of 5000000 steps";
+    const DATA: &str = "exceeded the limit of 8 MiB of fetched and rendered data";
+    let transform = json!([{"transform": {"template": expensive() + "{{ .value }}"}}]);
+    let merges: Json = (0..40)
+        .map(|index| json!({"merge": {"strategy": "JSON", "into": format!("m{index}"), "conflictPolicy": "Ignore"}}))
+        .collect();
+    let grow = json!({"regexp": {"source": "^", "target": "x".repeat(60_000)}});
+    let many = json!([{"extract": {"key": "many"}, "rewrite": [grow]}]);
+    let mut paths = entries(15, "big");
+    for entry in paths["spec"]["data"].as_array_mut().unwrap() {
+        entry["remoteRef"]["property"] = ("[@this,@this].0|".repeat(3) + "a").into();
+    }
+    let cases = [
+        ("templates-fit", templated(entries(1, "k1"), 3, &expensive()), "secret synced"),
+        ("rewrites-fit", find(transform.clone()), "secret synced"),
+        ("templates", templated(entries(1, "k1"), 4, &expensive()), STEPS),
+        ("both", templated(find(transform), 2, &expensive()), STEPS),
+        ("paths", paths, STEPS),
+        ("wide", entries(2000, "big"), DATA),
+        (
+            "merges",
+            with(
+                entries(0, ""),
+                "dataFrom",
+                json!([{"find": {"name": {"regexp": "big"}}, "rewrite": merges}]),
+            ),
+            STEPS,
+        ),
+        ("keys", with(entries(0, ""), "dataFrom", many), DATA),
+        ("target", entries(7, "big"), "exceeded the limit of 3 MiB for the target"),
+        (
+            "memory",
+            templated(entries(1, "k1"), 1, "{{ until 9000000 }}"),
+            "exceeded the memory limit of 64 MiB",
+        ),
+    ];
+    let world = World::new();
+    let big = json!({"a": "x".repeat(500_000)}).to_string();
+    let many = (0..200).map(|index| (index.to_string(), "v")).collect::<Json>().to_string();
+    let values = [("k1", "v"), ("k2", "v"), ("big", &big), ("many", &many)];
+    fake_store(&world, "s", values.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    let operator = world.start("operator", |config| config.providers = vec![fake()]).await;
+    for (name, object, expected) in cases {
+        world.api.put(ES, "ns", name, object);
+        let message = message(&world, ES, name).await;
+        assert!(message.ends_with(expected), "{name}: {message}\n{}", world.events(name));
+        assert_eq!(world.secret(name).is_some(), expected == "secret synced", "{name}");
+    }
+    operator.end().await;
+}
+
+/// Randomness that makes every thread except the test's own wait while the gate is locked.
+struct Gated {
+    own: std::thread::ThreadId,
+    gate: Arc<tokio::sync::RwLock<()>>,
+}
+
+impl Random for Gated {
+    fn fill(&self, buffer: &mut [u8]) -> Result<(), RandomError> {
+        if std::thread::current().id() != self.own {
+            drop(self.gate.blocking_read());
+        }
+        SystemRandom::default().fill(buffer)
+    }
+}
+
+#[tokio::test]
+async fn a_slow_template_delays_no_other_object_and_ends_with_its_deletion_or_the_operator() {
+    let world = World::new();
+    world.remote.set("k", "v");
+    for name in ["deleted", "stopped", "other"] {
+        world.store(name, json!({}));
+    }
+    let slow = "{{ bcrypt .k }}";
+    for name in ["deleted", "stopped"] {
+        let mut object = templated(external_secret(name, "1h", &["k=k"]), 1, slow);
+        object["metadata"]["finalizers"] =
+            json!(["externalsecrets.external-secrets.io/externalsecret-cleanup"]);
+        world.api.put(ES, "ns", name, object);
+    }
+    let random = Gated { own: std::thread::current().id(), gate: Arc::default() };
+    let _closed = random.gate.clone().write_owned().await;
+    let operator = world.start("operator", |config| config.random = Arc::new(random)).await;
+    world.api.put(ES, "ns", "other", external_secret("other", "1h", &["k=k"]));
+    delete(&world, ES, "ns", "deleted").await;
+    world.settle().await;
+    assert_eq!(shown(world.secret("other")), "k=v");
+    assert_eq!(world.api.get(ES, "ns", "deleted"), None);
+    operator.end().await;
+    assert_eq!([world.secret("deleted"), world.secret("stopped")], [None, None]);
+    assert!(!world.events("stopped").contains("template"), "a cancellation is not a failure");
+}
+
+#[tokio::test]
+async fn a_fetched_value_leaves_memory_without_a_further_read() {
+    let world = World::new();
+    world.remote.set("k", "v");
+    world.store("s", json!({}));
+    world.api.put(ES, "ns", "es", external_secret("s", "1h", &["k=k"]));
+    let operator = world.start("operator", |_| {}).await;
+    assert_eq!(world.remote.in_memory(), 1);
+    world.pass(seconds(6)).await;
+    assert_eq!((world.remote.in_memory(), world.remote.calls()), (0, 1));
+    operator.end().await;
+}
+
+fn deep() -> Json {
+    (0..130).fold(json!(1), |inner, _| json!({"a": inner}))
+}
+
+fn push(name: &str, metadata: Json) -> Json {
+    json!({"spec": {
+        "secretStoreRefs": [{"name": "s"}],
+        "selector": {"secret": {"name": "source"}},
+        "deletionPolicy": "Delete",
+        "data": [{"match": {"secretKey": "k", "remoteRef": {"remoteKey": format!("budget-{name}")}}, "metadata": metadata}],
+    }})
+}
+
+#[tokio::test]
+async fn an_undecodable_object_of_any_kind_fails_alone_and_can_be_deleted() {
+    let spec = json!({"spec": {"free": deep()}});
+    let wide: Json = (0..30_000).map(|_| json!({"a": 0})).collect();
+    let objects = [
+        ("pushsecrets", "ns", push("deep", deep())),
+        ("pushsecrets", "ns", push("wide", wide)),
+        (ES, "ns", spec.clone()),
+        (STORES, "ns", spec.clone()),
+        ("generatorstates", "ns", spec.clone()),
+        ("clustersecretstores", "", spec.clone()),
+        ("clusterexternalsecrets", "", spec),
+        ("clusterpushsecrets", "", json!({"spec": {"pushSecretSpec": push("cluster", deep())["spec"]}})),
+    ];
+    // Before the start they arrive in a list, and afterwards in a watch.
+    for listed in [true, false] {
+        let world = World::new();
+        fake_store(&world, "s", [("k".to_owned(), "v".to_owned())]);
+        world.api.put("secrets", "ns", "source", json!({"data": {"k": encode("v")}}));
+        let put = || {
+            for (index, (plural, namespace, object)) in objects.iter().enumerate() {
+                world.api.put(plural, namespace, &format!("bad-{index}"), object.clone());
+            }
+        };
+        listed.then(put);
+        let operator = world.start("operator", |config| config.providers = vec![fake()]).await;
+        (!listed).then(put);
+        world.api.put(ES, "ns", "good", external_secret("s", "1h", &["k=k"]));
+        world.api.put("pushsecrets", "ns", "good", push(&format!("good-{listed}"), Json::Null));
+        world.pass(seconds(5)).await;
+        assert_eq!(shown(world.secret("good")), "k=v");
+        assert_eq!(ready(&world.api.get("pushsecrets", "ns", "good").unwrap()), "True Synced");
+        assert!(message(&world, "pushsecrets", "bad-0").await.contains("limit of 100 levels"));
+        assert!(message(&world, "pushsecrets", "bad-1").await.contains("limit of 16 MiB"));
+        assert!(message(&world, ES, "bad-2").await.contains("limit of 100 levels"));
+        for (index, (plural, namespace, _)) in objects.iter().enumerate() {
+            let name = format!("bad-{index}");
+            assert!(world.events(&name).contains("the limit of"), "{plural}");
+            // Its cleanup fails for the unknown generator, as it would at any depth.
+            if *plural != "generatorstates" {
+                delete(&world, plural, namespace, &name).await;
+                world.settle().await;
+                assert!(world.api.get(plural, namespace, &name).is_none(), "{plural}");
+            }
+        }
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn the_template_and_the_rules_of_a_push_secret_share_one_budget() {
+    let world = World::new();
+    fake_store(&world, "s", [("k".to_owned(), "v".to_owned())]);
+    world.api.put("secrets", "ns", "source", json!({"data": {"k": encode("v")}}));
+    let operator = world.start("operator", |config| config.providers = vec![fake()]).await;
+    for (name, rewrites, expected) in
+        [("fits", 1, "synced successfully"), ("exceeds", 2, "limit of 5000000 steps")]
+    {
+        let mut object = push(name, Json::Null);
+        let rewrite = vec![json!({"transform": {"template": expensive() + "budget-{{ .value }}"}}); rewrites];
+        object["spec"]["template"] = json!({"data": {"a": expensive() + "a", "b": expensive() + "b"}});
+        object["spec"]["dataTo"] =
+            json!([{"storeRef": {"name": "s"}, "match": {"regexp": "a"}, "rewrite": rewrite}]);
+        world.api.put("pushsecrets", "ns", name, object);
+        let message = message(&world, "pushsecrets", name).await;
+        assert!(message.contains(expected), "{name}: {message}");
+    }
+    operator.end().await;
+}

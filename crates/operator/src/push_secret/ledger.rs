@@ -27,9 +27,11 @@ impl Location {
         self.provider == other.provider && self.address.overlaps(&other.address)
     }
 
-    /// Whether deleting this removes all of `other`.
+    /// Whether deleting this certainly removes all of `other`. An overlap is only a possibility.
     pub(super) fn encloses(&self, other: &Self) -> bool {
-        self.overlaps(other) && (self.address.part.is_empty() || !other.address.part.is_empty())
+        let mut whole = other.clone();
+        whole.address.part.clear();
+        self == other || *self == whole
     }
 
     /// Whether the two would overlap if their backends were two names of one server.
@@ -270,4 +272,22 @@ fn without_records(entry: &Entry) -> Entry {
     let mut members = entry.metadata.as_ref().and_then(Json::as_object).cloned().unwrap_or_default();
     members.remove(RECORDS);
     Entry { metadata: (!members.is_empty()).then_some(Json::Object(members)), ..entry.clone() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_receipt_covers_only_what_is_certainly_inside_it() {
+        let at = |part: &str, account: &str| {
+            let address =
+                json!({"provider": "p", "backend": "b", "object": "o", "part": part, "account": account});
+            Location::deserialize(address).unwrap()
+        };
+        let whole = at("", "");
+        assert!(whole.encloses(&whole) && whole.encloses(&at("a", "")));
+        assert!(!at("a", "").encloses(&whole) && !at("a", "").encloses(&at("b", "")));
+        assert!(whole.overlaps(&at("", "other")) && !whole.encloses(&at("", "other")));
+    }
 }

@@ -1,20 +1,21 @@
-//! `coffer operator plan`, on the examples of the operator guide.
+//! `coffer operator plan`, on the examples of the guides.
 
 use coffer_sim::peers::Coffer;
 use serde_json::{Value, json};
 
 const GUIDE: &str = include_str!("../../../../docs/operator.md");
+const PUSH_GUIDE: &str = include_str!("../../../../docs/push-secrets.md");
 
-/// The code blocks of the guide that begin with `opening`.
-fn blocks(opening: &str) -> impl Iterator<Item = &str> {
-    GUIDE.split("```").filter_map(move |block| block.strip_prefix(opening))
+/// The code blocks of `guide` that begin with `opening`.
+fn blocks(guide: &'static str, opening: &'static str) -> impl Iterator<Item = &'static str> {
+    guide.split("```").filter_map(move |block| block.strip_prefix(opening))
 }
 
 #[test]
 fn the_guides_examples_sync_and_the_plan_reports_a_rotation_by_key_name() {
     let coffer = Coffer::up(crate::loud, &[]);
     let kubectl = coffer.kubectl();
-    let manifests = blocks("yaml\n").collect::<Vec<_>>().join("---\n");
+    let manifests = blocks(GUIDE, "yaml\n").collect::<Vec<_>>().join("---\n");
     kubectl.apply(&manifests);
     kubectl.ok(&["wait", "--for=condition=Ready", "externalsecrets", "--all"]);
     let plan = coffer.ask(&["operator", "plan"]);
@@ -29,7 +30,7 @@ fn the_guides_examples_sync_and_the_plan_reports_a_rotation_by_key_name() {
         assert!(!plan.stdout.contains("hunter2") && !plan.stderr.contains("hunter2"), "{format}");
         plan.stdout
     });
-    assert_eq!(Some(table.as_str()), blocks("console\n$ coffer operator plan\n").next());
+    assert_eq!(Some(table.as_str()), blocks(GUIDE, "console\n$ coffer operator plan\n").next());
     assert_eq!(
         serde_json::from_str::<Value>(&json).expect("JSON")["items"][1],
         json!({"namespace": "default", "name": "db", "target": "db", "verdict": "wouldChange", "keys": ["url"], "detail": ""})
@@ -37,4 +38,29 @@ fn the_guides_examples_sync_and_the_plan_reports_a_rotation_by_key_name() {
     assert_eq!(names, "default/db\n");
     assert_eq!(stored(), before);
     assert_eq!(coffer.ask(&["operator", "plan", "-n", "other"]).stdout, "No ExternalSecrets found.\n");
+}
+
+#[test]
+fn the_plan_shows_what_pushing_and_deleting_the_guides_push_secret_would_do() {
+    let coffer = Coffer::up(crate::loud, &[]);
+    let kubectl = coffer.kubectl();
+    kubectl.apply(blocks(PUSH_GUIDE, "yaml\n").next().expect("a manifest"));
+    kubectl.ok(&["wait", "--for=condition=Ready", "pushsecret/db"]);
+    let json = |text: &str| serde_json::from_str::<Value>(text).expect("JSON");
+    let stored = || json(&kubectl.ok(&["get", "pushsecret/db", "-o", "json"]));
+    let before = stored();
+    assert_eq!(
+        before["status"]["syncedPushSecrets"]["SecretStore/demo"]["db-password"]["metadata"],
+        json(blocks(PUSH_GUIDE, "json\n").next().expect("a record"))
+    );
+    let [table, report, names] = ["table", "json", "name"].map(|format| {
+        let plan = coffer.ask(&["operator", "plan", "-o", format]);
+        assert_eq!(plan.code, 0, "{}", plan.stderr);
+        plan.stdout
+    });
+    assert_eq!(Some(table.as_str()), blocks(PUSH_GUIDE, "console\n$ coffer operator plan\n").next());
+    assert_eq!(json(&report)["items"], json!([]));
+    assert_eq!(json(&report)["pushSecrets"][0]["deletion"][0]["action"], "delete");
+    assert_eq!(names, "");
+    assert_eq!(stored(), before);
 }

@@ -10,7 +10,7 @@ use anyhow::Context;
 use crate::clippy::linting_cargo;
 use crate::control_plane::{BINARY, coffer};
 use crate::dist;
-use crate::peers::{cache, cargo, install, run};
+use crate::peers::{cache, cargo, install, install_eso, run};
 
 /// How long the demo may take until its first file.
 const FIRST_FILE: Duration = Duration::from_secs(5);
@@ -88,7 +88,8 @@ pub(crate) fn operator(sizes: &[&str]) -> anyhow::Result<()> {
         size.parse::<std::num::NonZeroU32>()
             .with_context(|| format!("{size:?} is not a number of objects"))?;
     }
-    install(&["etcd", "kube-apiserver", "kubectl", "external-secrets", "external-secrets-crds"])?;
+    install_eso()?;
+    install(&["etcd", "kube-apiserver", "kubectl"])?;
     measure_process("operator", sizes)
 }
 

@@ -30,6 +30,18 @@ pub(crate) fn install(names: &[&str]) -> anyhow::Result<()> {
         .env("COFFER_PEERS", cache()?))
 }
 
+/// Installs the External Secrets Operator's CRDs, and its program unless `COFFER_ESO` names another.
+pub(crate) fn install_eso() -> anyhow::Result<()> {
+    let Some(path) = std::env::var_os("COFFER_ESO").map(PathBuf::from) else {
+        return install(&["external-secrets", "external-secrets-crds"]);
+    };
+    anyhow::ensure!(
+        path.is_absolute() && path.is_file(),
+        "COFFER_ESO must be the absolute path of a program"
+    );
+    install(&["external-secrets-crds"])
+}
+
 /// Where the sources of a Go module are that one of the folders builds peers from.
 pub(crate) fn module(folder: &str, name: &str) -> anyhow::Result<PathBuf> {
     let output = Command::new("python3")

@@ -1,7 +1,7 @@
 //! `cargo xtask bench operator [SIZE ...]`: the first sync of many ExternalSecrets, by ESO and by Coffer.
 //!
 //! Each operator gets a new kube-apiserver and etcd with ESO's CRDs and the same objects, and runs with its default
-//! flags: one worker and 50 requests a second for ESO, 16 workers per store for Coffer.
+//! flags. `COFFER_ESO` names another binary of ESO.
 //! Idle memory is read after a single ExternalSecret, whose sync shows that the operator has started.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a benchmark's output is what it prints")]
@@ -14,7 +14,7 @@ mod servers;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use coffer_sim::peers::{Process, program};
+use coffer_sim::peers::{Eso, Process};
 
 use cluster::Cluster;
 
@@ -65,7 +65,7 @@ async fn main() {
 /// ESO's figures and Coffer's. Prints the heading of their table.
 async fn compare(title: &str, size: u32) -> (Figures, Figures) {
     let ours = measure("coffer", servers::coffer().args(["operator", "--live-addr=0"]), size).await;
-    let theirs = measure("external-secrets", &mut Command::new(program("external-secrets")), size).await;
+    let theirs = measure("external-secrets", &mut Eso::find().command(), size).await;
     println!("{title:<28}{:>10}{:>10}{:>8}  target", "ESO", "coffer", "factor");
     (theirs, ours)
 }

@@ -5,6 +5,7 @@
 //! the test that wants it, never a skip.
 
 mod coffer;
+mod eso;
 mod etcd;
 mod http;
 mod kube_apiserver;
@@ -18,6 +19,7 @@ mod process;
 use std::path::PathBuf;
 
 pub use coffer::Coffer;
+pub use eso::Eso;
 pub use etcd::Etcd;
 pub use http::{Answer, request};
 pub use kube_apiserver::{ApiserverOptions, KubeApiserver};

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use coffer_sim::peers::{
-    ApiserverOptions, Etcd, KubeApiserver, Kubectl, Moto, OpenBao, Output, Process, program, run,
+    ApiserverOptions, Eso, Etcd, KubeApiserver, Kubectl, Moto, OpenBao, Output, Process, program, run,
 };
 use coffer_types::codec::{json as json_codec, yaml};
 use serde_json::{Value as Json, json};
@@ -156,17 +156,21 @@ impl Cluster {
 
     fn command(&self, program: impl Into<PathBuf>) -> Command {
         let mut command = Command::new(program.into());
+        self.isolate(&mut command);
+        command
+    }
+
+    fn isolate(&self, command: &mut Command) {
         command.env_clear().envs(self.aws.environment());
         command.env("HOME", self.directory.path()).env("KUBECONFIG", &self.kubeconfig);
-        command
     }
 
     pub(super) fn start_operator(&self, operator: Operator, log: &str) -> Process {
         let mut command = match operator {
-            Operator::Eso => self.command(program("external-secrets")),
-            Operator::Coffer => self.command(self.directory.path().join("external-secrets")),
+            Operator::Eso => Eso::find().command(),
+            Operator::Coffer => Command::new(self.directory.path().join("external-secrets")),
         };
-        // ESO 0.16.2 has no health endpoint.
+        self.isolate(&mut command);
         command
             .args(&self.arguments)
             .args((operator == Operator::Coffer).then_some("--live-addr=127.0.0.1:0"));

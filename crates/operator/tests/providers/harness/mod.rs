@@ -10,7 +10,7 @@ mod turn;
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
-use coffer_sim::peers::{ApiserverOptions, Etcd, KubeApiserver, program};
+use coffer_sim::peers::{ApiserverOptions, Eso, Etcd, KubeApiserver, program};
 use operator::Side;
 pub(crate) use recording::Recording;
 use sandbox::Sandbox;
@@ -46,7 +46,7 @@ fn compare_all(scenarios: &[Scenario], sandbox: &Sandbox) -> bool {
         for problem in &problems {
             eprintln!("  FAILED {problem}");
         }
-        if problems.is_empty() && coffer_sim::golden::updating() {
+        if problems.is_empty() && Eso::find().is_pinned && coffer_sim::golden::updating() {
             match eso.recording.replay(scenario) {
                 Ok(()) => eso.recording.save(scenario),
                 Err(difference) => eprintln!("  not recorded, because a replay differs: {difference}"),
@@ -71,6 +71,7 @@ fn compare(scenario: &Scenario, eso: &BTreeSet<String>, coffer: &BTreeSet<String
     let mut problems = Vec::new();
     for (pattern, reason) in &scenario.differences {
         match lines.extract_if(.., |line| pattern.is_match(line)).count() {
+            0 if !Eso::find().is_pinned => eprintln!("  not with this version: {reason}"),
             0 => problems.push(format!("the listed difference did not occur: {pattern}")),
             count => eprintln!("  {count} expected: {reason}"),
         }

@@ -3,14 +3,13 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 
 use coffer_operator::{OperatorConfig, Options};
 use coffer_providers::contract::Ambient;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
-use coffer_sim::peers::{Process, program};
+use coffer_sim::peers::{Eso, Process};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
@@ -47,7 +46,7 @@ impl Side {
 }
 
 fn external_secrets(variables: BTreeMap<String, String>, kubeconfig: &Path, sandbox: &Sandbox) -> Process {
-    let mut command = Command::new(program("external-secrets"));
+    let mut command = Eso::find().command();
     command.envs(variables).env("KUBECONFIG", kubeconfig);
     command.args(["--metrics-addr=0", "--client-qps=500", "--client-burst=1000"]);
     Process::start("external-secrets", &mut command, sandbox.ca_file.parent().unwrap())

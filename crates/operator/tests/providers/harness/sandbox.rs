@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use coffer_sim::mocks::Certificate;
-use coffer_sim::peers::{program, run};
+use coffer_sim::peers::{Eso, program, run};
 
 /// Set for the inner process: the mount namespace of the outer one.
 const OUTER_MOUNTS: &str = "COFFER_OUTER_MOUNTS";
@@ -39,10 +39,11 @@ fn restart(mounts: &Path) -> bool {
         .env_clear()
         .env(OUTER_MOUNTS, mounts)
         .envs(coffer_sim::golden::updating().then_some(("COFFER_UPDATE", "1")))
+        .envs(std::env::var_os(Eso::VARIABLE).map(|path| (Eso::VARIABLE, path)))
         .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin")
         .env("HOME", home.path())
         .env("SSL_CERT_FILE", home.path().join("ca.pem"))
-        .env("COFFER_PEERS", program("external-secrets").ancestors().nth(2).unwrap());
+        .env("COFFER_PEERS", program("etcd").ancestors().nth(2).unwrap());
     command.status().expect("unshare, from util-linux").success()
 }
 

@@ -1,17 +1,20 @@
 //! `cargo xtask conformance`: the long versions of what every test run does briefly.
 
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
+use std::process::Command;
 
 use anyhow::Context as _;
 
 use crate::binaries::Suite;
-use crate::peers::{cache, cargo, install, module, root, run, stdout};
+use crate::clippy::linting_cargo;
+use crate::peers::{cache, cargo, install, install_eso, module, root, run, stdout};
 
 /// Histories of concurrent clients under faults, each kind of run for so many minutes.
 pub(crate) fn linearizability(minutes: u32) -> anyhow::Result<()> {
     install(&["etcd"])?;
     Suite::new("store/peers", &["linearizability::"])?
         .serial()
+        .env("COFFER_SEED", new_seed())
         .env("COFFER_LINEARIZABILITY_SECONDS", u64::from(minutes) * 60)
         .run()
 }
@@ -105,8 +108,9 @@ pub(crate) fn operator() -> anyhow::Result<()> {
 
 /// Compares the named providers, or all, with those of the External Secrets Operator.
 pub(crate) fn providers(names: &[&str]) -> anyhow::Result<()> {
-    install(&["external-secrets", "external-secrets-crds", "etcd", "kube-apiserver", "kubectl"])?;
-    run(cargo()
+    install_eso()?;
+    install(&["etcd", "kube-apiserver", "kubectl"])?;
+    run(linting_cargo()
         .args(["test", "--workspace", "--all-features", "--test", "providers", "--"])
         .args(names)
         .env("COFFER_PEERS", cache()?))
@@ -160,10 +164,11 @@ pub(crate) fn features() -> anyhow::Result<()> {
 pub(crate) fn switch() -> anyhow::Result<()> {
     const ISOLATED: &str = r#"target.'cfg(unix)'.runner = [
         "unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$0" "$@"']"#;
-    install(&["external-secrets", "external-secrets-crds", "external-secrets-chart", "helm"])?;
+    install_eso()?;
+    install(&["external-secrets-chart", "helm"])?;
     install(&["etcd", "kube-apiserver", "kubectl", "bao", "moto"])?;
-    run(cargo()
-        .args(["test", "--package", "coffer", "--features", "peers", "--test", "conformance"])
+    run(linting_cargo()
+        .args(["test", "--workspace", "--all-features", "--test", "conformance"])
         .args(["--config", ISOLATED, "switch::", "--", "--nocapture"])
         .env("COFFER_PEERS", cache()?))
 }
@@ -172,11 +177,41 @@ pub(crate) fn switch() -> anyhow::Result<()> {
 /// that differs is made as small as it can be.
 pub(crate) fn cel(seconds: u32) -> anyhow::Result<()> {
     install(&["cel"])?;
-    let seed = RandomState::new().build_hasher().finish();
     Suite::new("lang/peers", &["differential::"])?
-        .env("COFFER_SEED", seed)
+        .env("COFFER_SEED", new_seed())
         .env("COFFER_SECONDS", seconds)
         .run()
+}
+
+/// The random tests of `cargo xtask test`, with seeds that no run has used.
+pub(crate) fn seeds() -> anyhow::Result<()> {
+    let seed = new_seed().to_string();
+    let tests = [
+        "types/",
+        "store/coffer_store",
+        "store/it",
+        "server/coffer_server::gzip",
+        "lang/peers::differential",
+        "keys/it::rotation",
+        "operator/field::simulation::every_",
+    ];
+    run(Command::new(std::env::current_exe()?).args(["test", "--only"]).args(tests).envs([
+        ("PROPTEST_RNG_SEED", seed.as_str()),
+        ("COFFER_SEED", &seed),
+        ("COFFER_SEQUENCES", "2000"),
+    ]))
+}
+
+/// The operator's controllers among foreign objects, edits, rejected writes, outages and kills.
+pub(crate) fn simulation(seeds: u32) -> anyhow::Result<()> {
+    Suite::new("operator/field", &["simulation::"])?.env("COFFER_SEEDS", seeds).run()
+}
+
+fn new_seed() -> u64 {
+    // Tests count up from the seed.
+    let seed = RandomState::new().build_hasher().finish() >> 32;
+    eprintln!("xtask: the seed is {seed}");
+    seed
 }
 
 /// Every decoder for so many minutes.

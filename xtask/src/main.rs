@@ -93,6 +93,9 @@ Long suites:
                          Test providers against third-party servers, and their mocks with vendors' SDKs
   conformance features   Check that each provider and generator compiles alone, without warnings
   conformance switch     Switch between the External Secrets Operator and Coffer three times; needs unshare and ip
+  conformance simulation [--seeds N]
+                         Run the operator among foreign objects, faults and kills with N seeds (default: 2000)
+  conformance seeds      Run the random tests with new seeds
   conformance crds PATH  Compare the CRDs with upstream's, given as the output of `kubectl get crd -o json`
   conformance cel [--seconds N]
                          Compare random CEL expressions with upstream for N seconds (default: 60)
@@ -117,6 +120,9 @@ Benchmarks:
   bench audit            Compare the audit of a 1 GiB snapshot with etcdutl
   bench demo             Measure the demo's memory and the time to its first file
   bench build            Time a cold release build
+
+COFFER_ESO=PATH makes conformance providers, conformance switch and bench operator run that binary of the
+External Secrets Operator.
 ";
 
 fn number(text: &str) -> anyhow::Result<u32> {
@@ -187,6 +193,9 @@ fn main() -> ExitCode {
         ["conformance", "witnesses", names @ ..] => conformance::witnesses(names),
         ["conformance", "features"] => conformance::features(),
         ["conformance", "switch"] => conformance::switch(),
+        ["conformance", "simulation"] => conformance::simulation(2000),
+        ["conformance", "simulation", "--seeds", seeds] => number(seeds).and_then(conformance::simulation),
+        ["conformance", "seeds"] => conformance::seeds(),
         ["conformance", "crds", path] => crds::compare(path),
         ["conformance", "cel"] => conformance::cel(60),
         ["conformance", "cel", "--seconds", seconds] => number(seconds).and_then(conformance::cel),

@@ -293,6 +293,12 @@ mod properties {
 
     use super::*;
 
+    #[test]
+    fn property_tests_have_a_fixed_seed() {
+        let seed = proptest::test_runner::Config::default().rng_seed;
+        assert!(matches!(seed, proptest::test_runner::RngSeed::Fixed(_)), "run the tests through cargo");
+    }
+
     proptest! {
         #[test]
         fn random_bytes_never_panic(bytes: Vec<u8>, index: proptest::sample::Index) {

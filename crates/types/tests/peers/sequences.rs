@@ -19,8 +19,8 @@ use crate::original::Original;
 
 /// How many sequences are the same in every run.
 const FIXED: u64 = 500;
-/// How many new ones each run tries.
-const FRESH: u64 = 40;
+/// Seeds that once showed a difference: a null annotation in the last applied configuration.
+const REGRESSIONS: [u64; 1] = [799_267_373];
 
 #[test]
 fn structured_merge_diff_random_sequences_are_as_by_the_original() {
@@ -32,10 +32,7 @@ fn structured_merge_diff_random_sequences_are_as_by_the_original() {
             play(seed, &mut original, &mut counts);
         }
     } else {
-        let fresh = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-        let fresh = fresh.map_or(1, |now| now.as_secs());
-        let fresh = 1_000_000 + fresh % 1_000_000_000;
-        for seed in (0..FIXED).chain(fresh..fresh + FRESH) {
+        for seed in (0..FIXED).chain(REGRESSIONS) {
             play(seed, &mut original, &mut counts);
         }
         // Sequences that never conflict or fail would show nothing.

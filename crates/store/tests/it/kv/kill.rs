@@ -111,7 +111,7 @@ async fn a_killed_process_loses_nothing_that_was_acknowledged() {
         return child(Path::new(&directory)).await;
     }
     let directory = tempfile::tempdir().expect("a directory");
-    let random = SeededRandom::new(u64::from(std::process::id()));
+    let random = SeededRandom::new(crate::linearizability::seed());
     let (mut revision, mut total) = (1, 0);
     // A slow machine needs more rounds for the same number of writes.
     for round in 0..rounds() * 100 {

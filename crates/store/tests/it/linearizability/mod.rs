@@ -51,7 +51,7 @@ impl Length {
 
 pub(crate) fn seed() -> u64 {
     let named = std::env::var("COFFER_SEED").ok().map(|seed| seed.parse().expect("COFFER_SEED is a number"));
-    named.unwrap_or_else(|| u64::from(std::process::id()))
+    named.unwrap_or(1)
 }
 
 /// A history that is being made.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use coffer_providers::contract::{Access, SecretMap, ServiceAccount};
+use coffer_providers::contract::{Access, ProviderError, SecretMap, ServiceAccount};
 use coffer_runtime::api::{Api, CONFIG_MAPS, ObjectKey, SECRETS, SERVICE_ACCOUNTS};
 use coffer_runtime::informer::Informer;
 use coffer_types::SecretBytes;
@@ -53,17 +53,17 @@ impl Credentials {
         self.secrets.get_versioned(key).map(|(version, _)| version).unwrap_or_default()
     }
 
-    /// The data with its version; no API read when the watch knows no newer one.
-    async fn read(&self, key: &ObjectKey) -> Result<(String, Arc<SecretMap>), String> {
+    /// The data with its version, if the Secret exists; no API read when the watch knows no newer one.
+    pub(crate) async fn read(&self, key: &ObjectKey) -> Result<Option<(String, Arc<SecretMap>)>, String> {
         let known = self.version(key);
         if !known.is_empty()
             && let Some((version, data)) = self.cache.lock().get(key)
             && *version == known
         {
-            return Ok((known, data.clone()));
+            return Ok(Some((known, data.clone())));
         }
         let secret: Option<Secret> = self.api.get(&SECRETS, key).await.map_err(|error| error.to_string())?;
-        let Some(secret) = secret else { return Err(format!("secrets {:?} not found", key.name)) };
+        let Some(secret) = secret else { return Ok(None) };
         let version = secret.resource_version().to_owned();
         let data = Arc::new(secret.data);
         let mut cache = self.cache.lock();
@@ -71,7 +71,7 @@ impl Credentials {
             cache.clear();
         }
         cache.insert(key.clone(), (version.clone(), data.clone()));
-        Ok((version, data))
+        Ok(Some((version, data)))
     }
 }
 
@@ -81,11 +81,40 @@ pub(crate) struct Recording {
     read: Mutex<BTreeMap<ObjectKey, String>>,
     /// Whether something was read that no watch tells about.
     pub(crate) unwatched: std::sync::atomic::AtomicBool,
+    /// The namespace whose deleted Secrets may be used with their last known values.
+    cleans_up: Option<String>,
+    deleted: Mutex<Option<Deleted>>,
+}
+
+/// What is known of a login that no longer exists in the cluster.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Deleted {
+    Remembered,
+    Lost,
 }
 
 impl Recording {
     pub(crate) fn new(credentials: Arc<Credentials>) -> Self {
-        Self { credentials, read: Mutex::default(), unwatched: std::sync::atomic::AtomicBool::new(false) }
+        let (read, unwatched, deleted) = Default::default();
+        Self { credentials, read, unwatched, cleans_up: None, deleted }
+    }
+
+    /// A view that falls back on the last known values of the deleted Secrets of `namespace`.
+    pub(crate) fn for_cleanup(credentials: Arc<Credentials>, namespace: &str) -> Self {
+        Self { cleans_up: Some(namespace.to_owned()), ..Self::new(credentials) }
+    }
+
+    /// Whether `error` lasts until a deleted object of that namespace is restored.
+    pub(crate) fn explains(&self, error: &ProviderError) -> bool {
+        let denied = matches!(error, ProviderError::Auth(_));
+        self.deleted.lock().is_some_and(|deleted| deleted == Deleted::Lost || denied)
+    }
+
+    fn note(&self, namespace: &str, deleted: Deleted) {
+        if self.cleans_up.as_deref() == Some(namespace) {
+            let mut worst = self.deleted.lock();
+            *worst = (*worst).max(Some(deleted));
+        }
     }
 
     /// The Secrets that were read.
@@ -103,17 +132,17 @@ impl Recording {
 impl Access for Recording {
     async fn secret(&self, namespace: &str, name: &str) -> Result<Arc<SecretMap>, String> {
         let key = ObjectKey::new(namespace, name);
-        match self.credentials.read(&key).await {
-            Ok((version, data)) => {
-                self.read.lock().insert(key, version);
-                Ok(data)
-            }
-            Err(why) => {
-                // Remembered as absent, so that its creation is noticed.
-                self.read.lock().insert(key, String::new());
-                Err(why)
-            }
+        let found = self.credentials.read(&key).await;
+        // A failure is remembered as absence, so that a creation is noticed.
+        let version = found.iter().flatten().map(|(version, _)| version.clone()).next();
+        self.read.lock().insert(key.clone(), version.unwrap_or_default());
+        if let Some((_, data)) = found? {
+            return Ok(data);
         }
+        let last = self.credentials.cache.lock().get(&key).map(|(_, data)| data.clone());
+        let last = last.filter(|_| self.cleans_up.as_deref() == Some(namespace));
+        self.note(namespace, if last.is_some() { Deleted::Remembered } else { Deleted::Lost });
+        last.ok_or_else(|| format!("secrets {name:?} not found"))
     }
 
     async fn config_map(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, String> {
@@ -126,7 +155,9 @@ impl Access for Recording {
         let key = ObjectKey::new(namespace, name);
         let map: Option<ConfigMap> =
             self.credentials.api.get(&CONFIG_MAPS, &key).await.map_err(|error| error.to_string())?;
-        map.map(|map| map.data.unwrap_or_default()).ok_or_else(|| format!("configmaps {name:?} not found"))
+        let data = map.map(|map| map.data.unwrap_or_default());
+        data.ok_or_else(|| format!("configmaps {name:?} not found"))
+            .inspect_err(|_| self.note(namespace, Deleted::Lost))
     }
 
     async fn service_account_token(
@@ -150,6 +181,12 @@ impl Access for Recording {
             .api
             .create(&SERVICE_ACCOUNTS, &key, "token", &body, "")
             .await
+            .inspect_err(|error| {
+                // A terminating namespace issues no tokens.
+                if matches!(error.code, 403 | 404) {
+                    self.note(namespace, Deleted::Lost);
+                }
+            })
             .map_err(|error| error.to_string())?;
         match answer["status"]["token"].as_str() {
             Some(token) => Ok(SecretBytes::from(token.to_owned())),
@@ -170,8 +207,9 @@ impl Access for Recording {
         let account =
             self.credentials.api.get::<Object>(&SERVICE_ACCOUNTS, &ObjectKey::new(namespace, name)).await;
         let account = account.map_err(|error| error.to_string())?;
-        let Object { metadata, secrets } =
-            account.ok_or_else(|| format!("serviceaccounts {name:?} not found"))?;
+        let Object { metadata, secrets } = account
+            .ok_or_else(|| format!("serviceaccounts {name:?} not found"))
+            .inspect_err(|_| self.note(namespace, Deleted::Lost))?;
         let secrets = secrets.into_iter().map(|secret| secret.name).collect();
         Ok(ServiceAccount { annotations: metadata.annotations, secrets })
     }

@@ -18,6 +18,7 @@ mod generator;
 mod hash;
 pub mod key_changes;
 mod metrics;
+mod namespace;
 pub mod notify;
 mod object;
 mod options;
@@ -250,5 +251,6 @@ fn share(config: &OperatorConfig, options: Options, api: Api, recorder: events::
         settings,
         options,
         engine,
+        kinds: external_secret::generic::Kinds::default(),
     }
 }

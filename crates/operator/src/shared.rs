@@ -12,6 +12,7 @@ use coffer_template::Engine;
 use coffer_types::time::Clock;
 
 use crate::access::SecretMeta;
+use crate::external_secret::generic::Kinds;
 use crate::external_secret::spec::ExternalSecret;
 use crate::generator::state::State;
 use crate::metrics::Metrics;
@@ -70,6 +71,7 @@ pub(crate) struct Shared {
     pub(crate) settings: Settings,
     pub(crate) options: Options,
     pub(crate) engine: Engine,
+    pub(crate) kinds: Kinds,
 }
 
 impl Shared {

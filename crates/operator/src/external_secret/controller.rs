@@ -2,9 +2,8 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
-use coffer_runtime::api::{ApiError, ObjectKey, Preconditions, SECRETS};
+use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::Severity;
 use coffer_runtime::informer::Change;
 use coffer_runtime::queue::{Outcome, Urgency, Work, WorkQueue};
@@ -12,17 +11,14 @@ use coffer_types::time::Timestamp;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
-use super::generic::Kinds;
 use super::spec::{DeletionPolicy, ExternalSecret, Spec};
 use super::target::Own;
 use super::triggers::{Indexes, Writing, counts};
 use super::versions;
+use crate::generator::{Holder, Run, Undelivered};
 use crate::shared::{EXTERNAL_SECRETS, FIELD_MANAGER, Shared};
 use crate::watches::Watches;
 
-/// How long writes may continue after a stop. If the Secret were written and the status not, the next operator
-/// would generate its passwords again.
-const WRITE_GRACE: Duration = Duration::from_secs(2);
 pub(crate) const FINALIZER: &str = "externalsecrets.external-secrets.io/externalsecret-cleanup";
 
 /// The queue of ExternalSecrets; see [`ExternalSecret::lane`].
@@ -36,11 +32,10 @@ pub(crate) struct Controller {
     pub(super) queue: Arc<Queue>,
     pub(super) memory: Mutex<HashMap<ObjectKey, Box<Memory>>>,
     pub(super) indexes: Mutex<Indexes>,
-    pub(super) kinds: Kinds,
 }
 
 /// What is known of an ExternalSecret beyond its object: saves reads and writes, never needed to be right.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Memory {
     pub(super) secret: Option<Seen>,
     /// What of the Secret is ours: the rest concerns nobody here.
@@ -49,6 +44,10 @@ pub(super) struct Memory {
     pub(super) generic_hash: Option<Box<str>>,
     /// The fingerprint of the template sources at the last sync.
     pub(super) sources: Option<u64>,
+    /// A digest of the version that the last refresh was for.
+    pub(super) attempted: Option<u64>,
+    /// The generated values of the last refresh, if it failed.
+    pub(super) undelivered: Option<Box<Undelivered>>,
     /// Whether the last refresh failed.
     pub(super) failed: bool,
     /// The exact time of the last refresh; the object holds whole seconds.
@@ -86,7 +85,6 @@ impl Controller {
             queue,
             memory: Mutex::default(),
             indexes: Mutex::default(),
-            kinds: Kinds::default(),
         })
     }
 
@@ -105,7 +103,7 @@ impl Controller {
         let (name, namespace) = (&work.key.name, &work.key.namespace);
         let abandoned = async {
             work.cancelled.cancelled().await;
-            self.shared.clock.sleep(WRITE_GRACE).await;
+            self.shared.clock.sleep(crate::shutdown::GRACE).await;
         };
         let outcome = tokio::select! {
             biased;
@@ -227,15 +225,18 @@ impl Controller {
 
     /// Deletes the target if the policy says so, then removes the finalizer. No store is called.
     async fn finalize(&self, object: &ExternalSecret) -> Result<Outcome, ApiError> {
+        self.discard_undelivered(object).await;
         let left: Vec<&String> =
             object.finalizers.iter().filter(|finalizer| *finalizer != FINALIZER).collect();
         if left.len() == object.finalizers.len() {
             return Ok(Outcome::Done);
         }
-        match deleting_spec(object).map(|spec| &spec.target.manifest) {
-            Some(None) => self.delete_owned_secret(object).await?,
+        // `kubectl delete --cascade=orphan` asks for the target to stay.
+        let orphans = left.iter().any(|finalizer| *finalizer == "orphan");
+        match deleting_spec(object).filter(|_| !orphans).map(|spec| &spec.target.manifest) {
+            Some(None) => _ = self.delete_own(object, &object.target()).await?,
             Some(Some(kind)) if self.shared.options.generic_targets => {
-                self.delete_generic(object, kind).await?
+                _ = self.delete_generic(object, kind).await?;
             }
             _ => {}
         }
@@ -243,18 +244,10 @@ impl Controller {
         self.patch(&object.key, "", &patch).await.map(|()| Outcome::Done)
     }
 
-    async fn delete_owned_secret(&self, object: &ExternalSecret) -> Result<(), ApiError> {
-        let target = object.target();
-        let owned = self.shared.caches.secrets.get(&target).filter(|meta| meta.controller == object.uid);
-        let Some(meta) = owned else { return Ok(()) };
-        match self
-            .shared
-            .api
-            .delete(&SECRETS, &target, Preconditions { uid: &meta.uid, resource_version: "" })
-            .await
-        {
-            Err(error) if !error.is_conflict() => Err(error),
-            _ => Ok(()),
+    /// Has the credentials revoked that were issued for `object` and never delivered.
+    async fn discard_undelivered(&self, object: &ExternalSecret) {
+        if let Some(undelivered) = self.remember(object, |memory| memory.undelivered.take()) {
+            Run::new(&self.shared, object.reference(), Holder::target_of(object)).give_up(*undelivered).await;
         }
     }
 

@@ -3,11 +3,14 @@
 pub(crate) mod assemble;
 pub(crate) mod budgeted;
 pub(crate) mod controller;
+mod delete;
 pub(crate) mod generic;
 pub(crate) mod machine;
 pub(crate) mod offline;
 mod parse;
+pub(crate) mod provenance;
 mod refresh;
+mod resume;
 pub(crate) mod rewrite;
 pub(crate) mod sources;
 pub(crate) mod spec;

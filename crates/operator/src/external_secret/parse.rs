@@ -104,6 +104,8 @@ pub(super) fn parse_spec(spec: &Json) -> Result<Spec, String> {
         other => return Err(format!("unknown refreshPolicy {other:?}")),
     };
     raw.sync_windows.as_deref().map(SyncWindows::check).transpose()?;
+    let generates =
+        raw.data_from.iter().flat_map(|entry| &entry.source_ref).any(|source| source.generator_ref.is_some());
     Ok(Spec {
         store: raw.secret_store_ref,
         refresh,
@@ -112,6 +114,7 @@ pub(super) fn parse_spec(spec: &Json) -> Result<Spec, String> {
         data: raw.data.into_iter().map(RawData::parse).collect(),
         data_from: raw.data_from.into_iter().map(RawFrom::parse).collect::<Result<_, _>>()?,
         windows: raw.sync_windows,
+        digest: generates.then(|| crate::hash::json_hash(spec).into()),
     })
 }
 

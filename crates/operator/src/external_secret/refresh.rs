@@ -15,10 +15,13 @@ use super::assemble::{Assembled, Failure, assemble, resolve_generators};
 use super::controller::Controller;
 use super::generic::{self, render::Inputs};
 use super::machine::{self, Ending, Next, Snapshot, Why};
+use super::provenance::Refresh;
+use super::resume::Evidence;
 use super::sources::TemplateSources;
 use super::spec::{DEFAULT_INTERVAL, ExternalSecret, Spec};
+use super::write::Fetched;
 use super::{budgeted, status};
-use crate::generator::Run;
+use crate::generator::{Delivery, Holder, Run};
 use crate::reads::WINDOW;
 
 /// How one refresh ended, and what of it is told.
@@ -30,6 +33,10 @@ pub(crate) struct End {
     message: String,
     /// Name of the Secret that was written.
     binding: Option<String>,
+    /// Whether the target has the generated values.
+    delivery: Delivery,
+    /// The time that the next refresh counts from, if it is not the start of this one.
+    since: Option<Timestamp>,
 }
 
 impl End {
@@ -37,11 +44,18 @@ impl End {
     pub(super) fn written(name: &str) -> Self {
         Self { binding: Some(name.to_owned()), ..Ending::Synced.into() }
     }
+
+    pub(super) fn with(self, delivery: Delivery) -> Self {
+        Self { delivery, ..self }
+    }
 }
 
 impl From<Ending> for End {
     fn from(ending: Ending) -> Self {
-        Self { ending, detail: String::new(), message: String::new(), binding: None }
+        // Only a write can say more.
+        let retried = machine::conclude(ending).next == Next::BackOff;
+        let delivery = if retried { Delivery::Rejected } else { Delivery::NotWanted };
+        Self { ending, detail: String::new(), message: String::new(), binding: None, delivery, since: None }
     }
 }
 
@@ -73,9 +87,14 @@ impl Controller {
                     Decision::Refresh(why) => why,
                     Decision::Wait(time) => return Ok(time.map_or(Outcome::Done, Outcome::After)),
                 };
-                let Some(end) = self.sync(object, spec, why, cancelled).boxed().await else {
-                    return Ok(Outcome::Done);
+                let evidence = self.evidence(object, spec, why).boxed().await?;
+                let end = match evidence.completed {
+                    since @ Some(_) => {
+                        Some(End { since, ..self.complete(object, spec, evidence).boxed().await })
+                    }
+                    None => self.sync(object, spec, why, evidence, cancelled).boxed().await,
                 };
+                let Some(end) = end else { return Ok(Outcome::Done) };
                 end
             }
         };
@@ -104,8 +123,8 @@ impl Controller {
         };
         let intact = match &spec.target.manifest {
             _ if !spec.target.creation.repairs_drift() => true,
-            Some(kind) => self.is_generic_intact(object, kind).await?,
-            None => self.is_secret_intact(object).await?,
+            Some(kind) => self.is_generic_intact(object, spec, kind).await?,
+            None => self.is_secret_intact(object, spec).await?,
         };
         let current = intact && !self.sources_changed(object, spec).await;
         Ok(if current { Decision::Wait(wait) } else { Decision::Refresh(Why::Drifted) })
@@ -134,44 +153,63 @@ impl Controller {
         object: &ExternalSecret,
         spec: &Spec,
         why: Why,
+        evidence: Evidence,
         cancelled: &CancellationToken,
     ) -> Option<End> {
+        let version = object.synced_version(None);
+        let attempt = crate::hash::digest(&version);
+        let edited = self
+            .remember(object, |memory| memory.attempted.replace(attempt))
+            .is_some_and(|last| last != attempt);
         let max_age = match why {
             // Somebody changed it and expects what is there now.
             Why::Changed => Duration::ZERO,
+            Why::NeverSynced | Why::Drifted if edited => Duration::ZERO,
             Why::Due => WINDOW.min(spec.interval / 2),
             Why::NeverSynced | Why::Drifted => WINDOW,
         };
         let generators = resolve_generators(&self.shared, object, spec).await?;
-        let mut run = Run::new(&self.shared, object.reference());
-        let fetch = assemble(&self.shared, object, spec, max_age, Some((&generators, &mut run)));
-        let fetched = cancelled.run_until_cancelled(fetch).await;
+        let mut run = Run::new(&self.shared, object.reference(), Holder::target_of(object));
+        let earlier = self.remember(object, |memory| memory.undelivered.take());
+        run.resume(
+            earlier.map(|earlier| *earlier).unwrap_or_default(),
+            &version,
+            spec.is_periodic().then_some(spec.interval),
+        )
+        .await;
+        evidence.keep_values(object, spec, &mut run);
+        drop(evidence);
+        let interruption = run.interruption(cancelled);
+        let fetched = tokio::select! {
+            biased;
+            () = interruption => None,
+            fetched = assemble(&self.shared, object, spec, max_age, Some((&generators, &mut run))) => Some(fetched),
+        };
         let end = match fetched.filter(|_| !cancelled.is_cancelled() && self.alive(object).is_some()) {
             Some(Ok(assembled)) => {
-                let deliver = self.deliver(object, spec, assembled).boxed();
-                Budget::current().interruptible(cancelled.cancelled(), deliver).await
+                let deliver = self.deliver(object, spec, assembled, &run).boxed();
+                let end = Budget::current().interruptible(cancelled.cancelled(), deliver).await;
+                end.map(|end| End { since: run.oldest(), ..end })
             }
             Some(Err(failure)) => Some(fetch_failed(failure)),
             None => None,
         };
-        // A write that failed without a response may have been applied.
-        if !end.as_ref().is_some_and(|end| {
-            matches!(end.ending, Ending::Synced | Ending::SweepFailed | Ending::WriteFailed)
-        }) {
-            run.rollback().await;
-        } else if let Err(why) = run.commit().await {
-            self.failed(object, &why);
-            self.event(object, Severity::Warning, "UpdateFailed", why);
+        match run.finish(end.as_ref().map_or(Delivery::NotWanted, |end| end.delivery)).await {
+            Ok(undelivered) => self.remember(object, |memory| memory.undelivered = undelivered.map(Box::new)),
+            Err(why) => {
+                self.failed(object, &why);
+                self.event(object, Severity::Warning, "UpdateFailed", why);
+            }
         }
         end
     }
 
-    async fn deliver(&self, object: &ExternalSecret, spec: &Spec, assembled: Assembled) -> End {
+    async fn deliver(&self, object: &ExternalSecret, spec: &Spec, assembled: Assembled, run: &Run) -> End {
         let Assembled { data, skipped, versions, .. } = assembled;
         for skipped in &skipped {
             self.event(object, Severity::Normal, "MissingProviderSecret", skipped);
         }
-        let mut end = self.write_target(object, spec, data).await;
+        let mut end = self.write_target(object, spec, data, !skipped.is_empty(), run).await;
         if end.ending == Ending::Synced && !skipped.is_empty() {
             end.message = format!("; {} entries do not exist at the provider", skipped.len());
         }
@@ -186,7 +224,14 @@ impl Controller {
         end
     }
 
-    async fn write_target(&self, object: &ExternalSecret, spec: &Spec, data: SecretMap) -> End {
+    async fn write_target(
+        &self,
+        object: &ExternalSecret,
+        spec: &Spec,
+        data: SecretMap,
+        is_partial: bool,
+        run: &Run,
+    ) -> End {
         let sources = match self.load_sources(object, spec).await {
             Ok(sources) => sources,
             Err(why) => return failed(Ending::TemplateFailed, format!("could not apply template: {why}")),
@@ -199,12 +244,16 @@ impl Controller {
         }
         let is_empty = data.is_empty();
         let content = budgeted::content(object, spec, data, &sources, engine).await;
-        self.sync_secret(object, spec, is_empty, content).await
+        let refresh = Refresh {
+            time: run.oldest().unwrap_or_else(|| self.shared.clock.now()),
+            generated: run.values(),
+        };
+        self.sync_secret(object, spec, Fetched { content, is_empty, is_partial, refresh }).await
     }
 
     /// Writes what happened into the status, and says when to look again.
     async fn end(&self, object: &ExternalSecret, end: End, started: Timestamp) -> Result<Outcome, ApiError> {
-        let spec = object.spec.as_deref().ok();
+        let (spec, started) = (object.spec.as_deref().ok(), end.since.unwrap_or(started));
         let is_generic = spec.is_some_and(|spec| spec.target.manifest.is_some());
         let conclusion =
             if is_generic { machine::conclude_generic(end.ending) } else { machine::conclude(end.ending) };

@@ -52,6 +52,8 @@ pub(crate) struct Spec {
     pub(crate) data: Box<[DataEntry]>,
     pub(crate) data_from: Box<[FromEntry]>,
     pub(crate) windows: Option<Box<SyncWindows>>,
+    /// A hash of the whole spec, if it has generators.
+    pub(crate) digest: Option<Box<str>>,
 }
 
 impl Spec {

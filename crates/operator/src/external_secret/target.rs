@@ -6,6 +6,7 @@ use coffer_providers::contract::SecretMap;
 use coffer_template::Engine;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
+use super::provenance::{self, Provenance};
 use super::sources::TemplateSources;
 use super::spec::{CreationPolicy, ExternalSecret, Spec};
 use super::template::Rendered;
@@ -47,6 +48,12 @@ impl Own {
         Self { fingerprint: Self::fingerprint(secret, &keys), keys }
     }
 
+    /// What `owner` has in `secret` according to `managedFields`, if anything.
+    pub(crate) fn found(owner: &ExternalSecret, secret: &Secret) -> Option<Self> {
+        let keys = Owned::of(secret, &field_manager(owner, Some(secret))).data;
+        (!keys.is_empty()).then(|| Self::of(secret, keys.into_iter().collect()))
+    }
+
     fn fingerprint(secret: &Secret, keys: &[String]) -> u64 {
         let own = secret.data.iter().filter(|(key, _)| keys.binary_search(key).is_ok());
         hash::fingerprint(&secret.annotation(HASH_ANNOTATION), own)
@@ -58,11 +65,43 @@ impl Own {
     }
 }
 
-/// Whether `secret` is managed and its data matches its hash annotation or, failing that, `own`.
-pub(crate) fn is_intact(secret: &Secret, own: Option<&Own>) -> bool {
-    secret.label(MANAGED_LABEL) == Some("true")
-        && (own.is_some_and(|own| own.is_in(secret))
-            || secret.annotation(HASH_ANNOTATION) == Some(&hash::data_hash(&secret.data)))
+/// Whether `secret` is managed and still has what `owner` wrote, whatever became of the keys of others.
+/// The Secret alone decides; `remembered` adds only what the last write of this process knew.
+pub(crate) fn is_intact(
+    owner: &ExternalSecret,
+    spec: &Spec,
+    secret: &Secret,
+    remembered: Option<&Own>,
+) -> bool {
+    if secret.label(MANAGED_LABEL) != Some("true") {
+        return false;
+    }
+    let has_hash = |data: &SecretMap| secret.annotation(HASH_ANNOTATION) == Some(&hash::data_hash(data));
+    let written = Owned::of(secret, &field_manager(owner, Some(secret))).data;
+    let own_data = || {
+        let own = secret.data.iter().filter(|(key, _)| written.contains(*key));
+        own.map(|(key, value)| (key.clone(), value.clone())).collect()
+    };
+    if remembered.is_some_and(|own| own.is_in(secret)) {
+        return true;
+    }
+    match Provenance::of(secret, owner) {
+        Some(record) if record.is_in(secret) => true,
+        _ if has_hash(&secret.data) || has_hash(&own_data()) => true,
+        Some(_) => false,
+        // The hash covers keys of others, so a mismatch does not show that a value was lost.
+        None => {
+            provenance::is_needed(spec)
+                && spec.target.creation.keeps_foreign_keys()
+                && remembered.is_none()
+                && !written.is_empty()
+        }
+    }
+}
+
+pub(crate) fn is_controlled_by(secret: &Secret, owner: &ExternalSecret) -> bool {
+    let mut owners = secret.metadata.owner_references.iter().flatten();
+    owners.any(|reference| reference.controller == Some(true) && reference.uid == owner.uid)
 }
 
 /// The data, labels and annotations that an ExternalSecret contributes to its Secret.

@@ -1,22 +1,37 @@
 //! Reads and writes of the target Secret.
 
-use coffer_runtime::api::{ApiError, ObjectKey, Preconditions, SECRETS};
+use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_runtime::events::Severity;
 
 use super::controller::Controller;
 use super::machine::{self, Ending, Step};
+use super::provenance::{self, Provenance, Refresh};
 use super::refresh::{End, failed};
 use super::spec::{ExternalSecret, Spec};
 use super::target::{self, Refusal, Wanted};
 use super::template::Rendered;
-use super::triggers::Link;
+use crate::generator::Delivery;
 use crate::secret::Secret;
 use crate::{hash, key_changes, wire};
+
+/// What a refresh has for the Secret.
+pub(super) struct Fetched<'a> {
+    /// A template error counts only if the content is needed.
+    pub(super) content: Result<Rendered, String>,
+    pub(super) is_empty: bool,
+    /// Whether the store lacks an entry.
+    pub(super) is_partial: bool,
+    pub(super) refresh: Refresh<'a>,
+}
 
 impl Controller {
     /// Whether the Secret still is what was written. Reads it unless the watch shows the version that was last
     /// seen: a lagging watch must not cause a refresh, which would generate new passwords.
-    pub(super) async fn is_secret_intact(&self, object: &ExternalSecret) -> Result<bool, ApiError> {
+    pub(super) async fn is_secret_intact(
+        &self,
+        object: &ExternalSecret,
+        spec: &Spec,
+    ) -> Result<bool, ApiError> {
         let key = object.target();
         if let Some((version, _)) = self.shared.caches.secrets.get_versioned(&key)
             && let Some(seen) = self.remember(object, |memory| memory.seen(&key, &version))
@@ -25,22 +40,33 @@ impl Controller {
         }
         let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &key).await? else { return Ok(false) };
         let own = self.remember(object, |memory| memory.own.clone());
-        let intact = target::is_intact(&secret, own.as_ref());
-        self.remember(object, |memory| memory.saw(&key, secret.resource_version(), intact, None));
+        let intact = target::is_intact(object, spec, &secret, own.as_ref());
+        let found = (intact && own.is_none() && provenance::is_needed(spec))
+            .then(|| target::Own::found(object, &secret));
+        self.remember(object, |memory| {
+            memory.saw(&key, secret.resource_version(), intact, None);
+            if let Some(found) = found {
+                memory.own = found;
+            }
+        });
         Ok(intact)
     }
 
-    /// Applies the creation and deletion policies. A template error counts only if `content` is needed.
+    /// Applies the creation and deletion policies.
     pub(super) async fn sync_secret(
         &self,
         object: &ExternalSecret,
         spec: &Spec,
-        is_empty: bool,
-        content: Result<Rendered, String>,
+        fetched: Fetched<'_>,
     ) -> End {
         let key = object.target();
         let version = self.shared.caches.secrets.get_versioned(&key).map(|(version, _)| version);
-        match machine::fetched(is_empty, spec.target.deletion, spec.target.creation, version.is_some()) {
+        match machine::fetched(
+            fetched.is_empty,
+            spec.target.deletion,
+            spec.target.creation,
+            version.is_some(),
+        ) {
             Step::Leave(Ending::DeletionRefused) => {
                 let (name, policy) = (&key.name, spec.target.creation.as_str());
                 failed(
@@ -51,40 +77,49 @@ impl Controller {
             Step::Leave(ending) => ending.into(),
             Step::Delete => self.delete_target(object, &key).await,
             Step::Write { create, sweep } => {
-                if let Err(end) = self.write(object, spec, content, version, create).await {
-                    return end;
-                }
+                let delivery = match self.write(object, spec, fetched, version, create).await {
+                    Ok(delivery) => delivery,
+                    Err(end) => return end,
+                };
                 // The Secret under the old name goes only once the new one exists.
                 if sweep && let Err(error) = self.sweep(object, &key).await {
-                    return failed(Ending::SweepFailed, error.message);
+                    return failed(Ending::SweepFailed, error.message).with(delivery);
                 }
-                End::written(&key.name)
+                End::written(&key.name).with(delivery)
             }
         }
     }
 
-    async fn delete_target(&self, object: &ExternalSecret, key: &ObjectKey) -> End {
-        match self.shared.api.delete(&SECRETS, key, Preconditions::default()).await {
-            Ok(deleted) => {
-                if deleted {
-                    let text = "secret deleted due to DeletionPolicy=Delete";
-                    self.event(object, Severity::Normal, "Deleted", text);
-                }
-                Ending::Deleted.into()
+    /// Restores the owner reference and the labels of a Secret whose values are in order.
+    pub(super) async fn mark(
+        &self,
+        object: &ExternalSecret,
+        spec: &Spec,
+        current: &Secret,
+    ) -> Result<(), End> {
+        let mut wanted = current.clone();
+        let hash = current
+            .annotation(target::HASH_ANNOTATION)
+            .map_or_else(|| hash::data_hash(&current.data), str::to_owned);
+        target::mark(&mut wanted.metadata, object, spec.target.creation, hash).map_err(|refusal| {
+            match refusal {
+                Refusal::OwnedByExternalSecret(why) => failed(Ending::OwnedByExternalSecret, why),
+                other => failed(Ending::OwnedByForeigner, other.into_text()),
             }
-            Err(error) => failed(Ending::DeleteFailed, error.to_string()),
-        }
+        })?;
+        self.put(object, &object.target(), Some(current), &wanted).await.map(drop)
     }
 
     async fn write(
         &self,
         object: &ExternalSecret,
         spec: &Spec,
-        content: Result<Rendered, String>,
+        fetched: Fetched<'_>,
         version: Option<String>,
         create: bool,
-    ) -> Result<(), End> {
+    ) -> Result<Delivery, End> {
         let key = object.target();
+        let Fetched { content, is_empty, is_partial, refresh } = fetched;
         let fingerprint = content.as_ref().ok().map(|content| {
             hash::fingerprint(
                 &(&object.uid, object.generation, &content.labels, &content.annotations),
@@ -95,7 +130,7 @@ impl Controller {
         if let Some(version) = version {
             let seen = self.remember(object, |memory| memory.seen(&key, &version));
             if fingerprint.is_some() && seen.is_some_and(|seen| seen.content == fingerprint) {
-                return Ok(());
+                return Ok(Delivery::Complete);
             }
             current = self
                 .shared
@@ -107,7 +142,16 @@ impl Controller {
         if current.is_none() && !create {
             return Err(Ending::MergeTargetMissing.into());
         }
-        let mut wanted = self.build(object, spec, content, current.as_ref())?;
+        let record = content.as_ref().ok().filter(|_| provenance::is_needed(spec));
+        let record = record.map(|content| Provenance::new(object, spec, &refresh, &content.data));
+        let mut wanted = self.build(object, spec, content, current.as_ref(), is_empty || is_partial)?;
+        // An immutable target keeps its values.
+        let takes_values = current.is_none() || !spec.target.immutable;
+        let delivery = if takes_values { Delivery::Complete } else { Delivery::NotWanted };
+        let fingerprint = fingerprint.filter(|_| takes_values || !spec.has_generators());
+        if let Some(record) = record.filter(|_| takes_values) {
+            record.write(object, current.as_ref(), &mut wanted.secret);
+        }
         let recorded = current.as_ref().filter(|_| self.shared.options.record_key_changes);
         if let Some(current) = recorded {
             key_changes::keep(current, &mut wanted.secret);
@@ -117,7 +161,7 @@ impl Controller {
             && target::differs_for_others_only(current, &wanted, spec.target.creation, own.as_ref())
         {
             self.remember(object, |memory| memory.saw(&key, current.resource_version(), true, fingerprint));
-            return Ok(());
+            return Ok(delivery);
         }
         if let Some(current) = recorded.filter(|current| !target::same(current, &wanted.secret)) {
             key_changes::record(current, &mut wanted.secret, self.shared.clock.now());
@@ -130,7 +174,7 @@ impl Controller {
             memory.own = Some(wanted.own);
         });
         writing.written = Some(version);
-        Ok(())
+        Ok(delivery)
     }
 
     fn build(
@@ -139,6 +183,7 @@ impl Controller {
         spec: &Spec,
         content: Result<Rendered, String>,
         current: Option<&Secret>,
+        lacks_entries: bool,
     ) -> Result<Wanted, End> {
         let name = object.target().name;
         let rejected = |ending, why: String| match current {
@@ -161,6 +206,13 @@ impl Controller {
             let keys = wanted.dropped.join(", ");
             if self.shared.settings.refuse_foreign_keys {
                 let text = format!("refused to take over secret {name}: it has keys of others: {keys}");
+                return Err(failed(Ending::Guarded, text));
+            }
+            if lacks_entries {
+                let text = format!(
+                    "refused to take over secret {name}: the store lacks some entries, and these keys would be \
+                     lost: {keys}. Check the remote keys, or remove those keys by hand"
+                );
                 return Err(failed(Ending::Guarded, text));
             }
             let text = format!("keys of others were dropped from secret {name}: {keys}");
@@ -195,32 +247,22 @@ impl Controller {
                 let immutable = error.code == 422 && error.message.contains("is immutable when");
                 let ending = if immutable { Ending::Immutable } else { Ending::WriteFailed };
                 let why = without_rendered_text(&error.message);
-                Err(match current {
+                let end = match current {
                     Some(_) => failed(ending, format!("unable to update secret {}: {why}", key.name)),
                     None => failed(ending, why),
-                })
+                };
+                Err(end.with(delivery_after(&error)))
             }
         }
     }
+}
 
-    /// Deletes Secrets that this ExternalSecret owned under another name.
-    async fn sweep(&self, object: &ExternalSecret, target: &ObjectKey) -> Result<(), ApiError> {
-        let label = hash::owner_label(&object.key.namespace, &object.key.name);
-        let labelled = self.indexes.lock().get(&object.key.namespace, &Link::OwnerLabel(&label));
-        for key in labelled {
-            if key != *target
-                && let Some(meta) =
-                    self.shared.caches.secrets.get(&key).filter(|meta| meta.created_by == label)
-                && self
-                    .shared
-                    .api
-                    .delete(&SECRETS, &key, Preconditions { uid: &meta.uid, resource_version: "" })
-                    .await?
-            {
-                self.event(object, Severity::Normal, "Deleted", "secret deleted because it was orphaned");
-            }
-        }
-        Ok(())
+/// A write may have been applied unless the API server rejected it.
+pub(super) fn delivery_after(error: &ApiError) -> Delivery {
+    if (400..500).contains(&error.code) && error.code != 408 {
+        Delivery::Rejected
+    } else {
+        Delivery::Uncertain
     }
 }
 

@@ -1,5 +1,6 @@
 //! Generators: resolving a `generatorRef`, running it, and cleaning up what it issued.
 
+mod record;
 mod run;
 pub(crate) mod state;
 
@@ -12,7 +13,8 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
-pub(crate) use self::run::Run;
+pub(crate) use self::record::Holder;
+pub(crate) use self::run::{Delivery, Run, Undelivered};
 use crate::shared::Shared;
 
 const GROUP: &str = "generators.external-secrets.io";

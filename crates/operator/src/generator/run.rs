@@ -1,143 +1,357 @@
-//! The generators of one refresh, as a transaction.
+//! The generators of one refresh: issue, record, deliver, and only then retire.
+//!
+//! | delivery | the new credential | older ones |
+//! |---|---|---|
+//! | complete | confirmed | retired, except the last confirmed one and any after it |
+//! | rejected or uncertain | kept for the next attempt | stay |
+//! | not wanted | revoked, unless an earlier attempt may have delivered it | stay |
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::Reference;
-use coffer_types::time::{Timestamp, rfc3339};
+use coffer_types::time::Timestamp;
+use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
+use tokio_util::sync::CancellationToken;
 
 use super::Resolved;
-use super::state::{FINALIZER, GENERATOR_STATES, OWNER_KEY_LABEL};
-use crate::hash;
+use super::record::{self, GENERATOR_STATES, Holder, LEFT, Note, State, UNCONFIRMED};
 use crate::shared::{FIELD_MANAGER, Shared};
+use crate::wire;
 
-/// Runs generators for one ExternalSecret or PushSecret. End it with `commit` or `rollback`.
+/// What became of the values of a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Delivery {
+    /// Every destination has them.
+    Complete,
+    /// Some destination has them, or may have.
+    Uncertain,
+    /// No destination took them, and the attempt will be repeated.
+    Rejected,
+    /// No destination took them, and none will.
+    NotWanted,
+}
+
+/// Generated values that wait for their delivery. A retry uses them instead of issuing more.
+#[derive(Default)]
+pub(crate) struct Undelivered {
+    /// The UID and version of the owner that they were generated for.
+    version: String,
+    issued: BTreeMap<String, Issued>,
+}
+
+struct Issued {
+    by: Resolved,
+    data: SecretMap,
+    at: Timestamp,
+    /// The GeneratorState, if the credential has to be revoked.
+    state: Option<Json>,
+    recorded: bool,
+    /// Whether a destination may have it.
+    exposed: bool,
+}
+
+/// Runs generators for one ExternalSecret or PushSecret. End it with [`Run::finish`].
 pub(crate) struct Run {
     shared: Arc<Shared>,
     owner: Reference,
-    /// The state keys whose older states are superseded.
-    keys: Vec<String>,
-    issued: Vec<Issued>,
-}
-
-/// A result that needs cleanup.
-struct Issued {
-    key: String,
-    by: Resolved,
-    state: Json,
+    holder: Holder,
+    undelivered: Undelivered,
+    /// Values that the destination already has, with the time of their issue.
+    kept: BTreeMap<String, (Timestamp, SecretMap)>,
+    /// The keys whose older credentials a complete delivery retires.
+    superseded: Vec<String>,
+    /// Locked from the request for a credential until it is recorded.
+    issuing: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Run {
-    pub(crate) fn new(shared: &Arc<Shared>, owner: Reference) -> Self {
-        Self { shared: shared.clone(), owner, keys: Vec::new(), issued: Vec::new() }
+    pub(crate) fn new(shared: &Arc<Shared>, owner: Reference, holder: Holder) -> Self {
+        Self {
+            shared: shared.clone(),
+            owner,
+            holder,
+            undelivered: Undelivered::default(),
+            kept: BTreeMap::new(),
+            superseded: Vec::new(),
+            issuing: Arc::default(),
+        }
     }
 
-    /// Generates new values. `key` distinguishes the generators of one owner.
+    /// Takes over the values of a failed attempt, unless the owner was edited or they are due to be replaced.
+    pub(crate) async fn resume(&mut self, earlier: Undelivered, version: &str, interval: Option<Duration>) {
+        let now = self.shared.clock.now();
+        let is_due = |issued: &Issued| {
+            interval.is_some_and(|interval| issued.at.checked_add(interval).is_ok_and(|due| due <= now))
+        };
+        let version = format!("{} {version}", self.owner.uid);
+        self.undelivered = earlier;
+        if self.undelivered.version != version || self.undelivered.issued.values().any(is_due) {
+            self.discard_all().await;
+        }
+        self.undelivered.version = version;
+    }
+
+    /// Makes [`Run::generate`] return `data`, which the destination has had since `issued`.
+    pub(crate) fn keep(&mut self, key: String, issued: Timestamp, data: SecretMap) {
+        self.kept.insert(key, (issued, data));
+    }
+
+    /// Ends after `cancelled`, but never between the request for a credential and its record.
+    pub(crate) fn interruption(&self, cancelled: &CancellationToken) -> impl Future<Output = ()> + use<> {
+        let (cancelled, issuing) = (cancelled.clone(), self.issuing.clone());
+        async move {
+            cancelled.cancelled().await;
+            drop(issuing.lock().await);
+        }
+    }
+
+    /// The values of the generator entry `key`. A credential is recorded before it is returned.
     pub(crate) async fn generate(&mut self, resolved: &Resolved, key: &str) -> Result<SecretMap, String> {
-        let context = self.shared.manager.generator_context(&self.owner.namespace);
-        let generated = resolved.generator.generate(&resolved.resource["spec"], &context).await;
-        let generated = generated.map_err(|error| error.to_string())?;
+        if let Some((_, data)) = self.kept.get(key) {
+            if let Some(unused) = self.undelivered.issued.remove(key) {
+                self.discard(&unused).await;
+            }
+            return Ok(data.clone());
+        }
+        let _issuing = self.issuing.clone().lock_owned().await;
+        let mut issued = match self.undelivered.issued.remove(key) {
+            Some(earlier) if earlier.by.resource == resolved.resource => earlier,
+            earlier => {
+                if let Some(earlier) = earlier {
+                    self.discard(&earlier).await;
+                }
+                self.issue(resolved, key).await?
+            }
+        };
+        let result = match self.record(&mut issued).await {
+            Ok(()) => Ok(issued.data.clone()),
+            Err(error) => Err(format!("error committing generator state: {error}")),
+        };
+        // Without a record, only this process knows of the credential.
+        if result.is_ok() || !self.revoke(&issued).await {
+            self.undelivered.issued.insert(key.to_owned(), issued);
+        }
         self.supersede(key);
-        self.issued.extend(generated.state.map(|state| Issued {
-            key: key.to_owned(),
-            by: resolved.clone(),
-            state,
-        }));
-        Ok(generated.data)
+        result
     }
 
-    /// Makes `commit` retire the older states of `key`.
+    /// Makes a complete delivery retire the older credentials of `key`.
     pub(crate) fn supersede(&mut self, key: &str) {
         if !self.shared.caches.generator_states.is_empty() {
-            self.keys.push(key.to_owned());
+            self.superseded.push(key.to_owned());
         }
     }
 
-    /// Records the new states, and schedules the cleanup of all but the one before each.
-    pub(crate) async fn commit(self) -> Result<(), String> {
-        let failed = |error: ApiError| format!("error committing generator state: {error}");
-        let superseded: Vec<ObjectKey> = self.keys.iter().flat_map(|key| self.superseded(key)).collect();
-        for issued in &self.issued {
-            self.record(issued, None).await.map_err(failed)?;
+    /// The values of this run by key.
+    pub(crate) fn values(&self) -> BTreeMap<&str, &SecretMap> {
+        let issued = self.undelivered.issued.iter().map(|(key, issued)| (key.as_str(), &issued.data));
+        issued.chain(self.kept.iter().map(|(key, (_, data))| (key.as_str(), data))).collect()
+    }
+
+    /// When the oldest value was issued. The next refresh counts from then, because credentials expire.
+    pub(crate) fn oldest(&self) -> Option<Timestamp> {
+        let issued = self.undelivered.issued.values().map(|issued| issued.at);
+        issued.chain(self.kept.values().map(|(at, _)| *at)).min()
+    }
+
+    /// Applies the table of this module, and returns what the next attempt needs.
+    pub(crate) async fn finish(mut self, delivery: Delivery) -> Result<Option<Undelivered>, String> {
+        match delivery {
+            Delivery::Complete => {
+                let retired = self.confirm_and_retire().await;
+                return retired
+                    .map(|()| None)
+                    .map_err(|error| format!("error committing generator state: {error}"));
+            }
+            Delivery::Uncertain => {
+                self.undelivered.issued.values_mut().for_each(|issued| issued.exposed = true)
+            }
+            Delivery::Rejected => {}
+            Delivery::NotWanted => self.discard_all().await,
         }
-        for key in superseded {
-            let deadline = self.shared.clock.now().checked_add(self.shared.options.generator_gc_grace_period);
-            let patch =
-                json!({"spec": {"garbageCollectionDeadline": rfc3339(deadline.unwrap_or(Timestamp::MAX))}});
-            match self
-                .shared
-                .api
-                .merge_patch::<IgnoredAny>(&GENERATOR_STATES, &key, "", &patch, FIELD_MANAGER)
-                .await
+        Ok((!self.undelivered.issued.is_empty()).then_some(self.undelivered))
+    }
+
+    /// Discards the values of a failed attempt whose owner is going away.
+    pub(crate) async fn give_up(mut self, undelivered: Undelivered) {
+        self.undelivered = undelivered;
+        self.discard_all().await;
+    }
+
+    /// Has the credentials of `key` revoked now. The caller has removed them from all destinations.
+    pub(crate) async fn release(&self, key: &str) -> Result<(), ApiError> {
+        self.patch_earlier(key, &record::deadline_patch(self.shared.clock.now())).await
+    }
+
+    /// Exempts the earlier credentials of `key` from retirement, because a former destination keeps one.
+    pub(crate) async fn leave(&self, key: &str) -> Result<(), ApiError> {
+        self.patch_earlier(key, &json!({"metadata": {"annotations": {LEFT: "true"}}})).await
+    }
+
+    /// Patches the states of `key` that are neither this run's, nor left in a store, nor already retired.
+    async fn patch_earlier(&self, key: &str, patch: &Json) -> Result<(), ApiError> {
+        #[derive(Deserialize)]
+        struct List {
+            items: Vec<wire::Object>,
+        }
+        if !self.shared.options.generator_state {
+            return Ok(());
+        }
+        // The cache may not have the newest state yet.
+        let request = http::Request::get(record::list_path(&self.owner, key)).body(Vec::new());
+        let request = request.map_err(|error| ApiError::unreachable(error.to_string()))?;
+        let states = match self.shared.api.request::<List>(request).await {
+            // The CRD is optional.
+            Err(error)
+                if matches!(error.code, 403 | 404) && self.shared.caches.generator_states.is_empty() =>
             {
-                Err(error) if !error.is_not_found() => return Err(failed(error)),
+                return Ok(());
+            }
+            result => result?.items,
+        };
+        let own =
+            self.undelivered.issued.get(key).filter(|issued| !issued.exposed).and_then(Issued::state_name);
+        let owner_key = record::owner_key(&self.owner, key);
+        for object in states {
+            let (state, name) = (State::of(&object), object.metadata.name.as_deref().unwrap_or_default());
+            let is_ours =
+                object.metadata.owner_references.iter().flatten().any(|owner| owner.uid == self.owner.uid);
+            if is_ours
+                && state.owner_key == owner_key
+                && !state.left
+                && state.deadline.is_none()
+                && Some(name) != own
+            {
+                self.patch(name, patch).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn issue(&self, resolved: &Resolved, key: &str) -> Result<Issued, String> {
+        let at = self.shared.clock.now();
+        let (recording, context) = self.shared.manager.generator_context(&self.owner.namespace);
+        let generated = resolved.generator.generate(&resolved.resource["spec"], &context).await;
+        let generated = generated.map_err(|error| error.to_string())?;
+        let logins = recording.secrets().into_iter().map(|secret| secret.name).collect();
+        let note = Note { holder: self.holder.clone(), issued: at.to_string(), logins };
+        let state = generated
+            .state
+            .map(|state| record::manifest(&self.owner, key, &note, &resolved.resource, &state));
+        Ok(Issued { by: resolved.clone(), data: generated.data, at, state, recorded: false, exposed: false })
+    }
+
+    async fn record(&self, issued: &mut Issued) -> Result<(), ApiError> {
+        let wanted = self.shared.options.generator_state && !issued.recorded;
+        let Some(state) = issued.state.as_ref().filter(|_| wanted) else { return Ok(()) };
+        let key = ObjectKey::new(&self.owner.namespace, "");
+        match self.shared.api.create::<IgnoredAny>(&GENERATOR_STATES, &key, "", state, FIELD_MANAGER).await {
+            Err(error) if !error.is_already_exists() => return Err(error),
+            _ => issued.recorded = true,
+        }
+        Ok(())
+    }
+
+    async fn confirm_and_retire(&self) -> Result<(), ApiError> {
+        let retired: Vec<_> = self.superseded.iter().flat_map(|key| self.retired(key)).collect();
+        for name in self.undelivered.issued.values().filter_map(Issued::state_name) {
+            self.patch(name, &json!({"metadata": {"annotations": {UNCONFIRMED: null}}})).await?;
+        }
+        let deadline = self.shared.clock.now().checked_add(self.shared.options.generator_gc_grace_period);
+        let mut patch = record::deadline_patch(deadline.unwrap_or(Timestamp::MAX));
+        for (name, version) in retired {
+            patch["metadata"]["resourceVersion"] = version.into();
+            match self.patch(&name, &patch).await {
+                Err(error) if !error.is_conflict() => return Err(error),
+                // A state that changed since it was cached waits for the next delivery.
                 _ => {}
             }
         }
         Ok(())
     }
 
-    /// Cleans up what was generated but never used. The GeneratorState controller retries a failed cleanup.
-    pub(crate) async fn rollback(self) {
-        for issued in &self.issued {
-            let context = self.shared.manager.generator_context(&self.owner.namespace);
-            if issued
-                .by
-                .generator
-                .cleanup(&issued.by.resource["spec"], &issued.state, &context)
-                .await
-                .is_err()
-                && let Err(error) = self.record(issued, Some(self.shared.clock.now())).await
-            {
-                let (name, namespace) = (&self.owner.name, &self.owner.namespace);
-                tracing::warn!(name, namespace, %error, "cannot schedule the cleanup of an unused credential");
-            }
+    /// The names and versions of the states of `key` before the last confirmed one, which pods may still use. A state whose holder
+    /// is another object that still exists has no successor there, and stays.
+    fn retired(&self, key: &str) -> Vec<(String, String)> {
+        let (caches, namespace) = (&self.shared.caches, &self.owner.namespace);
+        let own = self.undelivered.issued.get(key).and_then(Issued::state_name);
+        let owner_key = record::owner_key(&self.owner, key);
+        let is_replaced = |holder: &Holder| match holder {
+            _ if *holder == self.holder => true,
+            Holder::Secret(name) => caches.secrets.get(&ObjectKey::new(namespace, name)).is_none(),
+            _ => false,
+        };
+        let keys = caches.generator_states.select(namespace, |key, state| {
+            (state.owner_key == owner_key && Some(key.name.as_str()) != own).then(|| key.clone())
+        });
+        let earlier =
+            keys.into_iter().filter_map(|key| Some((caches.generator_states.get_versioned(&key)?, key.name)));
+        let mut earlier: Vec<_> = earlier.map(|((version, state), name)| (state, name, version)).collect();
+        earlier.retain(|(state, ..)| {
+            state.deadline.is_none() && !state.left && state.holder.as_ref().is_none_or(is_replaced)
+        });
+        let last =
+            earlier.iter().filter(|(state, ..)| state.confirmed).filter_map(|(state, ..)| state.issued).max();
+        earlier
+            .into_iter()
+            .filter(|(state, ..)| state.issued < last)
+            .map(|(_, name, version)| (name, version))
+            .collect()
+    }
+
+    async fn discard_all(&mut self) {
+        for issued in std::mem::take(&mut self.undelivered.issued).values() {
+            self.discard(issued).await;
         }
     }
 
-    /// The states of `key` without a deadline, except the newest: pods may still use that one.
-    fn superseded(&self, key: &str) -> Vec<ObjectKey> {
-        let owner_key = self.owner_key(key);
-        let mut live = self.shared.caches.generator_states.select(&self.owner.namespace, |key, state| {
-            (state.owner_key == owner_key && state.deadline.is_none()).then(|| (state.created, key.clone()))
-        });
-        live.sort();
-        live.pop();
-        live.into_iter().map(|(_, key)| key).collect()
+    /// Gives up on a value. If a destination may have it, its record stays until a successor is delivered.
+    async fn discard(&self, issued: &Issued) {
+        let done = match issued.state_name() {
+            _ if issued.exposed => true,
+            Some(name) => self.patch(name, &record::deadline_patch(self.shared.clock.now())).await.is_ok(),
+            None => self.revoke(issued).await,
+        };
+        if !done {
+            let (name, namespace) = (&self.owner.name, &self.owner.namespace);
+            tracing::warn!(name, namespace, "cannot schedule the cleanup of an unused credential");
+        }
     }
 
-    async fn record(&self, issued: &Issued, deadline: Option<Timestamp>) -> Result<(), ApiError> {
-        if !self.shared.options.generator_state {
-            return Ok(());
-        }
-        let Reference { api_version, kind, namespace, name, uid, .. } = &self.owner;
-        let mut body = json!({
-            "apiVersion": GENERATOR_STATES.api_version(),
-            "kind": GENERATOR_STATES.kind,
-            "metadata": {
-                "generateName": format!("gen-{}-{name}-", kind.to_lowercase()),
-                "labels": {OWNER_KEY_LABEL: self.owner_key(&issued.key)},
-                "finalizers": [FINALIZER],
-                "ownerReferences": [{"apiVersion": api_version, "kind": kind, "name": name, "uid": uid}],
-            },
-            "spec": {"resource": issued.by.resource, "state": issued.state},
-        });
-        if let Some(deadline) = deadline {
-            body["spec"]["garbageCollectionDeadline"] = rfc3339(deadline).into();
-        }
-        let key = ObjectKey::new(namespace, "");
-        self.shared
-            .api
-            .create::<IgnoredAny>(&GENERATOR_STATES, &key, "", &body, FIELD_MANAGER)
+    /// Revokes a credential that has no record and was never delivered. Returns whether that succeeded.
+    async fn revoke(&self, issued: &Issued) -> bool {
+        let Some(state) = &issued.state else { return true };
+        let (_, context) = self.shared.manager.generator_context(&self.owner.namespace);
+        issued
+            .by
+            .generator
+            .cleanup(&issued.by.resource["spec"], &state["spec"]["state"], &context)
             .await
-            .map(drop)
+            .is_ok()
     }
 
-    fn owner_key(&self, key: &str) -> String {
-        let Reference { kind, namespace, name, .. } = &self.owner;
-        hash::text_hash(&format!("{kind}-{namespace}-{name}-{key}"))
+    async fn patch(&self, name: &str, patch: &Json) -> Result<(), ApiError> {
+        let key = ObjectKey::new(&self.owner.namespace, name);
+        match self
+            .shared
+            .api
+            .merge_patch::<IgnoredAny>(&GENERATOR_STATES, &key, "", patch, FIELD_MANAGER)
+            .await
+        {
+            Err(error) if !error.is_not_found() => Err(error),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Issued {
+    fn state_name(&self) -> Option<&str> {
+        self.state.as_ref().filter(|_| self.recorded)?["metadata"]["name"].as_str()
     }
 }

@@ -1,102 +1,238 @@
-//! The GeneratorState controller: deletes a state at its deadline and runs the generator's cleanup.
+//! The GeneratorState controller: revokes a credential once there is proof that nothing uses it.
+//!
+//! | deadline | the state is | its holder | step |
+//! |---|---|---|---|
+//! | passed | any | any | revoked and deleted |
+//! | none or ahead | alive | any | kept |
+//! | none or ahead | being deleted | gone | revoked |
+//! | none or ahead | being deleted | there or unknown | kept, with a condition |
+//!
+//! A namespace that is being deleted is not held up by a credential that can never be revoked.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_runtime::api::{ApiError, ObjectKey, Preconditions, Resource};
-use coffer_runtime::informer::Kept;
+use coffer_runtime::api::{ApiError, ObjectKey, Preconditions, SECRETS};
 use coffer_runtime::queue::{Outcome, Work};
-use coffer_types::time::Timestamp;
+use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_json::json;
+use serde_json::{Value as Json, json};
 
-use super::{GROUP, Resolved, VERSION, implementation};
+use super::record::{FINALIZER, Holder, NOTE, Note};
+pub(crate) use super::record::{GENERATOR_STATES, State, keep};
+use super::{Resolved, implementation};
+use crate::external_secret::spec::{Condition, Manifest};
+use crate::external_secret::status::{conditions_json, set_condition};
+use crate::push_secret::PUSH_SECRETS;
 use crate::shared::{FIELD_MANAGER, Shared};
 use crate::wire;
 
-pub(crate) const GENERATOR_STATES: Resource =
-    Resource::namespaced(GROUP, VERSION, "generatorstates", "GeneratorState");
-pub(super) const FINALIZER: &str = "generatorstate.externalsecrets.io/finalizer";
-pub(super) const OWNER_KEY_LABEL: &str = "generators.external-secrets.io/owner-key";
+/// How often the Secrets that a revocation needs are brought up to date in memory.
+const LOGIN_REFRESH: Duration = Duration::from_secs(300);
+/// The shortest and longest wait for the deletion of a holder.
+const HOLDER_POLL: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// What the cache holds of a GeneratorState.
-pub(crate) struct State {
-    pub(super) owner_key: String,
-    pub(super) created: Option<Timestamp>,
-    pub(super) deadline: Option<Timestamp>,
-}
-
-pub(crate) fn keep(object: wire::Object) -> Option<Kept<State>> {
-    let state = State {
-        owner_key: object.label(OWNER_KEY_LABEL).to_owned(),
-        created: object.metadata.creation_timestamp.as_ref().map(|time| time.0),
-        deadline: deadline(&object),
-    };
-    object.keep(state)
-}
-
-fn deadline(object: &wire::Object) -> Option<Timestamp> {
-    object.spec["garbageCollectionDeadline"].as_str()?.parse().ok()
-}
+/// Proof that no destination needs a credential.
+struct Unused(());
 
 pub(crate) async fn reconcile(shared: Arc<Shared>, work: Work<ObjectKey>) -> Outcome {
     let result = work.cancelled.run_until_cancelled(step(&shared, &work.key)).await;
-    result.unwrap_or(Ok(Outcome::Done)).unwrap_or_else(|why| {
-        tracing::warn!(state = %work.key, why, "reconciling a GeneratorState failed");
-        Outcome::Retry
-    })
+    result.unwrap_or(Ok(Outcome::Done)).unwrap_or_else(|error| crate::object::retry(&work.key, &error))
 }
 
-async fn step(shared: &Shared, key: &ObjectKey) -> Result<Outcome, String> {
-    let text = |error: ApiError| error.message;
-    let Some(object) = shared.api.get::<wire::Object>(&GENERATOR_STATES, key).await.map_err(text)? else {
+async fn step(shared: &Shared, key: &ObjectKey) -> Result<Outcome, ApiError> {
+    let Some(object) = shared.api.get::<wire::Object>(&GENERATOR_STATES, key).await? else {
         return Ok(Outcome::Done);
     };
-    let metadata = &object.metadata;
-    let mut finalizers = metadata.finalizers.clone().unwrap_or_default();
-    match (metadata.deletion_timestamp.is_some(), finalizers.iter().any(|finalizer| finalizer == FINALIZER)) {
-        (true, false) => return Ok(Outcome::Done),
-        (false, true) => return expire(shared, key, &object).await.map_err(text),
-        (false, false) => finalizers.push(FINALIZER.to_owned()),
-        (true, true) => {
-            if !clean_up(shared, key, &object).await? {
-                return Ok(Outcome::Done);
+    let case = Case { shared, key, object: &object };
+    let has_finalizer = object.metadata.finalizers.iter().flatten().any(|finalizer| finalizer == FINALIZER);
+    match (object.metadata.deletion_timestamp.is_some(), has_finalizer) {
+        (true, false) => Ok(Outcome::Done),
+        (false, false) => case.set_finalizer(true).await,
+        (false, true) => case.maintain().await,
+        (true, true) => case.finalize().await,
+    }
+}
+
+struct Case<'a> {
+    shared: &'a Shared,
+    key: &'a ObjectKey,
+    object: &'a wire::Object,
+}
+
+impl Case<'_> {
+    async fn maintain(&self) -> Result<Outcome, ApiError> {
+        let left = self.time_left();
+        if left == Some(Duration::ZERO) {
+            let resource_version = self.object.metadata.resource_version.as_deref().unwrap_or_default();
+            self.shared
+                .api
+                .delete(&GENERATOR_STATES, self.key, Preconditions { uid: "", resource_version })
+                .await?;
+            return Ok(Outcome::Done);
+        }
+        let Some(note) = Note::of(self.object) else {
+            // Once the owner is gone, nothing else says where it delivered the credential.
+            if let (None, Some(holder)) = (left, self.holder_by_owner()) {
+                let note = Note { holder, issued: String::new(), logins: Vec::new() };
+                self.patch(json!({"metadata": {"annotations": {NOTE: json!(note).to_string()}}})).await?;
             }
-            finalizers.retain(|finalizer| finalizer != FINALIZER);
+            return Ok(left.map_or(Outcome::Done, Outcome::After));
+        };
+        self.remember_logins(&note).await;
+        let refresh = (!note.logins.is_empty()).then_some(LOGIN_REFRESH);
+        Ok(left.into_iter().chain(refresh).min().map_or(Outcome::Done, Outcome::After))
+    }
+
+    async fn finalize(&self) -> Result<Outcome, ApiError> {
+        let resource = self.object.spec["resource"].clone();
+        let kind = resource["kind"].as_str().unwrap_or_default().to_owned();
+        let Some(generator) = implementation(self.shared, &kind) else {
+            return self.failed(&format!("could not get generator: unknown kind {kind:?}")).await;
+        };
+        let resolved = Resolved { generator, resource };
+        if !resolved.is_ours(self.shared) {
+            return Ok(Outcome::Done);
+        }
+        let note = Note::of(self.object);
+        if let Some(note) = &note {
+            self.remember_logins(note).await;
+        }
+        let holder = note.map(|note| note.holder).or_else(|| self.holder_by_owner());
+        match self.prove_unused(holder.as_ref()).await? {
+            Some(proof) => self.revoke(&resolved, proof).await,
+            None => self.wait_for(holder.as_ref()).await,
         }
     }
-    let patch = json!({"metadata": {"resourceVersion": metadata.resource_version, "finalizers": finalizers}});
-    shared
-        .api
-        .merge_patch::<IgnoredAny>(&GENERATOR_STATES, key, "", &patch, FIELD_MANAGER)
-        .await
-        .map_err(text)?;
-    Ok(Outcome::Done)
-}
 
-async fn expire(shared: &Shared, key: &ObjectKey, object: &wire::Object) -> Result<Outcome, ApiError> {
-    let Some(deadline) = deadline(object) else { return Ok(Outcome::Done) };
-    let left = Duration::try_from(deadline.duration_since(shared.clock.now())).unwrap_or_default();
-    if !left.is_zero() {
-        return Ok(Outcome::After(left));
+    async fn prove_unused(&self, holder: Option<&Holder>) -> Result<Option<Unused>, ApiError> {
+        let (api, key) = (&self.shared.api, |name: &str| ObjectKey::new(&self.key.namespace, name));
+        let unused = match holder {
+            _ if self.time_left() == Some(Duration::ZERO) => true,
+            // It has no owner, so a person deleted it.
+            None => true,
+            Some(Holder::Stores) => false,
+            Some(Holder::Secret(name)) => api.get::<IgnoredAny>(&SECRETS, &key(name)).await?.is_none(),
+            Some(Holder::Object { api_version, kind, name }) => {
+                let kind = Manifest { api_version: api_version.clone(), kind: kind.clone() };
+                match self.shared.kinds.get(api, &kind, &key(name)).await {
+                    Err(error) if error.is_not_found() => true,
+                    result => result?.1.is_none(),
+                }
+            }
+        };
+        Ok(unused.then_some(Unused(())))
     }
-    let resource_version = object.metadata.resource_version.as_deref().unwrap_or_default();
-    shared.api.delete(&GENERATOR_STATES, key, Preconditions { uid: "", resource_version }).await?;
-    Ok(Outcome::Done)
-}
 
-/// Returns false if the generator belongs to another controller class.
-async fn clean_up(shared: &Shared, key: &ObjectKey, object: &wire::Object) -> Result<bool, String> {
-    let resource = object.spec["resource"].clone();
-    let kind = resource["kind"].as_str().unwrap_or_default();
-    let generator = implementation(shared, kind)
-        .ok_or_else(|| format!("could not get generator: unknown kind {kind:?}"))?;
-    let resolved = Resolved { generator, resource };
-    if !resolved.is_ours(shared) {
-        return Ok(false);
+    async fn revoke(&self, resolved: &Resolved, _: Unused) -> Result<Outcome, ApiError> {
+        let (recording, context) = self.shared.manager.cleanup_context(&self.key.namespace);
+        let state = &self.object.spec["state"];
+        let Err(error) = resolved.generator.cleanup(&resolved.resource["spec"], state, &context).await else {
+            return self.set_finalizer(false).await;
+        };
+        if recording.explains(&error) && self.shared.is_terminating(&self.key.namespace).await {
+            return self
+                .abandon("its namespace was deleted together with the login that could revoke it")
+                .await;
+        }
+        self.failed(&format!("could not cleanup generator state: {error}")).await
     }
-    let context = shared.manager.generator_context(&key.namespace);
-    let cleaned =
-        resolved.generator.cleanup(&resolved.resource["spec"], &object.spec["state"], &context).await;
-    cleaned.map(|()| true).map_err(|error| format!("could not cleanup generator state: {error}"))
+
+    async fn wait_for(&self, holder: Option<&Holder>) -> Result<Outcome, ApiError> {
+        let holds = match holder {
+            Some(Holder::Secret(name)) => format!("Secret {name} still holds the credential"),
+            Some(Holder::Object { kind, name, .. }) => format!("{kind} {name} still holds the credential"),
+            _ if self.is_left_in_stores().await? => {
+                return self.abandon("its namespace was deleted, and a store still holds it").await;
+            }
+            _ => "the stores of its PushSecret still hold the credential".to_owned(),
+        };
+        let message = format!(
+            "{holds}. To revoke it anyway, set spec.garbageCollectionDeadline to a past time. \
+             To keep it valid, remove the finalizer."
+        );
+        self.report("InUse", &message).await?;
+        let now = self.shared.clock.now();
+        let deleted = self.object.metadata.deletion_timestamp.as_ref().map_or(now, |time| time.0);
+        let waited = Duration::try_from(now.duration_since(deleted)).unwrap_or_default();
+        let wait = waited.clamp(HOLDER_POLL.0, HOLDER_POLL.1);
+        Ok(Outcome::After(self.time_left().map_or(wait, |left| left.min(wait))))
+    }
+
+    /// Whether the namespace is going, and no PushSecret is left that could still remove the credential.
+    async fn is_left_in_stores(&self) -> Result<bool, ApiError> {
+        if self.time_left().is_some() || !self.shared.is_terminating(&self.key.namespace).await {
+            return Ok(false);
+        }
+        for owner in self.object.metadata.owner_references.iter().flatten() {
+            let key = ObjectKey::new(&self.key.namespace, &owner.name);
+            if self.shared.api.get::<IgnoredAny>(&PUSH_SECRETS, &key).await?.is_some() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// The holder of a state without a note.
+    fn holder_by_owner(&self) -> Option<Holder> {
+        let owner = self.object.metadata.owner_references.as_ref()?.first()?;
+        if owner.kind == PUSH_SECRETS.kind {
+            return Some(Holder::Stores);
+        }
+        match self.shared.caches.external_secrets.get(&ObjectKey::new(&self.key.namespace, &owner.name)) {
+            Some(object) => Some(Holder::target_of(&object)),
+            None => Some(Holder::Secret(owner.name.clone())),
+        }
+    }
+
+    /// Keeps the generator's login in memory, because deleting a namespace removes its Secrets first.
+    async fn remember_logins(&self, note: &Note) {
+        for name in &note.logins {
+            self.shared.manager.remember_credential(&ObjectKey::new(&self.key.namespace, name)).await;
+        }
+    }
+
+    fn time_left(&self) -> Option<Duration> {
+        let deadline = State::of(self.object).deadline?;
+        Some(Duration::try_from(deadline.duration_since(self.shared.clock.now())).unwrap_or_default())
+    }
+
+    /// Lets the record go while the credential stays valid. A terminating namespace accepts no event.
+    async fn abandon(&self, why: &str) -> Result<Outcome, ApiError> {
+        // Removing the finalizer fails if a deadline was set since the state was read.
+        let outcome = self.set_finalizer(false).await?;
+        let (kind, id) = (&self.object.spec["resource"]["kind"], &self.object.spec["state"]);
+        tracing::error!(state = %self.key, %kind, %id, why, "a generated credential stays valid; revoke it by hand");
+        Ok(outcome)
+    }
+
+    async fn failed(&self, why: &str) -> Result<Outcome, ApiError> {
+        tracing::warn!(state = %self.key, why, "reconciling a GeneratorState failed");
+        // The cause may differ at each attempt, and each change of the object would cause another attempt.
+        let message = "The credential could not be revoked; the operator's log has the cause. \
+                       If you revoke it by hand, remove the finalizer.";
+        self.report("Error", message).await.map(|()| Outcome::Retry)
+    }
+
+    async fn report(&self, reason: &str, message: &str) -> Result<(), ApiError> {
+        let old = Vec::<Condition>::deserialize(&self.object.status["conditions"]).unwrap_or_default();
+        let new = set_condition(&old, "Ready", (false, reason, message), self.shared.clock.now());
+        if old == new {
+            Ok(())
+        } else {
+            self.patch(json!({"status": {"conditions": conditions_json(&new)}})).await
+        }
+    }
+
+    async fn set_finalizer(&self, wanted: bool) -> Result<Outcome, ApiError> {
+        let others = self.object.metadata.finalizers.iter().flatten().filter(|name| *name != FINALIZER);
+        let finalizers: Vec<&str> = others.map(String::as_str).chain(wanted.then_some(FINALIZER)).collect();
+        self.patch(json!({"metadata": {"finalizers": finalizers}})).await.map(|()| Outcome::Done)
+    }
+
+    async fn patch(&self, mut patch: Json) -> Result<(), ApiError> {
+        patch["metadata"]["resourceVersion"] = json!(self.object.metadata.resource_version);
+        let api = &self.shared.api;
+        api.merge_patch::<IgnoredAny>(&GENERATOR_STATES, self.key, "", &patch, FIELD_MANAGER).await.map(drop)
+    }
 }

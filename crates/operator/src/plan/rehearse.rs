@@ -201,7 +201,7 @@ impl Case<'_> {
         let current = self.object.current();
         let snapshot = Snapshot::new(self.spec, &self.object.status, &current, self.shared.clock.now());
         let intact = match &self.secret {
-            Some(secret) => target::is_intact(secret, None),
+            Some(secret) => target::is_intact(self.object, self.spec, secret, None),
             None => self.existing.as_ref().is_some_and(|existing| generic::is_intact(existing, None)),
         };
         machine::observe(&snapshot).is_some_and(|why| why != Why::Due)

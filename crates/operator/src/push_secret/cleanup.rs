@@ -1,5 +1,7 @@
 //! Deletes the values of stale records, where there is proof.
 
+use std::collections::BTreeSet;
+
 use coffer_providers::contract::SourceSecret;
 use coffer_runtime::events::Severity;
 use serde_json::json;
@@ -22,12 +24,48 @@ pub(super) enum Cleared {
 
 impl Attempt<'_> {
     /// Cleans up after a PushSecret that is being deleted, in the stores of this operator's class.
-    pub(super) async fn clean_up(&mut self) -> Result<Cleared, String> {
+    pub(super) async fn clean_up(&mut self) -> Result<(), String> {
         self.survey.locate_legacy().await;
         let stale = self.survey.retire_except(&self.wanted);
         let sources = review::last_sources(&self.survey, &stale).await;
         let sources = sources.map_err(|error| deletion_failed(&with_override(&error)))?;
-        self.retract(&stale, &sources).await.map_err(|error| deletion_failed(&error))
+        self.retract(&stale, &sources).await.map(drop).map_err(|error| deletion_failed(&error))
+    }
+
+    /// Gives up on the stores that nobody can log in to any more, because their namespace is being deleted.
+    pub(super) async fn abandon_unreachable(&mut self) -> Result<(), String> {
+        let (shared, meta) = (&self.controller.shared, &self.survey.object.meta);
+        if !shared.is_terminating(&meta.namespace).await {
+            return Ok(());
+        }
+        let mut lost = Vec::new();
+        let stores: BTreeSet<String> =
+            self.survey.ledger.records().map(|record| record.store.clone()).collect();
+        for store in stores {
+            let key = self.survey.key_of(&store);
+            let is_lost = match shared.store(&key) {
+                None => !key.cluster,
+                Some(found) if !shared.is_ours(&found) => false,
+                Some(found) => shared
+                    .manager
+                    .cleanup_writer(&found, &meta.namespace)
+                    .await
+                    .is_err_and(|why| why.lacks_login),
+            };
+            lost.extend(
+                self.survey.ledger.records().filter(|record| is_lost && record.store == store).cloned(),
+            );
+        }
+        self.leave(&lost).await?;
+        for record in lost {
+            // A terminating namespace accepts no event.
+            tracing::error!(
+                push_secret = %meta.key(), value = record.describe(),
+                "a pushed value stays in its store, because the login was deleted with the namespace; delete it by hand"
+            );
+            self.survey.ledger.remove(&record);
+        }
+        Ok(())
     }
 
     pub(super) async fn retract(
@@ -50,6 +88,7 @@ impl Attempt<'_> {
         }
         // Records of values that stay are dropped last, so that a retry still knows about them.
         summary(errors).map_err(|error| with_override(&error))?;
+        self.leave(&Vec::from_iter(left.iter().map(|(record, _)| Record::clone(record)))).await?;
         let everything =
             left.is_empty() && self.survey.ledger.records().all(|it| self.wanted.contains(&it.key()));
         for (record, (reason, why)) in left {
@@ -91,6 +130,7 @@ impl Attempt<'_> {
             Verdict::Forget => {}
             Verdict::Leave(reason) => return Ok(Some((LEFT, reason.to_string()))),
             Verdict::Shared(want) => {
+                self.leave(std::slice::from_ref(record)).await?;
                 let passed = self.journal.hand_over(record, &want).await;
                 passed
                     .map_err(|error| format!("could not pass its receipt to another PushSecret: {error}"))?;

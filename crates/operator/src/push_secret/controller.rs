@@ -1,25 +1,29 @@
 //! Schedules pushes, and maintains the status and the finalizers of PushSecrets and their stores.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_providers::budget::Budget;
 use coffer_runtime::api::{ApiError, ObjectKey};
-use coffer_runtime::events::Severity;
+use coffer_runtime::events::{Reference, Severity};
 use coffer_runtime::informer::{Change, Informer};
 use coffer_runtime::metrics::Registry;
 use coffer_runtime::queue::{Outcome, QueueConfig, Urgency, WorkQueue};
 use coffer_types::time::rfc3339;
+use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
 use super::cleanup::Cleared;
 use super::locks::{Claims, Locks};
 use super::remote::STOPPING;
-use super::spec::UpdatePolicy;
+use super::source::GENERATOR_STATE_KEY;
+use super::spec::{Spec, UpdatePolicy};
 use super::sync::{Attempt, Finished, SOURCE_DELETED};
 use super::{PUSH_SECRETS, PushSecret, SYNCED_IF_NOT_EXISTS, interval};
 use crate::external_secret::status::{conditions_json, set_condition};
+use crate::generator::{Delivery, Holder, Run, Undelivered};
 use crate::metrics::KindMetrics;
 use crate::object::{FIELD_MANAGER, Meta, finalizer_patch, kept, retry};
 use crate::shared::{CLUSTER_SECRET_STORES, SECRET_STORES, Shared};
@@ -49,6 +53,8 @@ pub(crate) struct Controller {
     metrics: KindMetrics,
     pub(super) locks: Locks,
     pub(super) claims: Claims,
+    /// The generated values of failed pushes, for their retries.
+    undelivered: Mutex<HashMap<ObjectKey, (Reference, Undelivered)>>,
 }
 
 impl Controller {
@@ -64,6 +70,7 @@ impl Controller {
             ),
             locks: Locks::default(),
             claims: Claims::default(),
+            undelivered: Mutex::default(),
         })
     }
 
@@ -181,6 +188,7 @@ impl Controller {
         cancelled: &CancellationToken,
     ) -> Result<Outcome, ApiError> {
         let Some(object) = self.cache.get(key) else {
+            self.discard_undelivered(key).await;
             self.metrics.forget(&key.name, &key.namespace);
             return Ok(Outcome::Done);
         };
@@ -201,18 +209,24 @@ impl Controller {
     async fn finalize(&self, mut attempt: Attempt<'_>) -> Result<Outcome, ApiError> {
         let (object, stop) = (attempt.survey.object, attempt.survey.stop);
         if object.deletes() && object.meta.has_finalizer(FINALIZER) {
-            match self.bounded(stop, attempt.clean_up()).await {
-                Ok(cleared) => tracing::debug!(push_secret = %object.meta.key(), ?cleared, "cleaned up"),
-                Err(message) => return self.fail(&mut attempt, &message).await,
+            if let Err(message) = self.bounded(stop, attempt.clean_up()).await {
+                let abandoned = self.bounded(stop, attempt.abandon_unreachable()).await;
+                return self.fail(&mut attempt, &abandoned.err().unwrap_or(message)).await;
             }
             attempt.save(json!({})).await?;
             if !attempt.journal.current.ledger.is_empty() {
                 // The operator of another class deletes the rest, or a receipt has just been handed over.
                 return Ok(Outcome::Retry);
             }
+            attempt.run.release(GENERATOR_STATE_KEY).await?;
         }
         attempt.journal.current.meta.set_finalizer(&self.shared.api, &PUSH_SECRETS, FINALIZER, false).await?;
         Ok(Outcome::Done)
+    }
+
+    async fn discard_undelivered(&self, key: &ObjectKey) {
+        let Some((owner, undelivered)) = self.undelivered.lock().remove(key) else { return };
+        Run::new(&self.shared, owner, Holder::Stores).give_up(undelivered).await;
     }
 
     async fn push(
@@ -231,12 +245,43 @@ impl Controller {
             Some(Duration::ZERO) => {}
             wait => return Ok(wait.map_or(Outcome::Done, Outcome::After)),
         }
+        let key = object.meta.key();
+        let earlier = self.undelivered.lock().remove(&key).map(|(_, earlier)| earlier).unwrap_or_default();
+        attempt.run.resume(earlier, &object.version(), Some(interval).filter(|it| !it.is_zero())).await;
+        let outcome = self.push_and_report(&mut attempt, spec, interval, cancelled).await;
+        let is_over = !matches!(outcome, Ok(Outcome::Retry) | Err(_));
+        let delivery = match (attempt.wrote, is_over) {
+            (true, true) if !attempt.skipped => Delivery::Complete,
+            (true, _) => Delivery::Uncertain,
+            (false, false) if !stop.is_cancelled() => Delivery::Rejected,
+            (false, _) => Delivery::NotWanted,
+        };
+        match attempt.run.finish(delivery).await {
+            Ok(Some(values)) if !is_over => {
+                self.undelivered.lock().insert(key, (object.meta.reference(&PUSH_SECRETS), values));
+            }
+            Ok(_) => {}
+            Err(why) => self.event(&object.meta, Severity::Warning, ERRORED, &why),
+        }
+        outcome
+    }
+
+    async fn push_and_report(
+        &self,
+        attempt: &mut Attempt<'_>,
+        spec: &Spec,
+        interval: Duration,
+        cancelled: &CancellationToken,
+    ) -> Result<Outcome, ApiError> {
+        let (object, stop, now) = (attempt.survey.object, attempt.survey.stop, self.shared.clock.now());
         let push = Box::pin(self.bounded(stop, attempt.push(spec)));
         let finished = Budget::current().interruptible(cancelled.cancelled(), push).await;
+        attempt.skipped |= finished.is_none();
         let finished = finished.unwrap_or(Ok(Finished::Skipped));
-        tracing::debug!(push_secret = %object.meta.key(), delivery = ?attempt.delivery(), "a push ended");
+        // The next push counts from the issue of a credential that had to wait.
+        let since = attempt.run.oldest().unwrap_or(now);
         let status = match finished {
-            Err(message) => return self.fail(&mut attempt, &message).await,
+            Err(message) => return self.fail(attempt, &message).await,
             Ok(Finished::Skipped) => json!({}),
             Ok(Finished::SourceDeleted(cleared)) => {
                 let message = match cleared {
@@ -251,13 +296,14 @@ impl Controller {
                     UpdatePolicy::IfNotExists => SYNCED_IF_NOT_EXISTS,
                 };
                 let mut status = self.report(object, (true, "Synced", message));
-                status["refreshTime"] = rfc3339(now).into();
+                status["refreshTime"] = rfc3339(since).into();
                 status["syncedResourceVersion"] = object.version().into();
                 status
             }
         };
         attempt.save(status).await?;
-        Ok(if interval.is_zero() { Outcome::Done } else { Outcome::After(interval) })
+        let waited = Duration::try_from(now.duration_since(since)).unwrap_or_default();
+        Ok(if interval.is_zero() { Outcome::Done } else { Outcome::After(interval.saturating_sub(waited)) })
     }
 
     async fn bounded<T>(

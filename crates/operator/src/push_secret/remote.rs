@@ -13,6 +13,7 @@ use super::entries::Write;
 use super::ledger::Location;
 use super::ownership::Proof;
 use super::spec::{Entry, store_id};
+use crate::object::Meta;
 use crate::shared::Shared;
 use crate::store::StoreKey;
 
@@ -40,13 +41,18 @@ impl Remote {
     pub(super) async fn open(
         shared: &Shared,
         key: &StoreKey,
-        namespace: &str,
+        owner: &Meta,
         stop: &CancellationToken,
     ) -> Result<Self, String> {
+        let namespace = &owner.namespace;
         let store = shared.usable_store(key, namespace)?;
         let (provider, spec) = shared.manager.provider(&store).map_err(|error| error.to_string())?;
         let server = provider.address(&spec).unwrap_or_default();
-        let writer = until(stop, shared.manager.writer(&store, namespace)).await?;
+        let writer = if owner.is_deleting() {
+            until(stop, shared.manager.cleanup_writer(&store, namespace)).await?.map_err(|why| why.error)
+        } else {
+            until(stop, shared.manager.writer(&store, namespace)).await?
+        };
         Ok(Self {
             id: store_id(key),
             name: key.name.clone(),

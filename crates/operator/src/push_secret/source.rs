@@ -9,16 +9,15 @@ use coffer_template::{Engine, Meter};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use serde::Deserialize;
 
-use super::PUSH_SECRETS;
 use super::spec::{SecretSource, Source, Spec};
 use crate::TemplateSources;
 use crate::external_secret::template::Template;
-use crate::generator::{self, GeneratorRef};
+use crate::generator::{self, GeneratorRef, Run};
 use crate::object::{Meta, Selector};
 use crate::secret::Secret;
 use crate::shared::Shared;
 
-const GENERATOR_STATE_KEY: &str = "__pushsecret";
+pub(super) const GENERATOR_STATE_KEY: &str = "__pushsecret";
 /// Secrets per list response, each of up to 1 MiB.
 const PAGE_SIZE: usize = 10;
 
@@ -30,25 +29,20 @@ pub(super) enum Found {
     OtherClass,
 }
 
-pub(super) async fn read(shared: &Arc<Shared>, owner: &Meta, source: &Source) -> Result<Found, String> {
-    match (&source.secret, &source.generator_ref) {
-        (Some(SecretSource { name: Some(name), .. }), _) => {
-            match get(shared, &owner.namespace, &name.0).await? {
-                Some(secret) => {
-                    // An earlier spec may have used a generator.
-                    let mut run = generator::Run::new(shared, owner.reference(&PUSH_SECRETS));
-                    run.supersede(GENERATOR_STATE_KEY);
-                    run.commit().await?;
-                    Ok(Found::Secrets(vec![secret]))
-                }
-                None => Ok(Found::Absent),
-            }
+pub(super) async fn read(
+    shared: &Shared,
+    owner: &Meta,
+    source: &Source,
+    run: &mut Run,
+) -> Result<Found, String> {
+    match (peek(shared, owner, source).await?, &source.generator_ref) {
+        (Peeked::Generated, Some(reference)) => generate(shared, owner, reference, run).await,
+        (Peeked::Secrets(secrets), _) => {
+            // An earlier spec may have used a generator.
+            run.supersede(GENERATOR_STATE_KEY);
+            Ok(Found::Secrets(secrets))
         }
-        (_, Some(reference)) => generate(shared, owner, reference).await,
-        (Some(SecretSource { selector: Some(selector), .. }), _) => {
-            list(shared, &owner.namespace, selector).await.map(Found::Secrets)
-        }
-        _ => Err("no secret selector provided".to_owned()),
+        _ => Ok(Found::Absent),
     }
 }
 
@@ -112,15 +106,17 @@ async fn list(shared: &Shared, namespace: &str, selector: &Selector) -> Result<V
     }
 }
 
-async fn generate(shared: &Arc<Shared>, owner: &Meta, reference: &GeneratorRef) -> Result<Found, String> {
+async fn generate(
+    shared: &Shared,
+    owner: &Meta,
+    reference: &GeneratorRef,
+    run: &mut Run,
+) -> Result<Found, String> {
     let resolved = generator::resolve(shared, &owner.namespace, reference).await?;
     if !resolved.is_ours(shared) {
         return Ok(Found::OtherClass);
     }
-    let mut run = generator::Run::new(shared, owner.reference(&PUSH_SECRETS));
     let data = run.generate(&resolved, GENERATOR_STATE_KEY).await?;
-    // Committed before the push, because even a failed push may have delivered the value to a store.
-    run.commit().await?;
     let (name, namespace) = ("___generated-secret".to_owned(), owner.namespace.clone());
     Ok(Found::Secrets(vec![SourceSecret { name, namespace, data, ..SourceSecret::default() }]))
 }

@@ -106,7 +106,7 @@ impl<'a> Survey<'a> {
             return known.clone();
         }
         let key = self.key_of(store);
-        let remote = Remote::open(self.shared, &key, &self.object.meta.namespace, self.stop).await;
+        let remote = Remote::open(self.shared, &key, &self.object.meta, self.stop).await;
         let failed = |error| format!("could not get secrets client for store {}: {error}", key.name);
         let remote = remote.map(Arc::new).map_err(failed);
         self.remotes.insert(store.to_owned(), remote.clone());

@@ -19,7 +19,8 @@ use super::remote::{Remote, STOPPING};
 use super::source::{self, Found};
 use super::spec::{Spec, UpdatePolicy, store_id};
 use super::survey::Survey;
-use super::{PushSecret, blocked};
+use super::{PUSH_SECRETS, PushSecret, blocked};
+use crate::generator::{Holder, Run};
 use crate::store::spec::Store;
 
 pub(super) const SOURCE_DELETED: &str = "SourceDeleted";
@@ -33,15 +34,6 @@ pub(super) enum Finished {
     Skipped,
 }
 
-/// How many entries received the values of this attempt.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Delivery {
-    All,
-    /// Also if a write failed or was cut off, because it may have taken effect.
-    Some,
-    None,
-}
-
 /// Errors are messages for the Ready condition.
 pub(super) struct Attempt<'a> {
     pub(super) controller: &'a Controller,
@@ -52,8 +44,11 @@ pub(super) struct Attempt<'a> {
     pub(super) wanted: BTreeSet<Key>,
     /// Whether a deletion was sent, whatever its result.
     pub(super) retracted: bool,
-    delivery: Delivery,
-    skipped: bool,
+    pub(super) run: Run,
+    /// Whether a write was sent, whatever its result.
+    pub(super) wrote: bool,
+    /// Whether an entry kept the value that it had.
+    pub(super) skipped: bool,
     /// The bytes that new records may take.
     room: usize,
 }
@@ -78,15 +73,20 @@ impl<'a> Attempt<'a> {
             claimant: Claimant { claims: &controller.claims, owner: object.meta.key() },
             wanted: BTreeSet::new(),
             retracted: false,
-            delivery: Delivery::None,
+            run: Run::new(&controller.shared, object.meta.reference(&PUSH_SECRETS), Holder::Stores),
+            wrote: false,
             skipped: false,
             room: 0,
         }
     }
 
-    /// Valid after [`Self::push`] has succeeded, failed or been cancelled.
-    pub(super) fn delivery(&self) -> Delivery {
-        self.delivery
+    /// Keeps the earlier generated credentials valid if one of `records` is dropped while its value stays.
+    pub(super) async fn leave(&self, records: &[Record]) -> Result<(), String> {
+        if !records.iter().any(|record| Standing::Equal < record.standing) {
+            return Ok(());
+        }
+        let left = self.run.leave(source::GENERATOR_STATE_KEY).await;
+        left.map_err(|error| format!("could not update its generator states: {error}"))
     }
 
     /// Writes the ledger and `fields` to the status.
@@ -105,7 +105,7 @@ impl<'a> Attempt<'a> {
         if self.survey.stop.is_cancelled() {
             return Err(STOPPING.to_owned());
         }
-        let mut secrets = match source::read(shared, meta, &spec.selector).await {
+        let mut secrets = match source::read(shared, meta, &spec.selector, &mut self.run).await {
             Ok(Found::Secrets(secrets)) => secrets,
             Ok(Found::OtherClass) => return Ok(Finished::Skipped),
             Ok(Found::Absent) => return self.source_absent().await,
@@ -117,15 +117,13 @@ impl<'a> Attempt<'a> {
         let rules = object.rules(spec);
         let pushed = self.push_all(&stores, &secrets, rules).await;
         summary(unresolved.into_iter().chain(pushed.err()).collect())?;
-        if self.delivery == Delivery::Some && !self.skipped {
-            self.delivery = Delivery::All;
-        }
         // As upstream, a selector that matches no Secret deletes nothing.
         if secrets.is_empty() {
             return Ok(Finished::Pushed);
         }
         let stale = self.survey.retire_except(&self.wanted);
         if !object.deletes() {
+            self.leave(&stale).await?;
             stale.iter().for_each(|record| self.survey.ledger.remove(record));
             return Ok(Finished::Pushed);
         }
@@ -133,7 +131,9 @@ impl<'a> Attempt<'a> {
         if self.retracted {
             // Two addresses can name one value in ways that no writer reveals, so restore what went missing.
             let policy = if rules.adopt { rules.policy } else { UpdatePolicy::IfNotExists };
+            let skipped = self.skipped;
             self.push_all(&stores, &secrets, Rules { policy, ..rules }).await?;
+            self.skipped = skipped;
         }
         cleared.map(|_| Finished::Pushed).map_err(|error| deletion_failed(&error))
     }
@@ -246,9 +246,7 @@ impl<'a> Attempt<'a> {
             }
             Step::Write(standing) => standing,
         };
-        if self.delivery == Delivery::None {
-            self.delivery = Delivery::Some;
-        }
+        self.wrote = true;
         let location = Some(remote.deliver(source, write).await?);
         let receipt = Record { location, standing, ..record };
         self.wanted.insert(receipt.key());

@@ -3,6 +3,8 @@
 //! A connection holds a login, which a change of its role or ServiceAccount does not reach. It is therefore
 //! replaced after each validation of its store, for an edited ExternalSecret, and at a maximum age.
 
+mod cleanup;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -237,7 +239,8 @@ impl Manager {
         if let Some(result) = slot.reusable(store, epoch, self.clock.monotonic(), fresh) {
             return result;
         }
-        let (recording, context) = self.context(scope, store.retry, pauses);
+        let (recording, context) =
+            self.context(Recording::new(self.credentials.clone()), scope, store.retry, pauses);
         let clients = provider.open(&spec, &context).await;
         if shared {
             context.try_share();
@@ -270,7 +273,10 @@ impl Manager {
         store: &Store,
         namespace: &str,
     ) -> Result<Arc<dyn SecretWriter>, ProviderError> {
-        let connection = self.connect(store, namespace, false).await?;
+        self.writer_of(self.connect(store, namespace, false).await?)
+    }
+
+    fn writer_of(&self, connection: Connection) -> Result<Arc<dyn SecretWriter>, ProviderError> {
         let writer = connection.writer.clone().ok_or_else(|| {
             ProviderError::Config(format!("the {} provider is read-only", connection.provider.key()))
         })?;
@@ -278,21 +284,31 @@ impl Manager {
     }
 
     /// The context of a generator. Its references resolve only in `namespace`.
-    pub(crate) fn generator_context(&self, namespace: &str) -> ProviderContext {
+    pub(crate) fn generator_context(&self, namespace: &str) -> (Arc<Recording>, ProviderContext) {
+        self.namespace_context(Recording::new(self.credentials.clone()), namespace)
+    }
+
+    fn namespace_context(&self, recording: Recording, namespace: &str) -> (Arc<Recording>, ProviderContext) {
         self.sweep();
         // The generators of a namespace share their pauses, as a store without a name.
         let key = StoreKey { namespace: namespace.to_owned(), ..StoreKey::default() };
         let pauses = self.with_state(&key, |state| state.pauses.clone());
-        self.context(Scope { cluster: false, store: key.name, namespace: key.namespace }, None, pauses).1
+        self.context(
+            recording,
+            Scope { cluster: false, store: key.name, namespace: key.namespace },
+            None,
+            pauses,
+        )
     }
 
     fn context(
         &self,
+        recording: Recording,
         scope: Scope,
         retry: Option<RetrySettings>,
         pauses: Pauses,
     ) -> (Arc<Recording>, ProviderContext) {
-        let recording = Arc::new(Recording::new(self.credentials.clone()));
+        let recording = Arc::new(recording);
         let base = Context {
             access: recording.clone(),
             clock: self.clock.clone(),
@@ -373,7 +389,12 @@ impl Manager {
     }
 
     fn retire(&self, old: Made) {
-        let Ok(connection) = old.result else { return };
+        if let Ok(connection) = old.result {
+            self.close_when_unused(connection);
+        }
+    }
+
+    fn close_when_unused(&self, connection: Connection) {
         self.reads.forget(connection.number);
         let (clock, retired, login) = (self.clock.clone(), self.retired.clone(), *connection.login);
         retired.lock().insert(login, connection);

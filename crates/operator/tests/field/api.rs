@@ -59,7 +59,30 @@ struct State {
     absent: BTreeSet<String>,
     /// Resources whose requests are never answered.
     silent: BTreeSet<String>,
+    /// Whether Secrets get `managedFields`.
+    tracks_fields: bool,
+    /// Watch events that are held back.
+    delayed: Option<Vec<(mpsc::UnboundedSender<Bytes>, Bytes)>>,
 }
+
+/// What happens to a request on its way.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Fault {
+    None,
+    /// It fails with this status and has no effect.
+    Reject(u16),
+    /// It takes effect, and a timeout is reported.
+    LoseResponse,
+    /// It seems to succeed and has no effect.
+    Swallow,
+    /// The client waits for ever, whether or not the request took effect.
+    Hang {
+        applied: bool,
+    },
+}
+
+/// Sees the method, object and body of every request that is no list or watch, and may change the body.
+pub(crate) type Interceptor = Arc<dyn Fn(&Method, &Place, &mut Json) -> Fault + Send + Sync>;
 
 struct Watch {
     plural: String,
@@ -80,7 +103,51 @@ impl Server {
     }
 
     pub(crate) fn client(self: &Arc<Self>, name: &'static str) -> kube::Client {
-        kube::Client::new(Connection { server: self.clone(), name }, "default")
+        self.intercepted_client(name, Arc::new(|_, _, _| Fault::None))
+    }
+
+    pub(crate) fn intercepted_client(
+        self: &Arc<Self>,
+        name: &'static str,
+        interceptor: Interceptor,
+    ) -> kube::Client {
+        kube::Client::new(Connection { server: self.clone(), name, interceptor }, "default")
+    }
+
+    /// Gives Secrets `managedFields` from now on.
+    pub(crate) fn track_fields(&self) {
+        self.state.lock().tracks_fields = true;
+    }
+
+    /// Holds back all watch events, or releases them.
+    pub(crate) fn delay_watches(&self, delayed: bool) {
+        let mut state = self.state.lock();
+        let held = state.delayed.take().unwrap_or_default();
+        if delayed {
+            state.delayed = Some(held);
+        } else {
+            held.into_iter().for_each(|(sender, line)| drop(sender.send(line)));
+        }
+    }
+
+    /// Deletes an object without a request. Its finalizers apply.
+    pub(crate) fn delete_object(&self, plural: &str, namespace: &str, name: &str) {
+        self.remove(&mut self.state.lock(), &place(plural, namespace, name));
+    }
+
+    /// What the garbage collector does: objects whose owners are all gone are deleted. Returns whether any was.
+    pub(crate) fn collect_garbage(&self) -> bool {
+        let mut state = self.state.lock();
+        let exists =
+            |owner: &Json| state.objects.values().any(|object| object["metadata"]["uid"] == owner["uid"]);
+        let orphans = state.objects.iter().filter(|(_, object)| {
+            let owners = object["metadata"]["ownerReferences"].as_array();
+            object["metadata"]["deletionTimestamp"].is_null()
+                && owners.is_some_and(|owners| !owners.iter().any(exists))
+        });
+        let orphans: Vec<Place> = orphans.map(|(place, _)| place.clone()).collect();
+        orphans.iter().for_each(|place| drop(self.remove(&mut state, place)));
+        !orphans.is_empty()
     }
 
     /// Everything that arrived since the last call.
@@ -132,10 +199,13 @@ impl Server {
     }
 
     /// Creates or replaces an object without a request.
-    pub(crate) fn put(&self, plural: &str, namespace: &str, name: &str, object: Json) {
+    pub(crate) fn put(&self, plural: &str, namespace: &str, name: &str, mut object: Json) {
         let place = place(plural, namespace, name);
         let mut state = self.state.lock();
         let old = state.objects.get(&place).cloned();
+        if state.tracks_fields && plural == "secrets" {
+            crate::fields::track(old.as_ref(), &mut object, "kubectl");
+        }
         self.store(&mut state, place, old, object, false);
     }
 
@@ -192,6 +262,9 @@ impl Server {
 
     fn remove(&self, state: &mut State, place: &Place) -> Option<Json> {
         let old = state.objects.get(place).cloned()?;
+        if old["metadata"]["deletionTimestamp"].is_string() {
+            return Some(old);
+        }
         let mut new = old.clone();
         new["metadata"]["deletionTimestamp"] = rfc3339(self.clock.now()).into();
         let old_marked = new.clone();
@@ -200,13 +273,18 @@ impl Server {
 
     fn tell(&self, state: &mut State, place: &Place, kind: &str, object: &Json) {
         let mut watched = 0;
-        state.watches.retain(|watch| {
+        let State { watches, delayed, .. } = state;
+        watches.retain(|watch| {
             if watch.plural != place.0 || !(watch.namespace.is_empty() || watch.namespace == place.1) {
                 return true;
             }
             let object = if watch.partial { partial(object) } else { object.clone() };
             let line = event_line(kind, &object);
             watched += line.len();
+            if let Some(delayed) = delayed {
+                delayed.push((watch.sender.clone(), Bytes::from(line)));
+                return true;
+            }
             watch.sender.send(Bytes::from(line)).is_ok()
         });
         state.watched += watched;
@@ -243,6 +321,14 @@ impl Server {
         if state.absent.contains(&place.0) {
             return Some(failure(404, "NotFound", "the server could not find the requested resource").0);
         }
+        let mut body = body.clone();
+        if state.tracks_fields
+            && place.0 == "secrets"
+            && let Some(manager) = query.get("fieldManager")
+        {
+            crate::fields::track(state.objects.get(&place), &mut body, &manager.replace("%2F", "/"));
+        }
+        let body = &body;
         let answer = match *request.method() {
             Method::GET if query.get("watch").is_some_and(|watch| watch == "true") => {
                 return Some(Self::watch(&mut state, place, &query, partly));
@@ -264,11 +350,14 @@ impl Server {
             }
             Method::PUT | Method::PATCH => self.change(&mut state, request.method(), place, body, status),
             Method::DELETE => {
-                let uid = &body["preconditions"]["uid"];
+                let differs = |old: &Json, field: &str| {
+                    body["preconditions"][field].is_string()
+                        && body["preconditions"][field] != old["metadata"][field]
+                };
                 match state.objects.get(&place) {
                     None => not_found(),
-                    Some(old) if uid.is_string() && *uid != old["metadata"]["uid"] => {
-                        failure(409, "Conflict", "the UID differs")
+                    Some(old) if differs(old, "uid") || differs(old, "resourceVersion") => {
+                        failure(409, "Conflict", "a precondition failed")
                     }
                     Some(_) => success(self.remove(&mut state, &place).unwrap_or_default()),
                 }
@@ -433,6 +522,7 @@ fn not_found() -> (Answer, usize) {
 struct Connection {
     server: Arc<Server>,
     name: &'static str,
+    interceptor: Interceptor,
 }
 
 impl tower::Service<Request<Body>> for Connection {
@@ -449,8 +539,21 @@ impl tower::Service<Request<Body>> for Connection {
         Box::pin(async move {
             let (head, body) = request.into_parts();
             let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-            let body = serde_json::from_slice(&body).unwrap_or_default();
-            match this.server.answer(this.name, &Request::from_parts(head, ()), &body) {
+            let mut body = serde_json::from_slice(&body).unwrap_or_default();
+            let (place, _) = parse(head.uri.path());
+            let is_list = head.method == Method::GET && place.2.is_empty();
+            let fault =
+                if is_list { Fault::None } else { (this.interceptor)(&head.method, &place, &mut body) };
+            let request = Request::from_parts(head, ());
+            let apply = || this.server.answer(this.name, &request, &body);
+            let answer = match fault {
+                Fault::None => apply(),
+                Fault::Reject(code) => Some(failure(code, "Injected", "the request was rejected").0),
+                Fault::LoseResponse => apply().map(|_| failure(504, "Timeout", "the request timed out").0),
+                Fault::Swallow => Some(success(body.clone()).0),
+                Fault::Hang { applied } => applied.then(apply).and(None),
+            };
+            match answer {
                 Some(answer) => Ok(answer),
                 None => std::future::pending().await,
             }

@@ -1,6 +1,7 @@
 //! `generatorRef`, ClusterGenerator and GeneratorState.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_providers::contract::{Generated, Generator, ProviderContext, ProviderError};
@@ -9,7 +10,7 @@ use serde_json::{Value as Json, json};
 
 use crate::world::{ES, World, generated, ready, seconds, shown, with};
 
-const STATES: &str = "generatorstates";
+pub(crate) const STATES: &str = "generatorstates";
 
 /// Issues numbered tokens that have to be revoked.
 #[derive(Default)]
@@ -18,8 +19,10 @@ pub(crate) struct Tokens(pub(crate) Mutex<Ledger>);
 #[derive(Default)]
 pub(crate) struct Ledger {
     pub(crate) issued: u64,
-    live: Vec<u64>,
+    pub(crate) live: Vec<u64>,
     cannot_revoke: bool,
+    /// How long the response to a request takes.
+    pub(crate) delay: Duration,
 }
 
 impl Tokens {
@@ -38,21 +41,41 @@ impl Generator for Tokens {
         "Token"
     }
 
-    async fn generate(&self, _: &Json, _: &ProviderContext) -> Result<Generated, ProviderError> {
-        let mut ledger = self.0.lock();
-        ledger.issued += 1;
-        let id = ledger.issued;
-        ledger.live.push(id);
+    async fn generate(&self, spec: &Json, context: &ProviderContext) -> Result<Generated, ProviderError> {
+        log_in(spec, context).await?;
+        let (id, delay) = {
+            let ledger = &mut *self.0.lock();
+            ledger.issued += 1;
+            ledger.live.push(ledger.issued);
+            (ledger.issued, ledger.delay)
+        };
+        if !delay.is_zero() {
+            context.clock().sleep(delay).await;
+        }
         Ok(Generated { data: [("token".to_owned(), id.to_string().into())].into(), state: Some(json!(id)) })
     }
 
-    async fn cleanup(&self, _: &Json, state: &Json, _: &ProviderContext) -> Result<(), ProviderError> {
+    async fn cleanup(
+        &self,
+        spec: &Json,
+        state: &Json,
+        context: &ProviderContext,
+    ) -> Result<(), ProviderError> {
+        log_in(spec, context).await?;
         let mut ledger = self.0.lock();
         if ledger.cannot_revoke {
             return Err(ProviderError::Retryable("unavailable".to_owned()));
         }
         ledger.live.retain(|id| state != id);
         Ok(())
+    }
+}
+
+/// Reads the Secret that `spec.login` selects, if any.
+async fn log_in(spec: &Json, context: &ProviderContext) -> Result<(), ProviderError> {
+    match serde_json::from_value(spec["login"].clone()).unwrap() {
+        Some(selector) => context.secret(&selector).await.map(drop),
+        None => Ok(()),
     }
 }
 
@@ -112,7 +135,7 @@ async fn each_interval_generates_once_and_old_credentials_are_revoked_after_the_
     world.pass(seconds(2)).await;
     assert_eq!(tokens.0.lock().live, [2, 3]);
     world.api.delete_namespace("default");
-    world.settle().await;
+    world.pass(seconds(2)).await;
     assert_eq!((tokens.0.lock().live.len(), world.api.all(STATES).len()), (0, 0));
     operator.end().await;
 }
@@ -125,6 +148,8 @@ async fn an_unused_credential_is_revoked_even_if_the_first_attempt_fails() {
     let target = json!({"template": {"data": {"k": "{{ .absent }}"}}});
     world.api.put(ES, "ns", "es", with(generated("Token", "t", "1h"), "target", target));
     let operator = world.start("operator", |_| {}).await;
+    world.api.delete_object(ES, "ns", "es");
+    world.pass(seconds(5)).await;
     assert_eq!((tokens.0.lock().live.len(), world.api.all(STATES).len()), (1, 1));
     tokens.0.lock().cannot_revoke = false;
     world.pass(seconds(10)).await;

@@ -42,6 +42,17 @@ impl Operator {
         self.task.is_finished()
     }
 
+    /// Asks it to stop, as SIGTERM does.
+    pub(crate) fn terminate(&self) {
+        self.stop.cancel();
+    }
+
+    /// Ends it without letting it do anything more.
+    pub(crate) async fn kill(self) {
+        self.task.abort();
+        drop(self.task.await);
+    }
+
     pub(crate) async fn end(self) -> Ended {
         self.stop.cancel();
         self.task.await.unwrap()
@@ -122,6 +133,15 @@ impl World {
         }
         self.clock.advance(until.saturating_sub(self.clock.monotonic()));
         self.settle().await;
+    }
+
+    /// Like [`Self::pass`], with a garbage collector.
+    pub(crate) async fn pass_collecting(&self, time: Duration) {
+        self.settle().await;
+        while self.api.collect_garbage() {
+            self.settle().await;
+        }
+        self.pass(time).await;
     }
 
     /// A store of the recording provider.

@@ -66,6 +66,7 @@ impl Backends {
     ///
     /// - `backend`: where the values are; `remoteNamespace`, in the spec or an entry's metadata, overrides it.
     /// - `alias`: what addresses call the backend. "" imitates a third-party writer.
+    /// - `token`: the Secret that it logs in with.
     /// - `marker`: whether it marks what it writes.
     pub(crate) fn provider(self: &Arc<Self>, key: &'static str) -> Arc<dyn Provider> {
         Arc::new(Writable { key, backends: self.clone() })
@@ -128,7 +129,9 @@ impl Provider for Writable {
     }
 
     async fn open(&self, spec: &Json, context: &ProviderContext) -> Result<Clients, ProviderError> {
-        let mut clients = crate::remote::Store(Arc::default()).open(&Json::Null, context).await?;
+        let mut clients = crate::remote::Store(Arc::default())
+            .open(&serde_json::json!({"token": spec["token"]}), context)
+            .await?;
         clients.writer = Some(Arc::new(Writer {
             backends: self.backends.clone(),
             store: context.store_name().to_owned(),

@@ -7,9 +7,13 @@ use serde_json::Value as Json;
 use super::render::{Inputs, content_hash};
 use crate::external_secret::budgeted;
 use crate::external_secret::controller::Controller;
+use crate::external_secret::delete::{Deletion, not_ours};
 use crate::external_secret::machine::{self, Ending, Step};
 use crate::external_secret::refresh::{End, failed};
-use crate::external_secret::spec::{ExternalSecret, Manifest};
+use crate::external_secret::spec::{ExternalSecret, Manifest, Spec};
+use crate::external_secret::target::HASH_ANNOTATION;
+use crate::external_secret::write::delivery_after;
+use crate::generator::Delivery;
 use crate::shared::FIELD_MANAGER;
 
 impl Controller {
@@ -19,7 +23,7 @@ impl Controller {
         object: &ExternalSecret,
         kind: &Manifest,
     ) -> Result<(Resource, Option<Json>), ApiError> {
-        let found = self.kinds.get(&self.shared.api, kind, &object.target()).await?;
+        let found = self.shared.kinds.get(&self.shared.api, kind, &object.target()).await?;
         self.watch(&found.0);
         Ok(found)
     }
@@ -27,11 +31,33 @@ impl Controller {
     pub(crate) async fn is_generic_intact(
         &self,
         object: &ExternalSecret,
+        spec: &Spec,
         kind: &Manifest,
     ) -> Result<bool, ApiError> {
-        let (_, existing) = self.read_generic(object, kind).await?;
-        let stored = self.remember(object, |memory| memory.generic_hash.clone());
-        Ok(existing.is_some_and(|existing| super::is_intact(&existing, stored.as_deref())))
+        let (_, Some(existing)) = self.read_generic(object, kind).await? else { return Ok(false) };
+        let stored = self.remember(object, |memory| {
+            // After a restart, defaulted fields look like an edit. That is no proof that a generated value was lost.
+            if memory.generic_hash.is_none() && spec.has_generators() {
+                memory.generic_hash = Some(content_hash(&existing).unwrap_or_default().into());
+            }
+            memory.generic_hash.clone()
+        });
+        Ok(super::is_intact(&existing, stored.as_deref()))
+    }
+
+    /// Whether the target shows a write of `object`.
+    pub(crate) async fn has_written_generic(
+        &self,
+        object: &ExternalSecret,
+        kind: &Manifest,
+    ) -> Result<bool, ApiError> {
+        match self.read_generic(object, kind).await {
+            Ok((_, Some(existing))) => Ok(controls(object, &existing)
+                && existing["metadata"]["annotations"][HASH_ANNOTATION].is_string()),
+            // The refresh reports a kind that is unknown or forbidden.
+            Err(error) if !matches!(error.code, 403 | 404) => Err(error),
+            _ => Ok(false),
+        }
     }
 
     pub(crate) async fn sync_generic(&self, inputs: &Inputs<'_>) -> End {
@@ -52,7 +78,8 @@ impl Controller {
             }
             Step::Leave(ending) => ending.into(),
             Step::Delete => match self.delete_generic(object, inputs.kind).await {
-                Ok(()) => Ending::Deleted.into(),
+                Ok(Deletion::NotOurs) => not_ours(resource.kind, &object.target().name),
+                Ok(_) => Ending::Deleted.into(),
                 Err(error) => {
                     failed(Ending::DeleteFailed, format!("failed to delete target resource: {error}"))
                 }
@@ -87,37 +114,39 @@ impl Controller {
                     reason,
                     format!("{reason} {} {}", resource.kind, key.name),
                 );
-                Ending::Synced.into()
+                End::from(Ending::Synced).with(Delivery::Complete)
             }
             Err(error) if error.is_conflict() || error.is_already_exists() => Ending::Conflict.into(),
             Err(error) => {
                 // The API server does not know that these fields are secret, and quotes them in its messages.
+                let delivery = delivery_after(&error);
                 let why = match error.code {
                     0 => error.message,
                     code => format!("the API server responded with {code} {}", error.reason),
                 };
-                failed(Ending::WriteFailed, format!("failed to {verb} target resource: {why}"))
+                failed(Ending::WriteFailed, format!("failed to {verb} target resource: {why}")).with(delivery)
             }
         }
     }
 
     /// Deletes the target if `object` controls it.
-    pub(crate) async fn delete_generic(
+    pub(in crate::external_secret) async fn delete_generic(
         &self,
         object: &ExternalSecret,
         kind: &Manifest,
-    ) -> Result<(), ApiError> {
+    ) -> Result<Deletion, ApiError> {
         let (resource, existing) = match self.read_generic(object, kind).await {
             Ok((resource, Some(existing))) => (resource, existing),
             Err(error) if !error.is_not_found() => return Err(error),
-            _ => return Ok(()),
+            _ => return Ok(Deletion::Absent),
         };
+        if !controls(object, &existing) {
+            return Ok(Deletion::NotOurs);
+        }
         let (key, metadata) = (object.target(), &existing["metadata"]);
-        let mut owners = metadata["ownerReferences"].as_array().into_iter().flatten();
-        let owned = owners.any(|owner| owner["controller"] == true && owner["uid"] == object.uid);
-        let preconditions =
-            Preconditions { uid: metadata["uid"].as_str().unwrap_or_default(), resource_version: "" };
-        if owned && self.shared.api.delete(&resource, &key, preconditions).await? {
+        let text = |field: &str| metadata[field].as_str().unwrap_or_default();
+        let preconditions = Preconditions { uid: text("uid"), resource_version: text("resourceVersion") };
+        if self.shared.api.delete(&resource, &key, preconditions).await? {
             self.event(
                 object,
                 Severity::Normal,
@@ -125,6 +154,11 @@ impl Controller {
                 format!("Deleted {} {}", resource.kind, key.name),
             );
         }
-        Ok(())
+        Ok(Deletion::Done)
     }
+}
+
+fn controls(object: &ExternalSecret, target: &Json) -> bool {
+    let mut owners = target["metadata"]["ownerReferences"].as_array().into_iter().flatten();
+    owners.any(|owner| owner["controller"] == true && owner["uid"] == object.uid)
 }

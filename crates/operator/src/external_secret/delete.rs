@@ -1,0 +1,104 @@
+//! Deletions of Secrets, each with the proof that its ExternalSecret wrote and controls it.
+
+use coffer_runtime::api::{ApiError, ObjectKey, Preconditions, SECRETS};
+use coffer_runtime::events::Severity;
+
+use super::controller::Controller;
+use super::machine::Ending;
+use super::refresh::{End, failed};
+use super::spec::ExternalSecret;
+use super::target;
+use super::triggers::Link;
+use crate::hash;
+use crate::secret::Secret;
+
+/// One version of a Secret that an ExternalSecret wrote and controls.
+struct Controlled {
+    uid: String,
+    resource_version: String,
+}
+
+impl Controlled {
+    /// A copy keeps the labels and the owner reference of its original, but not its field manager.
+    fn check(owner: &ExternalSecret, secret: &Secret) -> Option<Self> {
+        let (metadata, manager) = (&secret.metadata, target::field_manager(owner, Some(secret)));
+        let managers = metadata.managed_fields.as_deref().unwrap_or_default();
+        let wrote =
+            managers.is_empty() || managers.iter().any(|entry| entry.manager.as_ref() == Some(&manager));
+        (wrote && target::is_controlled_by(secret, owner)).then(|| Self {
+            uid: metadata.uid.clone().unwrap_or_default(),
+            resource_version: secret.resource_version().to_owned(),
+        })
+    }
+}
+
+#[derive(PartialEq, Eq)]
+pub(super) enum Deletion {
+    Done,
+    Absent,
+    NotOurs,
+}
+
+impl Controller {
+    /// Applies `deletionPolicy: Delete` after the store returned no values.
+    pub(super) async fn delete_target(&self, object: &ExternalSecret, key: &ObjectKey) -> End {
+        match self.delete_own(object, key).await {
+            Ok(Deletion::Done) => {
+                self.event(
+                    object,
+                    Severity::Normal,
+                    "Deleted",
+                    "secret deleted due to DeletionPolicy=Delete",
+                );
+                Ending::Deleted.into()
+            }
+            Ok(Deletion::Absent) => Ending::Deleted.into(),
+            Ok(Deletion::NotOurs) => not_ours("secret", &key.name),
+            Err(error) if error.is_conflict() => Ending::Conflict.into(),
+            Err(error) => failed(Ending::DeleteFailed, error.to_string()),
+        }
+    }
+
+    /// Deletes Secrets that this ExternalSecret wrote under another name.
+    pub(super) async fn sweep(&self, object: &ExternalSecret, target: &ObjectKey) -> Result<(), ApiError> {
+        let label = hash::owner_label(&object.key.namespace, &object.key.name);
+        let labelled = self.indexes.lock().get(&object.key.namespace, &Link::OwnerLabel(&label));
+        for key in labelled {
+            if key != *target
+                && self.shared.caches.secrets.get(&key).is_some_and(|meta| meta.controller == object.uid)
+                && self.delete_own(object, &key).await? == Deletion::Done
+            {
+                self.event(object, Severity::Normal, "Deleted", "secret deleted because it was orphaned");
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn delete_own(
+        &self,
+        object: &ExternalSecret,
+        key: &ObjectKey,
+    ) -> Result<Deletion, ApiError> {
+        let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, key).await? else {
+            return Ok(Deletion::Absent);
+        };
+        match Controlled::check(object, &secret) {
+            Some(proof) => self.delete_secret(key, &proof).await,
+            None => Ok(Deletion::NotOurs),
+        }
+    }
+
+    async fn delete_secret(&self, key: &ObjectKey, proof: &Controlled) -> Result<Deletion, ApiError> {
+        let preconditions = Preconditions { uid: &proof.uid, resource_version: &proof.resource_version };
+        let deleted = self.shared.api.delete(&SECRETS, key, preconditions).await?;
+        Ok(if deleted { Deletion::Done } else { Deletion::Absent })
+    }
+}
+
+pub(super) fn not_ours(kind: &str, name: &str) -> End {
+    let why = format!(
+        "unable to delete {kind} {name}: this ExternalSecret did not write it. The store returned no values; \
+         check the remote keys, or delete it by hand"
+    );
+    failed(Ending::DeletionRefused, why)
+}

@@ -1,0 +1,158 @@
+//! What a Secret records about the refresh that wrote it. Pure.
+//!
+//! The record is written in the same request as the data. It lets any replica decide, from the Secret alone,
+//! that values which cannot be read again are still there, whatever became of the status and of other keys.
+
+use std::collections::BTreeMap;
+
+use coffer_providers::contract::SecretMap;
+use coffer_types::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
+use crate::generator::GeneratorRef;
+use crate::hash;
+use crate::secret::Secret;
+
+const PREFIX: &str = "coffer.dev/provenance-";
+/// A longer record is left out. All annotations of an object share 256 KiB.
+const MAX_BYTES: usize = 64 * 1024;
+/// Each value is searched for in the whole Secret. Real generators return fewer than twenty.
+const MAX_VALUES: usize = 64;
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Provenance {
+    /// The UID, spec digest and `syncedResourceVersion` of the ExternalSecret.
+    uid: String,
+    spec: String,
+    pub(crate) version: String,
+    /// The time of the refresh.
+    time: String,
+    /// The keys that were written, and the hash of their values.
+    keys: Vec<String>,
+    hash: String,
+    /// The generator entries whose values appear unchanged in those keys, by index.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    generated: BTreeMap<String, Generated>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Generated {
+    generator: String,
+    /// The key, offset and length of each value.
+    values: BTreeMap<String, (String, usize, usize)>,
+    hash: String,
+}
+
+/// The facts of one refresh that its record needs.
+pub(crate) struct Refresh<'a> {
+    pub(crate) time: Timestamp,
+    /// The values of each generator entry.
+    pub(crate) generated: BTreeMap<&'a str, &'a SecretMap>,
+}
+
+/// Whether a repeated refresh would destroy something. An owner reference is evidence enough for a
+/// Secret that is only written once.
+pub(crate) fn is_needed(spec: &Spec) -> bool {
+    spec.has_generators()
+        || (spec.refresh == RefreshPolicy::CreatedOnce && spec.target.creation != CreationPolicy::Owner)
+}
+
+impl Provenance {
+    pub(crate) fn new(owner: &ExternalSecret, spec: &Spec, refresh: &Refresh<'_>, data: &SecretMap) -> Self {
+        let generated = spec.generators().filter_map(|(index, reference)| {
+            let key = index.to_string();
+            let generated = Generated::locate(reference, refresh.generated.get(key.as_str())?, data)?;
+            Some((key, generated))
+        });
+        Self {
+            uid: owner.uid.clone(),
+            spec: spec.digest.as_deref().unwrap_or_default().to_owned(),
+            version: owner.current(),
+            time: refresh.time.to_string(),
+            keys: data.keys().cloned().collect(),
+            hash: hash::data_hash(data),
+            generated: generated.collect(),
+        }
+    }
+
+    /// The record of `owner`, or of an earlier ExternalSecret of its name.
+    pub(crate) fn of(secret: &Secret, owner: &ExternalSecret) -> Option<Self> {
+        serde_json::from_str(secret.annotation(&annotation(owner))?).ok()
+    }
+
+    /// Puts this record on `wanted`. While the values stay the same, so does the record of `current`.
+    pub(crate) fn write(self, owner: &ExternalSecret, current: Option<&Secret>, wanted: &mut Secret) {
+        let earlier = current.and_then(|current| Self::of(current, owner));
+        let earlier = earlier.filter(|earlier| (&earlier.hash, &earlier.uid) == (&self.hash, &self.uid));
+        let text = serde_json::to_string(&earlier.unwrap_or(self)).unwrap_or_default();
+        if text.len() <= MAX_BYTES {
+            wanted.metadata.annotations.get_or_insert_default().insert(annotation(owner), text);
+        }
+    }
+
+    pub(crate) fn time(&self) -> Option<Timestamp> {
+        self.time.parse().ok()
+    }
+
+    /// Whether `secret` has every recorded value.
+    pub(crate) fn is_in(&self, secret: &Secret) -> bool {
+        let own = self.keys.iter().filter_map(|key| Some((key.clone(), secret.data.get(key)?.clone())));
+        hash::data_hash(&own.collect()) == self.hash
+    }
+
+    pub(crate) fn is_by(&self, owner: &ExternalSecret) -> bool {
+        self.uid == owner.uid
+    }
+
+    /// Whether an ExternalSecret with the same spec wrote it, as after a restore from a backup.
+    pub(crate) fn has_spec(&self, spec: &Spec) -> bool {
+        spec.digest.as_deref() == Some(&self.spec)
+    }
+
+    /// The values that the generators of `spec` gave and that `secret` still has, by entry.
+    pub(crate) fn recover(&self, spec: &Spec, secret: &Secret) -> BTreeMap<String, SecretMap> {
+        let recovered = spec.generators().filter_map(|(index, reference)| {
+            let key = index.to_string();
+            let generated = self.generated.get(&key).filter(|entry| entry.generator == name_of(reference))?;
+            Some((key, generated.extract(&secret.data)?))
+        });
+        recovered.collect()
+    }
+}
+
+/// Several ExternalSecrets can merge into one Secret, so each name has its own annotation.
+fn annotation(owner: &ExternalSecret) -> String {
+    format!("{PREFIX}{}", &hash::text_hash(&owner.key.name)[..12])
+}
+
+impl Generated {
+    fn locate(reference: &GeneratorRef, values: &SecretMap, data: &SecretMap) -> Option<Self> {
+        if MAX_VALUES < values.len() {
+            return None;
+        }
+        let located = values.iter().map(|(name, value)| {
+            let whole = data.iter().find(|(_, stored)| *stored == value).map(|(key, _)| (key, 0));
+            let (key, offset) = whole.or_else(|| {
+                let finder = memchr::memmem::Finder::new(value.expose());
+                data.iter().find_map(|(key, stored)| Some((key, finder.find(stored.expose())?)))
+            })?;
+            Some((name.clone(), (key.clone(), offset, value.expose().len())))
+        });
+        let located = located.collect::<Option<_>>()?;
+        Some(Self { generator: name_of(reference), values: located, hash: hash::data_hash(values) })
+    }
+
+    fn extract(&self, data: &SecretMap) -> Option<SecretMap> {
+        let values = self.values.iter().map(|(name, (key, offset, length))| {
+            let value = data.get(key)?.expose().get(*offset..offset.checked_add(*length)?)?;
+            Some((name.clone(), value.to_vec().into()))
+        });
+        values.collect::<Option<SecretMap>>().filter(|values| hash::data_hash(values) == self.hash)
+    }
+}
+
+fn name_of(reference: &GeneratorRef) -> String {
+    format!("{}/{}", reference.kind, reference.name)
+}

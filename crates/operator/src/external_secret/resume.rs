@@ -1,0 +1,108 @@
+//! Refreshes that already happened. A target can be ahead of the status after a crash, a failed status write or
+//! a restore, and repeating the refresh would replace values that cannot be read again.
+
+use coffer_runtime::api::{ApiError, SECRETS};
+use coffer_types::time::Timestamp;
+
+use super::controller::Controller;
+use super::machine::{self, Ending, Snapshot, Why};
+use super::provenance::{self, Provenance};
+use super::refresh::{End, failed};
+use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
+use super::target;
+use crate::generator::Run;
+use crate::secret::Secret;
+
+/// What the target says about a refresh that seems due.
+#[derive(Default)]
+pub(super) struct Evidence {
+    secret: Option<Secret>,
+    /// The time of the refresh that the status lacks.
+    pub(super) completed: Option<Timestamp>,
+    /// Whether generated values that are still there must stay.
+    keeps_values: bool,
+}
+
+impl Controller {
+    pub(super) async fn evidence(
+        &self,
+        object: &ExternalSecret,
+        spec: &Spec,
+        why: Why,
+    ) -> Result<Evidence, ApiError> {
+        let (now, key) = (self.shared.clock.now(), object.target());
+        let never_refreshes = spec.refresh != RefreshPolicy::OnChange && !spec.is_periodic();
+        let is_once = why == Why::NeverSynced && never_refreshes;
+        if let Some(kind) = &spec.target.manifest {
+            let written = is_once && self.has_written_generic(object, kind).await?;
+            return Ok(Evidence { completed: written.then_some(now), ..Evidence::default() });
+        }
+        let is_controlled =
+            || self.shared.caches.secrets.get(&key).is_some_and(|meta| meta.controller == object.uid);
+        if spec.target.creation == CreationPolicy::None
+            || !(provenance::is_needed(spec) || is_once && is_controlled())
+        {
+            return Ok(Evidence::default());
+        }
+        let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &key).await? else {
+            return Ok(Evidence::default());
+        };
+        let Some(record) = Provenance::of(&secret, object) else {
+            let written = is_once
+                && target::is_controlled_by(&secret, object)
+                && target::is_intact(object, spec, &secret, None);
+            return Ok(Evidence {
+                secret: Some(secret),
+                completed: written.then_some(now),
+                keeps_values: false,
+            });
+        };
+        let current = object.current();
+        // A re-created ExternalSecret continues where its predecessor stopped.
+        let synced =
+            if record.is_by(object) || !object.status.synced.is_empty() { &record.version } else { &current };
+        let snapshot = Snapshot {
+            synced,
+            refresh_time: record.time(),
+            ..Snapshot::new(spec, &object.status, &current, now)
+        };
+        let is_current = object.status.refresh_time <= record.time() && machine::observe(&snapshot).is_none();
+        let keeps_values = is_current || why == Why::Drifted;
+        // If its generated values can be recovered, a successor reads its stores again.
+        let needs_whole =
+            || record.has_spec(spec) && record.recover(spec, &secret).len() < spec.generators().count();
+        let is_complete = is_current
+            && why != Why::Drifted
+            && record.is_in(&secret)
+            && (record.is_by(object) || needs_whole());
+        Ok(Evidence { completed: record.time().filter(|_| is_complete), secret: Some(secret), keeps_values })
+    }
+
+    /// Does what a completed refresh may have left undone. No value changes.
+    pub(super) async fn complete(&self, object: &ExternalSecret, spec: &Spec, evidence: Evidence) -> End {
+        let (Some(secret), key) = (&evidence.secret, object.target()) else { return Ending::Synced.into() };
+        if let Err(end) = self.mark(object, spec, secret).await {
+            return end;
+        }
+        if spec.target.creation == CreationPolicy::Owner
+            && let Err(error) = self.sweep(object, &key).await
+        {
+            return failed(Ending::SweepFailed, error.message);
+        }
+        End::written(&key.name)
+    }
+}
+
+impl Evidence {
+    /// Makes `run` use the generated values that the Secret still has.
+    pub(super) fn keep_values(&self, object: &ExternalSecret, spec: &Spec, run: &mut Run) {
+        if let Some(secret) = self.secret.as_ref().filter(|_| self.keeps_values)
+            && let Some(record) = Provenance::of(secret, object)
+            && let Some(time) = record.time()
+        {
+            for (key, values) in record.recover(spec, secret) {
+                run.keep(key, time, values);
+            }
+        }
+    }
+}

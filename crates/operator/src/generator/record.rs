@@ -1,0 +1,134 @@
+//! A GeneratorState: the durable record of one credential that has to be revoked.
+
+use coffer_runtime::api::Resource;
+use coffer_runtime::events::Reference;
+use coffer_runtime::informer::Kept;
+use coffer_types::time::{Timestamp, rfc3339};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
+
+use super::{GROUP, VERSION};
+use crate::external_secret::spec::{ExternalSecret, Manifest};
+use crate::{hash, wire};
+
+pub(crate) const GENERATOR_STATES: Resource =
+    Resource::namespaced(GROUP, VERSION, "generatorstates", "GeneratorState");
+pub(super) const FINALIZER: &str = "generatorstate.externalsecrets.io/finalizer";
+const OWNER_KEY_LABEL: &str = "generators.external-secrets.io/owner-key";
+/// Holds a [`Note`].
+pub(super) const NOTE: &str = "coffer.dev/credential";
+/// Present until the credential is known to have reached every destination.
+pub(super) const UNCONFIRMED: &str = "coffer.dev/unconfirmed";
+/// Present if a store that no longer gets new values may still have the credential.
+pub(super) const LEFT: &str = "coffer.dev/left-in-store";
+/// The API server shortens a `generateName` to this length too.
+const PREFIX_LENGTH: usize = 58;
+
+/// What holds a credential after its delivery.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub(crate) enum Holder {
+    /// The Secret of this name.
+    Secret(String),
+    /// A generic target.
+    Object { api_version: String, kind: String, name: String },
+    /// The stores of a PushSecret.
+    Stores,
+}
+
+impl Holder {
+    pub(crate) fn target_of(object: &ExternalSecret) -> Self {
+        let name = object.target().name;
+        match object.spec.as_ref().ok().and_then(|spec| spec.target.manifest.as_deref().cloned()) {
+            Some(Manifest { api_version, kind }) => Self::Object { api_version, kind, name },
+            None => Self::Secret(name),
+        }
+    }
+}
+
+/// What Coffer adds to a GeneratorState. Those of ESO and of earlier releases have none.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Note {
+    pub(super) holder: Holder,
+    /// Orders credentials more finely than `creationTimestamp`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) issued: String,
+    /// The Secrets that the generator logged in with.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) logins: Vec<String>,
+}
+
+impl Note {
+    pub(super) fn of(object: &wire::Object) -> Option<Self> {
+        serde_json::from_str(object.metadata.annotations.as_ref()?.get(NOTE)?).ok()
+    }
+}
+
+/// What the cache holds of a GeneratorState.
+pub(crate) struct State {
+    pub(super) owner_key: String,
+    pub(super) issued: Option<Timestamp>,
+    pub(super) confirmed: bool,
+    pub(super) left: bool,
+    pub(super) holder: Option<Holder>,
+    pub(super) deadline: Option<Timestamp>,
+}
+
+impl State {
+    pub(super) fn of(object: &wire::Object) -> Self {
+        let (metadata, note) = (&object.metadata, Note::of(object));
+        let issued = note.as_ref().and_then(|note| note.issued.parse().ok());
+        let has = |key: &str| metadata.annotations.as_ref().is_some_and(|all| all.contains_key(key));
+        Self {
+            left: has(LEFT),
+            owner_key: object.label(OWNER_KEY_LABEL).to_owned(),
+            issued: issued.or(metadata.creation_timestamp.as_ref().map(|time| time.0)),
+            confirmed: !has(UNCONFIRMED),
+            holder: note.map(|note| note.holder),
+            deadline: object.spec["garbageCollectionDeadline"].as_str().and_then(|time| time.parse().ok()),
+        }
+    }
+}
+
+pub(crate) fn keep(object: wire::Object) -> Option<Kept<State>> {
+    let state = State::of(&object);
+    object.keep(state)
+}
+
+/// The label that the states of one generator entry share, as ESO computes it.
+pub(super) fn owner_key(owner: &Reference, key: &str) -> String {
+    hash::text_hash(&format!("{}-{}-{}-{key}", owner.kind, owner.namespace, owner.name))
+}
+
+/// A new GeneratorState. Its name follows from its content, so a repeated request cannot record a credential twice.
+pub(super) fn manifest(owner: &Reference, key: &str, note: &Note, resource: &Json, state: &Json) -> Json {
+    let Reference { api_version, kind, name, uid, .. } = owner;
+    let prefix = format!("gen-{}-{name}-", kind.to_lowercase());
+    let digest = hash::text_hash(&json!([uid, key, note.issued, state]).to_string());
+    let name_of_state: String = prefix.chars().take(PREFIX_LENGTH).chain(digest.chars().take(12)).collect();
+    json!({
+        "apiVersion": GENERATOR_STATES.api_version(),
+        "kind": GENERATOR_STATES.kind,
+        "metadata": {
+            "name": name_of_state,
+            "generateName": prefix,
+            "labels": {OWNER_KEY_LABEL: owner_key(owner, key)},
+            "annotations": {NOTE: json!(note).to_string(), UNCONFIRMED: "true"},
+            "finalizers": [FINALIZER],
+            "ownerReferences": [{"apiVersion": api_version, "kind": kind, "name": name, "uid": uid}],
+        },
+        "spec": {"resource": resource, "state": state},
+    })
+}
+
+/// The patch that has a credential revoked at `time`.
+pub(super) fn deadline_patch(time: Timestamp) -> Json {
+    json!({"spec": {"garbageCollectionDeadline": rfc3339(time)}})
+}
+
+/// The path that lists the states of one generator entry.
+pub(super) fn list_path(owner: &Reference, key: &str) -> String {
+    let path = GENERATOR_STATES.path(&owner.namespace, "", "");
+    format!("{path}?labelSelector={OWNER_KEY_LABEL}%3D{}", owner_key(owner, key))
+}

@@ -1,0 +1,65 @@
+//! Logins for removing what was created earlier. Deleting a namespace or a release often removes the Secret with
+//! the login first, so these fall back on its last known value.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use coffer_providers::contract::{ProviderContext, ProviderError, Scope, SecretWriter};
+use coffer_runtime::api::ObjectKey;
+
+use super::{Connection, Manager};
+use crate::access::Recording;
+use crate::store::spec::Store;
+
+/// Why a store cannot be cleaned up.
+pub(crate) struct NoWriter {
+    pub(crate) error: ProviderError,
+    /// Whether only restoring a deleted object of the namespace can help.
+    pub(crate) lacks_login: bool,
+}
+
+impl Manager {
+    /// Like [`Self::generator_context`], for revoking a credential.
+    pub(crate) fn cleanup_context(&self, namespace: &str) -> (Arc<Recording>, ProviderContext) {
+        self.namespace_context(Recording::for_cleanup(self.credentials.clone(), namespace), namespace)
+    }
+
+    /// Reads a Secret into memory for a later cleanup. If that fails, the cleanup reads it.
+    pub(crate) async fn remember_credential(&self, key: &ObjectKey) {
+        drop(self.credentials.read(key).await);
+    }
+
+    /// Like [`Self::writer`], for a PushSecret that is being deleted. The fallback is shared with nobody.
+    pub(crate) async fn cleanup_writer(
+        &self,
+        store: &Store,
+        namespace: &str,
+    ) -> Result<Arc<dyn SecretWriter>, NoWriter> {
+        let other = |error| NoWriter { error, lacks_login: false };
+        if let Ok(writer) = self.writer(store, namespace).await {
+            return Ok(writer);
+        }
+        let (provider, spec) = self.provider(store).map_err(other)?;
+        let scope = Scope {
+            cluster: store.key.cluster,
+            store: store.key.name.clone(),
+            namespace: namespace.to_owned(),
+        };
+        let pauses = self.with_state(&store.key, |state| state.pauses.clone());
+        let recording = Recording::for_cleanup(self.credentials.clone(), namespace);
+        let (recording, context) = self.context(recording, scope, store.retry, pauses);
+        let clients = provider.open(&spec, &context).await;
+        let clients = clients.map_err(|error| NoWriter { lacks_login: recording.explains(&error), error })?;
+        let number = self.next.fetch_add(1, Ordering::Relaxed);
+        let connection = Connection {
+            number,
+            client: clients.reader,
+            provider,
+            writer: clients.writer,
+            login: Arc::new(number),
+            writing: Arc::default(),
+        };
+        self.close_when_unused(connection.clone());
+        self.writer_of(connection).map_err(other)
+    }
+}

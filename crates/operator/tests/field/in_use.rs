@@ -1,0 +1,284 @@
+//! A credential that is in use is neither revoked nor generated again.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use http::Method;
+use serde_json::{Value as Json, json};
+
+use crate::api::{Fault, Interceptor};
+use crate::generators::{STATES, Tokens};
+use crate::world::{
+    ES, Operator, SECRETS, World, encode, external_secret, generated, ready, seconds, shown, with,
+};
+
+fn setting() -> (World, Arc<Tokens>) {
+    let mut world = World::new();
+    world.api.track_fields();
+    world.api.put("passwords", "ns", "p", json!({"spec": {"length": 24}}));
+    world.store("s", json!({}));
+    world.remote.set("k", "v");
+    let tokens = Tokens::install(&mut world);
+    (world, tokens)
+}
+
+/// Starts an operator whose writes of `plural` meet `fault` while the returned flag is set.
+async fn start_with(
+    world: &World,
+    plural: &'static str,
+    fault: Fault,
+    active: bool,
+) -> (Operator, Arc<AtomicBool>) {
+    let active = Arc::new(AtomicBool::new(active));
+    let flag = active.clone();
+    let interceptor: Interceptor = Arc::new(move |method, place, body| {
+        let applies =
+            method != Method::GET && place.0 == plural && (plural != ES || body["status"].is_object());
+        if applies && flag.load(Ordering::SeqCst) { fault } else { Fault::None }
+    });
+    let client = world.api.intercepted_client("operator", interceptor);
+    (world.start("operator", |config| config.client = client).await, active)
+}
+
+fn password(policy: &str, target: Json) -> Json {
+    with(with(generated("Password", "p", "1h"), "refreshPolicy", json!(policy)), "target", target)
+}
+
+fn live(tokens: &Tokens) -> Vec<u64> {
+    tokens.0.lock().live.clone()
+}
+
+fn status(world: &World) -> String {
+    ready(&world.api.get(ES, "ns", "es").unwrap())
+}
+
+#[tokio::test]
+async fn a_failing_write_issues_one_token_and_revokes_none_in_use() {
+    for fault in [Fault::Reject(422), Fault::Reject(500)] {
+        let (world, tokens) = setting();
+        world.api.put(ES, "ns", "es", generated("Token", "t", "1h"));
+        let (operator, failing) = start_with(&world, SECRETS, fault, false).await;
+        failing.store(true, Ordering::SeqCst);
+        world.pass(seconds(6000)).await;
+        assert_eq!((shown(world.secret("es")).as_str(), live(&tokens)), ("token=1", vec![1, 2]));
+        world.pass(seconds(5 * 3600)).await;
+        assert_eq!((live(&tokens)[0], status(&world).as_str()), (1, "False SecretSyncedError"));
+        failing.store(false, Ordering::SeqCst);
+        world.pass(seconds(3 * 3600)).await;
+        let newest = tokens.0.lock().issued;
+        assert_eq!(shown(world.secret("es")), format!("token={newest}"));
+        assert!(live(&tokens).iter().all(|id| newest - 2 <= *id), "{:?}", live(&tokens));
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_target_that_takes_no_new_value_keeps_its_token() {
+    for target in [json!({"immutable": true}), json!({"creationPolicy": "None"})] {
+        let (world, tokens) = setting();
+        world.api.put(ES, "ns", "es", generated("Token", "t", "10m"));
+        let operator = world.start("operator", |_| {}).await;
+        world.api.edit(ES, "ns", "es", |object| object["spec"]["target"] = target);
+        world.pass(seconds(3600)).await;
+        assert_eq!((shown(world.secret("es")).as_str(), live(&tokens)), ("token=1", vec![1]));
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_token_lives_as_long_as_the_secret_that_outlives_its_owner() {
+    let (world, tokens) = setting();
+    world.api.put(
+        ES,
+        "ns",
+        "es",
+        with(generated("Token", "t", "1h"), "target", json!({"creationPolicy": "Orphan"})),
+    );
+    let operator = world.start("operator", |_| {}).await;
+    world.api.delete_object(ES, "ns", "es");
+    world.pass_collecting(seconds(3600)).await;
+    assert_eq!(live(&tokens), [1]);
+    let condition = world.api.all(STATES)[0]["status"]["conditions"][0].to_string();
+    assert!(
+        condition.contains("Secret es still holds") && condition.contains("garbageCollectionDeadline"),
+        "{condition}"
+    );
+    world.api.delete_object(SECRETS, "ns", "es");
+    world.pass(seconds(61)).await;
+    assert_eq!((live(&tokens), world.api.all(STATES)), (vec![], vec![]));
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_kill_before_the_status_is_written_changes_no_password() {
+    let hidden = json!({"data": {"encoded": "{{ b64enc .password }}"}});
+    for policy in ["CreatedOnce", "OnChange", "Periodic"] {
+        for creation in ["Owner", "Orphan", "CreateOrMerge"] {
+            for template in [&Json::Null, &hidden] {
+                let (world, _) = setting();
+                world.api.put(
+                    ES,
+                    "ns",
+                    "es",
+                    password(policy, json!({"creationPolicy": creation, "template": template})),
+                );
+                let (operator, _) = start_with(&world, ES, Fault::Hang { applied: false }, true).await;
+                operator.kill().await;
+                let before = world.secret("es").unwrap();
+                let operator = world.start("operator", |_| {}).await;
+                world.pass(seconds(600)).await;
+                assert!(world.secret("es").unwrap() == before, "{policy} {creation} {template}");
+                assert_eq!(status(&world), "True SecretSynced");
+                operator.end().await;
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_secret_of_an_earlier_operator_is_recognized_without_a_record() {
+    for (creation, loses_status) in [("Owner", true), ("Owner", false), ("CreateOrMerge", false)] {
+        let (world, _) = setting();
+        world.api.put(SECRETS, "ns", "es", json!({"data": {"theirs": encode("0")}}));
+        world.api.put(ES, "ns", "es", password("CreatedOnce", json!({"creationPolicy": creation})));
+        world.start("operator", |_| {}).await.end().await;
+        let before = world.secret("es").unwrap()["password"].clone();
+        world.api.edit(SECRETS, "ns", "es", |secret| {
+            secret["metadata"]["annotations"]
+                .as_object_mut()
+                .unwrap()
+                .retain(|key, _| !key.starts_with("coffer.dev/"));
+            secret["data"]["theirs"] = encode("1").into();
+        });
+        if loses_status {
+            world.api.edit(ES, "ns", "es", |object| object["status"] = json!({}));
+        }
+        let operator = world.start("operator", |_| {}).await;
+        assert!(world.secret("es").unwrap()["password"] == before, "{creation} {loses_status}");
+        assert_eq!(status(&world), "True SecretSynced");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn only_its_own_loss_replaces_a_password() {
+    type Edit = fn(&mut Json);
+    let edits: [(&str, Edit, bool); 5] = [
+        ("a foreign key", |secret| secret["data"]["mine"] = encode("x").into(), true),
+        ("the label", |secret| secret["metadata"]["labels"] = json!({}), true),
+        ("a fetched key", |secret| secret["data"]["user"] = encode("x").into(), true),
+        ("a derived key", |secret| secret["data"]["url"] = encode("x").into(), true),
+        ("the password", |secret| secret["data"]["password"] = encode("x").into(), false),
+    ];
+    for (what, edit, kept) in edits {
+        for creation in ["Owner", "CreateOrMerge"] {
+            let (world, _) = setting();
+            let template =
+                json!({"mergePolicy": "Merge", "data": {"url": "db://{{ .user }}:{{ .password }}"}});
+            let mut object =
+                password("CreatedOnce", json!({"creationPolicy": creation, "template": template}));
+            for field in ["secretStoreRef", "data"] {
+                object["spec"][field] = external_secret("s", "1h", &["user=k"])["spec"][field].clone();
+            }
+            world.api.put(ES, "ns", "es", object);
+            let operator = world.start("operator", |_| {}).await;
+            let before = world.secret("es").unwrap()["password"].clone();
+            world.api.edit(SECRETS, "ns", "es", edit);
+            world.pass(seconds(5)).await;
+            operator.end().await;
+            let operator = world.start("operator", |_| {}).await;
+            let after = world.secret("es").unwrap();
+            assert_eq!(
+                (after["password"] == before, after["password"].len()),
+                (kept, 24),
+                "{what} {creation}"
+            );
+            assert!(after["url"] == format!("db://v:{}", after["password"]), "{what} {creation}");
+            operator.end().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_restored_external_secret_keeps_its_password() {
+    for template in [Json::Null, json!({"data": {"encoded": "{{ b64enc .password }}"}})] {
+        let (world, _) = setting();
+        let object = password("CreatedOnce", json!({"template": template}));
+        world.api.put(ES, "ns", "es", object.clone());
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("es");
+        world.api.delete_object(ES, "ns", "es");
+        world.settle().await;
+        world.api.put(ES, "ns", "es", object);
+        world.pass_collecting(seconds(5)).await;
+        assert!(world.secret("es") == before, "{template}");
+        assert_eq!(status(&world), "True SecretSynced");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_token_that_is_being_issued_at_shutdown_is_recorded() {
+    let (world, tokens) = setting();
+    tokens.0.lock().delay = seconds(10);
+    world.api.put(ES, "ns", "es", generated("Token", "t", "1h"));
+    let operator = world.start("operator", |_| {}).await;
+    operator.terminate();
+    world.pass(seconds(11)).await;
+    operator.end().await;
+    assert_eq!((live(&tokens), world.api.all(STATES).len()), (vec![1], 1));
+    let operator = world.start("operator", |_| {}).await;
+    world.pass(seconds(11)).await;
+    assert_eq!((shown(world.secret("es")).as_str(), live(&tokens)), ("token=2", vec![2]));
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_token_that_cannot_be_recorded_is_not_delivered() {
+    let (world, tokens) = setting();
+    world.api.put(ES, "ns", "es", generated("Token", "t", "1h"));
+    let (operator, _) = start_with(&world, STATES, Fault::Reject(403), true).await;
+    assert_eq!(
+        (world.secret("es"), live(&tokens), status(&world).as_str()),
+        (None, vec![], "False SecretSyncedError")
+    );
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_namespace_that_loses_its_login_first_still_goes() {
+    for is_down in [false, true] {
+        let (world, tokens) = setting();
+        world.api.put("namespaces", "", "ns", json!({"metadata": {"finalizers": ["kubernetes"]}}));
+        world.api.put(SECRETS, "ns", "login", json!({"data": {"key": encode("secret")}}));
+        world.api.put("tokens", "ns", "t", json!({"spec": {"login": {"name": "login", "key": "key"}}}));
+        world.api.put(ES, "ns", "es", generated("Token", "t", "1h"));
+        world.start("operator", |_| {}).await.end().await;
+        let running = if is_down { None } else { Some(world.start("operator", |_| {}).await) };
+        world.api.delete_object("namespaces", "", "ns");
+        world.api.delete_object(SECRETS, "ns", "login");
+        world.settle().await;
+        world.api.delete_namespace("ns");
+        let operator = match running {
+            Some(operator) => operator,
+            None => world.start("operator", |_| {}).await,
+        };
+        world.pass(seconds(10)).await;
+        // No process ever knew the login of an operator that was down.
+        assert_eq!((world.api.all(STATES).len(), live(&tokens).len()), (0, usize::from(is_down)));
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_force_sync_before_the_first_success_reads_the_store() {
+    let (world, _) = setting();
+    world.api.put(ES, "ns", "es", external_secret("s", "1h", &["k=late"]));
+    let operator = world.start("operator", |_| {}).await;
+    world.pass(seconds(70)).await;
+    world.remote.set("late", "v");
+    world.api.edit(ES, "ns", "es", |object| object["metadata"]["annotations"] = json!({"force-sync": "1"}));
+    world.settle().await;
+    assert_eq!(shown(world.secret("es")), "k=v");
+    operator.end().await;
+}

@@ -1,0 +1,92 @@
+//! Generated credentials in the stores of a PushSecret, and cleanup after its login is gone.
+
+use std::sync::Arc;
+
+use serde_json::{Value as Json, json};
+
+use crate::generators::{STATES, Tokens};
+use crate::push_world::{PUSHES, Pushing, entries, push_secret};
+use crate::world::{SECRETS, encode, seconds, with};
+use crate::writable::{Fault, Verb};
+
+fn setting() -> (Pushing, Arc<Tokens>, Json) {
+    let mut pushing = Pushing::new();
+    let tokens = Tokens::install(&mut pushing.world);
+    let object =
+        with(push_secret(&["token>t"]), "selector", json!({"generatorRef": {"kind": "Token", "name": "t"}}));
+    (pushing, tokens, object)
+}
+
+fn live(tokens: &Tokens) -> Vec<u64> {
+    tokens.0.lock().live.clone()
+}
+
+#[tokio::test]
+async fn a_failing_store_keeps_its_token_and_the_others_get_one_successor() {
+    let (pushing, tokens, object) = setting();
+    pushing.store("second", json!({"backend": "second"}));
+    pushing.start().await;
+    pushing.apply("p", with(object, "secretStoreRefs", json!([{"name": "s"}, {"name": "second"}]))).await;
+    pushing.backends.fail(|call| {
+        if (call.verb, &*call.store) == (Verb::Write, "second") { Fault::Rejected } else { Fault::None }
+    });
+    pushing.world.pass(seconds(6000)).await;
+    assert_eq!((pushing.backends.shown().as_str(), live(&tokens)), ("main/t=2 second/t=1", vec![1, 2]));
+    pushing.world.pass(seconds(4 * 3600)).await;
+    assert_eq!(live(&tokens)[0], 1);
+    assert_eq!(pushing.finalize("p").await, "");
+    pushing.world.pass_collecting(seconds(5)).await;
+    assert_eq!((live(&tokens), pushing.world.api.all(STATES)), (vec![], vec![]));
+}
+
+#[tokio::test]
+async fn a_token_that_stays_in_a_store_stays_valid() {
+    for case in ["IfNotExists", "deleted", "moved"] {
+        let (pushing, tokens, object) = setting();
+        pushing.start().await;
+        pushing.apply("p", with(object, "deletionPolicy", json!("None"))).await;
+        match case {
+            "IfNotExists" => pushing.edit("p", "updatePolicy", json!(case)).await,
+            "deleted" => pushing.delete("p").await,
+            _ => pushing.edit("p", "data", entries(&["token>u"])).await,
+        }
+        pushing.world.pass_collecting(seconds(5 * 3600 + 600)).await;
+        assert!(pushing.backends.shown().starts_with("main/t=1"), "{case}");
+        assert_eq!(
+            (live(&tokens)[0], live(&tokens).len()),
+            (1, if case == "moved" { 3 } else { 1 }),
+            "{case}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_push_secret_is_cleaned_up_after_its_login_was_deleted() {
+    for (restarts, terminates, goes, left) in
+        [(false, false, true, ""), (true, false, false, "main/k=1"), (true, true, true, "main/k=1")]
+    {
+        let pushing = Pushing::new();
+        let api = &pushing.world.api;
+        api.put("namespaces", "", "ns", json!({"metadata": {"finalizers": ["kubernetes"]}}));
+        api.put(SECRETS, "ns", "login", json!({"data": {"token": encode("secret")}}));
+        pushing.store("s", json!({"token": "login"}));
+        let (stop, operator) = pushing.start().await;
+        pushing.apply("p", push_secret(&["a>k"])).await;
+        api.delete_object(SECRETS, "ns", "login");
+        pushing.world.pass(seconds(100)).await;
+        if restarts {
+            stop.cancel();
+            operator.await.unwrap();
+            pushing.start().await;
+        }
+        if terminates {
+            api.delete_object("namespaces", "", "ns");
+        }
+        pushing.delete("p").await;
+        pushing.world.pass(seconds(10)).await;
+        assert_eq!((api.get(PUSHES, "ns", "p").is_none(), pushing.backends.shown().as_str()), (goes, left));
+        if !goes {
+            pushing.expect_message("p", "set spec.deletionPolicy to None");
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! What goes wrong between one operator process and the rest of the world.
+
+use std::sync::Arc;
+
+use coffer_sim::random::SeededRandom;
+use http::Method;
+use parking_lot::Mutex;
+use serde_json::{Value as Json, json};
+
+use crate::api::{Fault, Place};
+use crate::generators::STATES;
+use crate::world::SECRETS;
+
+/// Each is planted at the operator's boundary, so that the real controllers act as if they had it.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Mistake {
+    ForgetsProvenance,
+    TakesRejectionForDelivery,
+    ForgetsHolder,
+    SkipsInspection,
+    LosesReceipts,
+    ComparesStoreNames,
+}
+
+#[derive(Default)]
+pub(super) struct Weather {
+    /// The number of calls after which the process is killed.
+    pub(super) fuse: Option<u64>,
+    /// Counts the processes. The calls of earlier ones have no effect.
+    pub(super) process: u64,
+    pub(super) killed: bool,
+    pub(super) rejects_secrets: bool,
+    pub(super) flaky: bool,
+    /// The backend that is down.
+    pub(super) outage: Option<&'static str>,
+    /// Whether a call failed or a process died since this was last cleared.
+    pub(super) disturbed: bool,
+}
+
+/// The connections of one process.
+#[derive(Clone)]
+pub(super) struct Link {
+    pub(super) process: u64,
+    pub(super) weather: Arc<Mutex<Weather>>,
+    pub(super) random: Arc<SeededRandom>,
+    pub(super) mistake: Option<Mistake>,
+}
+
+impl Link {
+    /// The fate of one call to `backend`, or to the API server.
+    pub(super) fn call(&self, backend: &str) -> Fault {
+        let weather = &mut *self.weather.lock();
+        let fault = match &mut weather.fuse {
+            _ if weather.killed || weather.process != self.process => return Fault::Hang { applied: false },
+            Some(0) => {
+                (weather.killed, weather.fuse) = (true, None);
+                Fault::Hang { applied: self.random.one_in(2) }
+            }
+            fuse => {
+                *fuse = fuse.map(|calls| calls - 1);
+                match self.random.below(12) {
+                    _ if weather.outage == Some(backend) => return Fault::Reject(503),
+                    0 if weather.flaky => Fault::Reject(500),
+                    1 if weather.flaky => Fault::LoseResponse,
+                    _ => return Fault::None,
+                }
+            }
+        };
+        weather.disturbed = true;
+        fault
+    }
+
+    pub(super) fn request(&self, method: &Method, place: &Place, body: &mut Json) -> Fault {
+        let annotations = body.pointer_mut("/metadata/annotations").and_then(Json::as_object_mut);
+        match (self.mistake, annotations) {
+            (Some(Mistake::ForgetsProvenance), Some(annotations)) => {
+                annotations.retain(|key, _| !key.starts_with("coffer.dev/provenance"));
+            }
+            (Some(Mistake::ForgetsHolder), Some(annotations)) if place.0 == STATES => {
+                annotations.insert(
+                    "coffer.dev/credential".to_owned(),
+                    json!({"holder": {"secret": "none"}}).to_string().into(),
+                );
+            }
+            _ => {}
+        }
+        if self.mistake == Some(Mistake::LosesReceipts) && body["status"]["syncedPushSecrets"].is_object() {
+            body["status"]["syncedPushSecrets"] = Json::Null;
+        }
+        let writes_secret = place.0 == SECRETS && matches!(*method, Method::PUT | Method::POST);
+        match self.call("api") {
+            Fault::None if writes_secret && self.weather.lock().rejects_secrets => match self.mistake {
+                Some(Mistake::TakesRejectionForDelivery) => Fault::Swallow,
+                _ => Fault::Reject(422),
+            },
+            fault => fault,
+        }
+    }
+}

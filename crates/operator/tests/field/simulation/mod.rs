@@ -1,0 +1,61 @@
+//! The real controllers among foreign objects, edits, rejected writes, outages and kills.
+//!
+//! `COFFER_SEEDS` sets the number of runs, and `COFFER_SEED` the first seed. A seed fixes the scenario; the
+//! order of concurrent tasks can still vary.
+
+mod faults;
+mod outside;
+mod scenario;
+
+use faults::Mistake;
+
+fn number(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().unwrap())
+}
+
+/// Each run has its own runtime, which ends the tasks of its killed operators.
+fn run(seed: u64, mistake: Option<Mistake>) -> Result<scenario::Counts, String> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap()
+        .block_on(scenario::run(seed, mistake))
+}
+
+#[test]
+fn every_seed_destroys_nothing_and_cleans_up() {
+    let (first, seeds) = (number("COFFER_SEED", 0), number("COFFER_SEEDS", 20));
+    let (mut total, mut failures) = (scenario::Counts::default(), Vec::new());
+    for seed in first..first + seeds {
+        match run(seed, None) {
+            Ok(counts) => total.add(&counts),
+            Err(violation) => failures.push(format!("COFFER_SEED={seed}: {violation}")),
+        }
+    }
+    assert!(failures.is_empty(), "{} of {seeds} runs failed:\n{}", failures.len(), failures.join("\n\n"));
+    // Runs in which nothing is killed or destroyed would show nothing.
+    assert!(
+        seeds < 10 || [total.kills, total.revoked, total.deleted].iter().all(|count| seeds <= 2 * count),
+        "{total:?}"
+    );
+    #[expect(clippy::print_stdout, reason = "the long run reports what it covered")]
+    {
+        println!("{seeds} runs: {total:?}");
+    }
+}
+
+#[test]
+fn planted_mistakes_are_caught() {
+    for (mistake, expected) in [
+        (Mistake::ForgetsProvenance, "a CreatedOnce password changed"),
+        (Mistake::TakesRejectionForDelivery, "revoked while"),
+        (Mistake::ForgetsHolder, "revoked while"),
+        (Mistake::SkipsInspection, "a foreign value was"),
+        (Mistake::LosesReceipts, "was never cleaned up"),
+        (Mistake::ComparesStoreNames, "a wanted value was deleted"),
+    ] {
+        let caught =
+            (0..200).any(|seed| run(seed, Some(mistake)).is_err_and(|found| found.contains(expected)));
+        assert!(caught, "{mistake:?}");
+    }
+}

@@ -31,7 +31,12 @@ const SHORT_STEPS: usize = 500_000;
 const SHORT_MEMORY: usize = 8 << 20;
 /// The bytes of data that any number of reconciles may hold.
 const SMALL_DATA: usize = 128 << 10;
-/// How many reconciles may hold more than [`SMALL_DATA`] at a time.
+/// The bytes beyond [`SMALL_DATA`] that all reconciles together may hold without waiting. Large reconciles keep
+/// their permits while a store is slow, so an ordinary Secret must not need one.
+const RESERVE: usize = 12 << 20;
+/// The part of [`RESERVE`] that one namespace may hold: a full Secret, both fetched and rendered.
+const SHARE: usize = 2 << 20;
+/// How many reconciles may hold data for which the reserve has no room.
 const LARGE_RECONCILES: usize = 3;
 /// Estimated bytes of a map entry, apart from its key and value.
 const ENTRY: usize = 96;
@@ -49,6 +54,8 @@ pub struct Pool {
     large: Arc<Semaphore>,
     /// Each namespace queues for `large` with one reconcile at a time.
     turns: Mutex<HashMap<String, Weak<Turn<()>>>>,
+    /// The bytes of [`RESERVE`] that each namespace holds.
+    lent: Mutex<HashMap<String, usize>>,
 }
 
 impl Default for Pool {
@@ -59,6 +66,7 @@ impl Default for Pool {
             uninterruptible: Thread::default(),
             large: Arc::new(Semaphore::new(LARGE_RECONCILES)),
             turns: Mutex::default(),
+            lent: Mutex::default(),
         }
     }
 }
@@ -82,7 +90,7 @@ impl Pool {
     }
 }
 
-/// The right to hold more than [`SMALL_DATA`].
+/// The right to hold [`limits::DATA`].
 #[derive(Default)]
 struct Admission {
     _permit: Option<OwnedSemaphorePermit>,
@@ -97,7 +105,46 @@ struct Account {
     seat: Arc<Seat>,
     steps: AtomicUsize,
     data: AtomicUsize,
+    /// The part of `data` that counts against [`RESERVE`].
+    borrowed: AtomicUsize,
     exceeded: OnceLock<Limit>,
+}
+
+impl Account {
+    /// Whether `bytes` more can be held without an [`Admission`]. If so, it borrows what they need.
+    fn cover(&self, bytes: usize) -> bool {
+        let covered = SMALL_DATA + self.borrowed.load(Relaxed);
+        let needed = (self.data.load(Relaxed) + bytes).saturating_sub(covered);
+        if needed == 0 {
+            return true;
+        }
+        let mut lent = self.seat.pool.lent.lock().unwrap_or_else(PoisonError::into_inner);
+        let share = lent.get(&self.seat.namespace).copied().unwrap_or(0) + needed;
+        let fits = share <= SHARE && lent.values().sum::<usize>() + needed <= RESERVE;
+        if fits {
+            lent.insert(self.seat.namespace.clone(), share);
+            self.borrowed.fetch_add(needed, Relaxed);
+        }
+        fits
+    }
+
+    fn repay(&self) {
+        let borrowed = self.borrowed.swap(0, Relaxed);
+        if borrowed == 0 {
+            return;
+        }
+        let mut lent = self.seat.pool.lent.lock().unwrap_or_else(PoisonError::into_inner);
+        let left = lent.remove(&self.seat.namespace).unwrap_or(0).saturating_sub(borrowed);
+        if 0 < left {
+            lent.insert(self.seat.namespace.clone(), left);
+        }
+    }
+}
+
+impl Drop for Account {
+    fn drop(&mut self) {
+        self.repay();
+    }
 }
 
 /// The standing of one reconcile in the pool.
@@ -118,7 +165,13 @@ impl Budget {
     }
 
     fn seated(seat: Arc<Seat>) -> Self {
-        Self(Arc::new(Account { seat, steps: 0.into(), data: 0.into(), exceeded: OnceLock::new() }))
+        Self(Arc::new(Account {
+            seat,
+            steps: 0.into(),
+            data: 0.into(),
+            borrowed: 0.into(),
+            exceeded: OnceLock::new(),
+        }))
     }
 
     /// A full budget for predicting what another reconcile would compute, which must not fail because of this one.
@@ -183,7 +236,8 @@ impl Budget {
             }
             let (thread, allowance, memory) = stages[stage];
             let left = limits::STEPS.saturating_sub(self.0.steps.load(Relaxed));
-            let room = if admission.initialized() { limits::DATA } else { SMALL_DATA };
+            let admitted = admission.initialized();
+            let room = if admitted { limits::DATA } else { SMALL_DATA + SHARE };
             let (steps, data) = (allowance.min(left), room.saturating_sub(self.0.data.load(Relaxed)));
             let meter = Meter::new(steps, memory, data);
             let _cancel = CancelOnDrop(meter.clone());
@@ -198,16 +252,20 @@ impl Budget {
                     self.wait(thread.run(namespace, move || work(&meter))).await
                 }
             };
-            match meter.exceeded() {
+            let kept = data - meter.data_left();
+            let no_room = || (!admitted && !self.0.cover(kept)).then_some(Limit::Data);
+            let exceeded = meter.exceeded().or_else(no_room);
+            match exceeded {
                 None => {
-                    self.charge(steps - meter.steps_left(), data - meter.data_left());
+                    self.charge(steps - meter.steps_left(), kept);
                     return Ok(result);
                 }
                 Some(Limit::Steps) if steps < left => stage += 1,
                 Some(Limit::Memory) if memory < limits::MEMORY => stage += 1,
-                Some(Limit::Data) if room < limits::DATA => {
+                Some(Limit::Data) if !admitted => {
                     drop(result);
                     self.wait(admission.get_or_init(|| pool.admit(namespace))).await;
+                    self.0.repay();
                 }
                 Some(limit) => {
                     // A caller that continues after the error must not get the same time again.

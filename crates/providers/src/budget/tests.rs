@@ -5,6 +5,9 @@ use futures::future::join_all;
 
 use super::*;
 
+/// The least data that always needs a permit.
+const LARGE: usize = SMALL_DATA + SHARE + 1;
+
 fn pool() -> Arc<Pool> {
     Arc::default()
 }
@@ -79,11 +82,34 @@ async fn few_reconciles_hold_large_data_and_only_one_per_namespace() {
     let admitted = |budget: &Budget, bytes| budget.keep(bytes).now_or_never().is_some();
     let [first, same, second, third, fourth] =
         ["a", "a", "b", "c", "d"].map(|namespace| pool.budget(namespace));
-    let large = [&first, &same, &second, &third, &fourth].map(|budget| admitted(budget, SMALL_DATA + 1));
+    let large = [&first, &same, &second, &third, &fourth].map(|budget| admitted(budget, LARGE));
     assert_eq!(large, [true, false, true, true, false]);
-    assert!(admitted(&same, SMALL_DATA));
+    assert!(admitted(&same, LARGE - 1));
     drop(first);
     assert!(admitted(&same, 1));
+}
+
+#[tokio::test]
+async fn a_full_secret_does_not_wait_for_large_reconciles_until_the_reserve_is_used_up() {
+    let pool = pool();
+    let hold = |namespace: &str, bytes: usize| {
+        let budget = pool.budget(namespace);
+        let kept = budget.keep(bytes).now_or_never();
+        (kept == Some(Ok(()))).then_some(budget)
+    };
+    let slow = ["a", "b", "c"].map(|namespace| hold(namespace, LARGE - 1).unwrap());
+    for budget in &slow {
+        assert_eq!(budget.keep(1).await, Ok(()));
+    }
+    assert!(hold("a", 200_000).is_some());
+    let mut held = vec![hold("d", LARGE - 1).unwrap()];
+    assert!(hold("d", 200_000).is_none(), "the namespace has used its share");
+    held.extend((1..RESERVE / SHARE).map(|index| hold(&index.to_string(), LARGE - 1).unwrap()));
+    assert!(hold("e", 200_000).is_none(), "the reserve is used up");
+    assert!(hold("e", SMALL_DATA).is_some());
+    drop(held);
+    assert!(hold("e", 200_000).is_some());
+    assert!(pool.lent.lock().unwrap().is_empty());
 }
 
 #[tokio::test]
@@ -91,8 +117,8 @@ async fn a_signal_interrupts_a_wait_for_the_pool_and_nothing_else() {
     let pool = pool();
     let (first, second) = (pool.budget("a"), pool.budget("a"));
     assert_eq!(first.interruptible(async {}, tokio::task::yield_now()).await, Some(()));
-    assert_eq!(first.interruptible(async {}, first.keep(SMALL_DATA + 1)).await, Some(Ok(())));
-    assert_eq!(second.interruptible(async {}, second.keep(SMALL_DATA + 1)).await, None);
+    assert_eq!(first.interruptible(async {}, first.keep(LARGE)).await, Some(Ok(())));
+    assert_eq!(second.interruptible(async {}, second.keep(LARGE)).await, None);
 }
 
 #[test]

@@ -121,3 +121,16 @@ async fn the_note_selects_among_secrets_of_one_name() {
         assert_eq!(read(&clients, "db", "").await.unwrap(), "theirs");
     }
 }
+
+#[tokio::test]
+async fn a_secret_that_an_earlier_push_named_after_an_id_stays_the_target() {
+    let (Sidecar { server, .. }, clients) = start().await;
+    let id = server.mock().set("db", "theirs");
+    let pushed = server.mock().set(&id, "old");
+    let entry = Entry::new(&clients, &id, "");
+    let receipt = entry.deliver(b"new").await.unwrap();
+    assert_eq!(read(&clients, &pushed, "").await.unwrap(), "new");
+    entry.writer.retract(&receipt).await.unwrap();
+    entry.writer.retract(&receipt).await.expect_err("the key now leads to the secret with that ID");
+    assert_eq!((read(&clients, &id, "").await.unwrap().as_str(), server.mock().secrets.len()), ("theirs", 1));
+}

@@ -118,20 +118,23 @@ impl Client {
     }
 
     /// The secret that a push to `destination` changes, and the others that have its name. A key is an ID only
-    /// if a secret has that ID.
+    /// if a secret has that ID and none is named after it, as upstream and earlier releases name what they push.
     async fn target(&self, destination: &Destination) -> Result<(Option<Secret>, Vec<Secret>)> {
         let (key, entries) = (&destination.remote.key, self.list().await?);
         if key.is_empty() {
             return Err(config("remote key must be defined"));
         }
-        if let Some(entry) =
-            entries.iter().find(|entry| is_uuid(key) && canonical_id(&entry.id) == canonical_id(key))
-        {
-            return Ok((Some(self.get(&entry.id).await?), Vec::new()));
-        }
+        let id = entries
+            .iter()
+            .find(|entry| is_uuid(key) && canonical_id(&entry.id) == canonical_id(key))
+            .map(|entry| entry.id.clone());
         let named = self.named(entries, key).await?.into_iter();
         let (matching, others) = named.partition(|secret| secret.note == wanted_note(destination));
-        Ok((self.unique(matching, key)?, others))
+        let secret = self.unique(matching, key)?;
+        match id {
+            Some(id) if secret.is_none() => Ok((Some(self.get(&id).await?), Vec::new())),
+            _ => Ok((secret, others)),
+        }
     }
 
     async fn remove(&self, secret: Option<Secret>) -> Result<()> {

@@ -228,3 +228,13 @@ async fn a_folders_key_decrypts_a_flat_record_and_a_bad_record_fails_alone() {
     );
     push(&clients, &push_ref("new/password", ""), b"v").await.unwrap();
 }
+
+#[tokio::test]
+async fn a_record_that_cannot_be_read_does_not_count_as_deleted() {
+    let vault = vault(true);
+    let clients = vault.open().await;
+    let entry = Entry::new(&clients, "app/password", "");
+    let receipt = entry.deliver(b"v").await.unwrap();
+    vault.server.mock().records.values_mut().find(|record| record.data["title"] == "app").unwrap().corrupt();
+    assert!(entry.writer.retract(&receipt).await.unwrap_err().to_string().contains("may still exist"));
+}

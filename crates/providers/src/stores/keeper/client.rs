@@ -101,7 +101,11 @@ impl SecretWriter for Client {
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
         let target = Target::parse(remote)?;
-        let Some(mut record) = target.record(self.api.list(&[]).await?.records)? else { return Ok(()) };
+        let vault = self.api.list(&[]).await?;
+        let Some(mut record) = target.record(vault.records)? else {
+            // The title of a record that cannot be read is unknown.
+            return vault.failure.map_or(Ok(()), |error| Err(error.context("the record may still exist")));
+        };
         let Some(position) = target.position(&record.data) else { return Ok(()) };
         let fields = list_mut(&mut record.data[target.section()])?;
         // A push writes only the first value of a field.

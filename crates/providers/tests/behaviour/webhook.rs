@@ -213,3 +213,10 @@ async fn addresses_follow_the_variables_that_the_url_uses() {
     keyed.writer.retract(&receipt).await.unwrap();
     assert_eq!(service.stored("a-value"), None);
 }
+
+#[tokio::test]
+async fn a_credential_named_secret_key_is_not_part_of_the_address() {
+    let service = Service::new("bearer");
+    let clients = service.open(json!({"headers": {"Authorization": "Bearer {{ .auth.secretKey }}"}})).await;
+    assert_eq!(Entry::new(&clients, "db", "").address().await.unwrap().object, "db");
+}

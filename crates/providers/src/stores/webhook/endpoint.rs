@@ -98,12 +98,14 @@ impl Endpoint {
 
     /// Whether the URL or a header, which are all that a deletion sends, uses this member of `.remoteRef`.
     pub(super) fn is_selected_by(&self, variable: &str) -> bool {
-        self.templates
-            .spec
-            .headers
-            .values()
-            .chain([&self.templates.spec.url])
-            .any(|template| template.contains(variable))
+        let Templates { spec, secrets, .. } = &*self.templates;
+        spec.headers.values().chain([&spec.url]).any(|template| {
+            // A key of one of the store's Secrets can have the same name.
+            let names = secrets.keys().filter(|name| name.as_str() != "remoteRef");
+            let unrelated: usize =
+                names.map(|name| template.matches(&format!(".{name}.{variable}")).count()).sum();
+            unrelated < template.matches(variable).count()
+        })
     }
 
     /// Whether a GET is known to read what a push writes. A configured method applies to both.

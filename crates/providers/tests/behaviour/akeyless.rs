@@ -206,3 +206,9 @@ async fn pushes_merge_and_only_created_items_are_deleted() {
     assert_eq!(read(&clients, "foreign", "").await.unwrap(), r#"{"a":"v","id":12345678901234567890}"#);
     assert_eq!(read(&clients, "own", "").await.unwrap(), r#"{"value":"v"}"#);
 }
+
+#[tokio::test]
+async fn a_throttled_push_is_retried() {
+    let api = Api::new("api_key", Akeyless::ACCESS_KEY);
+    crate::retries::assert_throttled_pushes_are_retried(&api.world, &api).await;
+}

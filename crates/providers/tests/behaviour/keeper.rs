@@ -238,3 +238,9 @@ async fn a_record_that_cannot_be_read_does_not_count_as_deleted() {
     vault.server.mock().records.values_mut().find(|record| record.data["title"] == "app").unwrap().corrupt();
     assert!(entry.writer.retract(&receipt).await.unwrap_err().to_string().contains("may still exist"));
 }
+
+#[tokio::test]
+async fn a_throttled_push_is_retried() {
+    let vault = vault(true);
+    crate::retries::assert_throttled_pushes_are_retried(&vault.world, &vault).await;
+}

@@ -10,9 +10,27 @@ use coffer_sim::mocks::Response;
 use coffer_types::time::Clock as _;
 use serde_json::json;
 
-use crate::world::World;
+use crate::subject::Subject;
+use crate::world::{World, push};
 
 const URL: &str = "https://store.test/";
+
+/// Checks that an update succeeds whichever of its requests is throttled once.
+pub(crate) async fn assert_throttled_pushes_are_retried(world: &World, subject: &dyn Subject) {
+    let clients = world.open(subject.key(), &subject.spec()).await.unwrap();
+    let remote = subject.destination("throttled");
+    push(&clients, &remote, b"created").await.unwrap();
+    world.network.reset();
+    push(&clients, &remote, b"updated").await.unwrap();
+    let requests = world.network.reset().len();
+    assert_ne!(requests, 0);
+    for position in 0..requests {
+        let value = format!("value-{position}").into_bytes();
+        world.network.inject(position..position + 1, Ok(Response::new(429, "")));
+        push(&clients, &remote, &value).await.unwrap();
+        assert_eq!(subject.stored("throttled"), Some(value));
+    }
+}
 
 #[tokio::test]
 async fn a_write_is_repeated_only_if_it_was_not_executed() {

@@ -171,7 +171,7 @@ async fn ntlm_rejects_a_wrong_password_and_a_truncated_challenge() {
 }
 
 #[tokio::test]
-async fn the_generator_returns_the_selected_object_and_never_retries() {
+async fn the_generator_returns_the_selected_object_and_is_never_executed_twice() {
     let service = Service::new("bearer");
     let spec = service.spec_with(json!({"url": service.url("lease"), "result": {"jsonPath": "$.data"}}));
     let generate =
@@ -219,4 +219,10 @@ async fn a_credential_named_secret_key_is_not_part_of_the_address() {
     let service = Service::new("bearer");
     let clients = service.open(json!({"headers": {"Authorization": "Bearer {{ .auth.secretKey }}"}})).await;
     assert_eq!(Entry::new(&clients, "db", "").address().await.unwrap().object, "db");
+}
+
+#[tokio::test]
+async fn a_throttled_push_is_retried() {
+    let service = Service::new("bearer");
+    crate::retries::assert_throttled_pushes_are_retried(&service.world, &service).await;
 }

@@ -107,7 +107,7 @@ impl Session {
         // Each read of a dynamic secret creates credentials.
         let repeatable = command.starts_with("get-") && !command.contains("dynamic")
             || matches!(command, "describe-item" | "list-items");
-        Ok(Request::post(format!("{}/{command}", self.base)).json(&body).idempotent(repeatable))
+        Ok(Request::post(format!("{}/{command}", self.base)).json(&body).execute_once(!repeatable))
     }
 }
 

@@ -116,7 +116,7 @@ impl Api {
             .header("publickeyid", key_id.to_string())
             .secret_header("transmissionkey", BASE64_STANDARD.encode(wrapped))
             .secret_header("authorization", format!("Signature {}", BASE64_STANDARD.encode(signature)))
-            .idempotent(operation == "get_secret");
+            .execute_once(operation != "get_secret");
         Ok((self.http.send(operation, request.body(body)).await?, key))
     }
 

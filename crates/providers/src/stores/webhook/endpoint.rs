@@ -167,7 +167,7 @@ impl Endpoint {
             let retry =
                 request.method().is_safe() && matches!(operation, Operation::Read | Operation::Exists);
             let attempt =
-                Request::from(request.clone()).label(origin(&self.templates.spec)).idempotent(retry);
+                Request::from(request.clone()).label(origin(&self.templates.spec)).execute_once(!retry);
             let response = match ntlm {
                 Some(ntlm) => ntlm.send(attempt).await?,
                 None => self.http.send(CALL, attempt).await?,

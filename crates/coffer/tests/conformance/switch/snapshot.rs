@@ -72,11 +72,8 @@ impl Snapshot {
         self.facts.insert(format!("{id} message"), text(&ready["message"]).split("; ").next().into());
         // Before the first sync, ESO writes an empty name and Coffer writes none.
         self.facts.insert(format!("{id} binding"), text(&status["binding"]["name"]).into());
-        self.record(
-            &id,
-            status,
-            &["syncedResourceVersion", "capabilities", "syncedPushSecrets", "provisionedNamespaces"],
-        );
+        self.record(&id, status, &["syncedResourceVersion", "capabilities", "provisionedNamespaces"]);
+        self.facts.insert(format!("{id} syncedPushSecrets"), without_receipts(&status["syncedPushSecrets"]));
     }
 
     fn secret(&mut self, mut secret: Json, rotated: &str) {
@@ -87,6 +84,10 @@ impl Snapshot {
             }
             secret["metadata"]["annotations"]["reconcile.external-secrets.io/data-hash"].take();
             secret["metadata"]["resourceVersion"].take();
+        }
+        // Only Coffer records the refresh that generated a value.
+        if let Some(annotations) = secret.pointer_mut("/metadata/annotations").and_then(Json::as_object_mut) {
+            annotations.retain(|key, _| !key.starts_with("coffer.dev/provenance-"));
         }
         let owners = items(&secret["metadata"]["ownerReferences"]).iter();
         secret["owners"] = owners
@@ -140,6 +141,18 @@ impl Snapshot {
         }
         facts
     }
+}
+
+/// The pushed entries as ESO records them.
+fn without_receipts(pushed: &Json) -> Json {
+    let mut pushed = pushed.clone();
+    let stores = pushed.as_object_mut().into_iter().flat_map(|stores| stores.values_mut());
+    for entry in stores.filter_map(Json::as_object_mut).flat_map(|entries| entries.values_mut()) {
+        let mut metadata = entry["metadata"].as_object().cloned().unwrap_or_default();
+        metadata.remove("coffer.dev/receipts");
+        entry["metadata"] = metadata.into();
+    }
+    pushed
 }
 
 pub(super) fn key(object: &Json) -> String {

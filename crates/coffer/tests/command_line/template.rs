@@ -99,6 +99,7 @@ fn errors_name_the_cause_and_no_value() {
             1,
             "data.a is not base64",
         ),
+        ("-f input", "\n", 1, "the file is empty"),
         ("-f input -o json", "text", 2, "bare template"),
         ("-f - --data -", "", 2, "standard input"),
         ("-f absent", "", 3, "cannot read absent"),
@@ -106,5 +107,44 @@ fn errors_name_the_cause_and_no_value() {
         let (actual, out, errors) = template(arguments, input);
         assert_eq!((actual, out.as_str()), (code, ""), "{arguments}: {errors}");
         assert!(errors.contains(message) && !errors.contains("CANARY"), "{arguments}: {errors}");
+    }
+}
+
+#[test]
+fn a_typing_mistake_is_reported_with_its_position_and_cause() {
+    for (right, wrong, message) in [
+        ("template:", "templte:", "line 12, column 5: spec.target.templte: unknown field; expected one of"),
+        (
+            "      data:",
+            "      mergePolicy: merge\n      data:",
+            "line 13, column 7: spec.target.template.mergePolicy: expected one of Replace, Merge",
+        ),
+        ("apiVersion", "apiversion", "line 1, column 1: apiversion: unknown field"),
+        ("external-secrets.io/v1", "external-secret.io/v1", "line 1, column 1: apiVersion: expected one of"),
+        ("io/v1", "io/v2", "line 1, column 1: apiVersion: expected one of external-secrets.io/v1"),
+        ("ExternalSecret", "Externalsecret", "line 2, column 1: kind: expected one of ExternalSecret"),
+        (
+            "  name: database",
+            "  name: database\n  label: {a: b}",
+            "line 5, column 3: metadata.label: unknown field",
+        ),
+        (
+            "  name: database",
+            "\tname: database\n  namespace: shop",
+            "line 4, column 1: a tab indents this line",
+        ),
+        ("key: team/database", "key: 7", "line 10, column 9: spec.dataFrom.0.extract.key: expected a string"),
+        ("url: ", "my url: ", "line 14, column 9: spec.target.template.data.my url: a key of a Secret must"),
+        ("url: ", "user: {{ .user }}\n        url: ", "line 14, column 16: a key is not a string"),
+        (
+            "      data:",
+            "      templateFrom: [{literal: '{{ .password }}: x'}]\n      data:",
+            "the result has an invalid key",
+        ),
+    ] {
+        let (code, out, errors) =
+            template("-f input --data values.json", example(0).replacen(right, wrong, 1));
+        assert_eq!((code, out.as_str()), (1, ""), "{wrong}: {errors}");
+        assert!(errors.contains(message) && !errors.contains("p@ss"), "{wrong}: {errors}");
     }
 }

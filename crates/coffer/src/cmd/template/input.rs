@@ -8,9 +8,11 @@ use std::path::Path;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use coffer_providers::contract::SecretMap;
+use coffer_template::yaml;
 use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 
+use super::schema::{self, Mistake};
 use crate::exit::Failure;
 
 /// The largest input file, in bytes.
@@ -47,19 +49,39 @@ impl Input {
         versions
             .map(|after| after.trim_start_matches(|c: char| !c.is_alphanumeric()))
             .any(|version| version.starts_with("external-secrets.io"))
+            || text.lines().any(names_rendered_kind)
+    }
+
+    /// Rejects an ExternalSecret or PushSecret with a misspelled field, value or version.
+    pub(super) fn check_manifests(&self) -> Result<(), Failure> {
+        let (text, crds) = (self.text()?, coffer_operator::crd::all_serving_v1beta1());
+        for (index, document) in self.parse()?.iter().enumerate() {
+            if let Err(Mistake { path, cause }) = schema::check(document, &crds) {
+                let position =
+                    (1..=path.len()).rev().find_map(|steps| yaml::position(text, index, &path[..steps]));
+                let position = position.unwrap_or_else(|| format!("document {}", index + 1));
+                return Err(self.invalid(format!("{position}: {}: {cause}", path.join("."))));
+            }
+        }
+        Ok(())
+    }
+
+    fn text(&self) -> Result<&str, Failure> {
+        str::from_utf8(self.content.expose())
+            .map_err(|error| self.invalid(format!("invalid UTF-8 at byte {}", error.valid_up_to())))
+    }
+
+    fn parse(&self) -> Result<Vec<Json>, Failure> {
+        let text = self.text()?;
+        // JSON first: YAML has no surrogate pairs.
+        let json = serde_json::from_str(text).map(|document| vec![document]);
+        json.or_else(|_| yaml::documents(text.as_bytes()))
+            .map_err(|error| self.invalid(yaml::diagnose(text).unwrap_or(error)))
     }
 
     /// All documents, with lists replaced by their items.
     pub(super) fn documents(&self) -> Result<Vec<Json>, Failure> {
-        let content = self.content.expose();
-        if let Err(error) = str::from_utf8(content) {
-            return Err(self.invalid(format!("invalid UTF-8 at byte {}", error.valid_up_to())));
-        }
-        // JSON first: YAML has no surrogate pairs.
-        let json = serde_json::from_slice(content).map(|document| vec![document]);
-        let documents = json
-            .or_else(|_| coffer_template::yaml::documents(content))
-            .map_err(|error| self.invalid(error))?;
+        let documents = self.parse()?;
         let items = |document: Json| {
             document["items"]
                 .as_array()
@@ -112,6 +134,13 @@ impl Input {
         });
         entries.collect()
     }
+}
+
+/// Whether `line` is the `kind` of a manifest that the command renders, whose `apiVersion` may be misspelled.
+fn names_rendered_kind(line: &str) -> bool {
+    let mut words = line.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty());
+    (line.starts_with("kind") || line.trim_start().starts_with("\"kind\""))
+        && matches!(words.nth(1), Some("ExternalSecret" | "PushSecret"))
 }
 
 /// Windows editors and PowerShell write a byte order mark, often with UTF-16.

@@ -1,6 +1,7 @@
 //! `coffer template`: renders with the operator's code, without a cluster or a provider.
 
 mod input;
+mod schema;
 
 use std::sync::Arc;
 
@@ -38,6 +39,8 @@ pub(crate) fn run(global: &Global, flags: &Template) -> Result<Exit, Failure> {
     let rendered = if input.is_manifest() && !flags.raw {
         let objects = manifests(&input, flags, &data, &engine, global.output == Output::Table)?;
         encode(&objects, global.output)?.into()
+    } else if input.content.expose().trim_ascii().is_empty() && !flags.raw {
+        return Err(input.invalid("the file is empty").next("use --raw to render it as a bare template"));
     } else if global.output != Output::Table || !flags.template_from.is_empty() {
         return Err(Failure::usage(format!(
             "{} is a bare template; -o and --template-from apply only to manifests",
@@ -68,6 +71,7 @@ fn manifests(
     engine: &Engine,
     readable: bool,
 ) -> Result<Vec<Json>, Failure> {
+    input.check_manifests()?;
     let mut sources = TemplateSources::default();
     add_sources(&mut sources, input)?;
     for path in &flags.template_from {
@@ -79,6 +83,7 @@ fn manifests(
             .map(|field| field.as_str().unwrap_or_default());
         let object = match kind {
             "ExternalSecret" => render_external_secret(&manifest, data, &sources, engine)
+                .and_then(with_valid_keys)
                 .map(|object| if readable && object["kind"] == "Secret" { with_string_data(object) } else { object }),
             "PushSecret" => push_secret::render(&manifest, data, &sources, engine).map(|entries| {
                 json!({"pushSecret": name, "entries": entries.iter().map(|entry| pushed(entry, readable)).collect::<Json>()})
@@ -101,6 +106,15 @@ fn add_sources(sources: &mut TemplateSources, input: &Input) -> Result<(), Failu
     let mut usable =
         documents.iter().filter(|document| document["kind"] == "ConfigMap" || document["kind"] == "Secret");
     usable.try_for_each(|document| sources.add(document)).map_err(|error| input.invalid(error))
+}
+
+/// The key is not named, because a template may have rendered it from a value.
+fn with_valid_keys(object: Json) -> Result<Json, String> {
+    let data = object["data"].as_object().filter(|_| object["kind"] == "Secret");
+    if data.into_iter().flatten().all(|(key, _)| schema::is_secret_key(key)) {
+        return Ok(object);
+    }
+    Err(format!("the result has an invalid key: {}", schema::KEY_RULE))
 }
 
 /// Moves the values that are valid UTF-8 from `data` to `stringData`.

@@ -48,6 +48,8 @@ const LONG: Selection = &[
     ("coffer/peers", "access::reload::fifty_swaps_"),
     // operator/field checks what the operator requests and keeps of other Secrets.
     ("coffer/peers", "memory::"),
+    // operator/field checks each limit, cancellation and undecodable objects.
+    ("coffer/peers", "isolation::"),
 ];
 
 /// Tests at a time in each binary. Many wait for a server, so this exceeds a worker's one core.

@@ -21,6 +21,7 @@ mod dr;
 mod eso_chart;
 mod helm;
 mod interchange;
+mod isolation;
 mod kms;
 mod kubeadm;
 mod kubectl;

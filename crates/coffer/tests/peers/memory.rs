@@ -6,7 +6,7 @@ use crate::quiet;
 use crate::requests::client;
 
 /// What a process holds in memory now, and has held at most, in KiB.
-fn memory(process: &Process) -> [u64; 2] {
+pub(crate) fn memory(process: &Process) -> [u64; 2] {
     let text = std::fs::read_to_string(format!("/proc/{}/status", process.id())).expect("it runs");
     ["VmRSS:", "VmHWM:"].map(|field| {
         let line = text.lines().find_map(|line| line.strip_prefix(field)).expect(field);

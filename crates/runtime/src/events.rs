@@ -2,23 +2,28 @@
 //!
 //! A repeated event raises the count of the one before instead of making a new
 //! one; an object that is loud is cut off, as client-go does. Recording never
-//! waits and never fails the work that it tells about: when the API server is
-//! slower than the events come, they are dropped.
+//! waits and never fails the work that it tells about: events wait in a bounded
+//! backlog, and those that are dropped are counted.
 //! Absent (thin): client-go's grouping of events that differ in the message only.
 
+mod backlog;
+
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use coffer_types::time::{Clock, rfc3339};
+use coffer_types::time::{Clock, Timestamp, rfc3339};
+use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use self::backlog::Backlog;
 use crate::api::{Api, EVENTS, ObjectKey};
+use crate::metrics::{Family, Registry};
 
-/// Events that may wait for the API server.
-const BACKLOG: usize = 1024;
+/// How long waiting events are still written after a stop.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Remembered events; more are forgotten all at once, which only costs counts.
 const REMEMBERED: usize = 4096;
 /// How long an event is counted up instead of made anew (client-go's correlator).
@@ -63,72 +68,122 @@ struct Note {
     reason: String,
     message: String,
     source: &'static str,
+    time: Timestamp,
 }
 
 /// Takes events from anywhere; cheap to clone.
 #[derive(Clone)]
 pub struct Recorder {
     source: &'static str,
-    notes: mpsc::Sender<Note>,
+    pending: Arc<Pending>,
+    wake: mpsc::Sender<()>,
 }
 
 /// Writes what recorders take.
 pub struct Writer {
-    notes: mpsc::Receiver<Note>,
+    pending: Arc<Pending>,
+    woken: mpsc::Receiver<()>,
     api: Api,
     clock: Arc<dyn Clock>,
     memory: Memory,
 }
 
+struct Pending {
+    clock: Arc<dyn Clock>,
+    backlog: Mutex<Backlog>,
+    dropped: OnceLock<Arc<Family>>,
+}
+
+impl Pending {
+    fn count_dropped(&self, reason: &str, count: usize) {
+        if let Some(dropped) = self.dropped.get().filter(|_| 0 < count) {
+            dropped.add(&[reason], count as f64);
+        }
+    }
+}
+
 /// A recorder whose events come from `source`, and what writes them.
 pub fn channel(source: &'static str, api: Api, clock: Arc<dyn Clock>) -> (Recorder, Writer) {
-    let (sender, notes) = mpsc::channel(BACKLOG);
-    (Recorder { source, notes: sender }, Writer { notes, api, clock, memory: Memory::default() })
+    let (wake, woken) = mpsc::channel(1);
+    let pending =
+        Arc::new(Pending { clock: clock.clone(), backlog: Mutex::default(), dropped: OnceLock::new() });
+    let recorder = Recorder { source, pending: pending.clone(), wake };
+    (recorder, Writer { pending, woken, api, clock, memory: Memory::default() })
 }
 
 impl Recorder {
     /// The same, as another source.
     pub fn with_source(&self, source: &'static str) -> Self {
-        Self { source, notes: self.notes.clone() }
+        Self { source, ..self.clone() }
     }
 
     /// Records an event. `message` must not hold secret bytes.
     pub fn record(&self, about: &Reference, severity: Severity, reason: &str, message: impl Into<String>) {
+        if self.wake.is_closed() {
+            return;
+        }
         let note = Note {
             about: about.clone(),
             severity,
             reason: reason.to_owned(),
-            message: message.into(),
+            message: shorten(&message.into()).to_owned(),
             source: self.source,
+            time: self.pending.clock.now(),
         };
-        if self.notes.try_send(note).is_err() {
-            tracing::debug!(reason, "an event was dropped: the queue is full");
-        }
+        let dropped = self.pending.backlog.lock().push(note);
+        self.pending.count_dropped("backlog_full", dropped);
+        // If the channel is full, the writer is about to wake anyway.
+        let _ = self.wake.try_send(());
     }
 }
 
 impl Writer {
-    /// Writes until every recorder is gone or `stop`.
+    /// Counts the events that are dropped in `registry`.
+    pub fn export(&self, registry: &Registry) {
+        let help = "Events that were not written, by reason.";
+        self.pending
+            .dropped
+            .get_or_init(|| registry.counter("coffer_events_dropped_total", help, &["reason"]));
+    }
+
+    /// Writes until every recorder is gone or `stop`. Events that still wait at `stop` get two more seconds.
     pub async fn run(mut self, stop: CancellationToken) {
-        loop {
-            let note = tokio::select! {
-                () = stop.cancelled() => return,
-                note = self.notes.recv() => note,
-            };
-            let Some(note) = note else { return };
-            let write = self.write(note);
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = write => {}
+        let (clock, pending) = (self.clock.clone(), self.pending.clone());
+        let timeout = async {
+            stop.cancelled().await;
+            clock.sleep(FLUSH_TIMEOUT).await;
+        };
+        let write = async {
+            let mut open = true;
+            while open {
+                open = stop.run_until_cancelled(self.woken.recv()).await.flatten().is_some();
+                self.write_backlog().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = write => {}
+            () = timeout => {
+                // One more was being written.
+                let count = pending.backlog.lock().len() + 1;
+                pending.count_dropped("shutdown", count);
+                tracing::warn!(count, "some events were not written before the shutdown");
             }
         }
     }
 
+    async fn write_backlog(&mut self) {
+        loop {
+            let Some(note) = self.pending.backlog.lock().pop() else { return };
+            self.write(note).await;
+        }
+    }
+
     async fn write(&mut self, note: Note) {
-        let (now, wall) = (self.clock.monotonic(), self.clock.now());
+        let (now, wall) = (self.clock.monotonic(), note.time);
         let time = rfc3339(wall);
         let result = match self.memory.decide(&note, now) {
-            Decision::Drop => return,
+            Decision::Drop => return self.pending.count_dropped("rate_limited", 1),
             Decision::Count { name, count } => {
                 let key = ObjectKey::new(namespace(&note.about), name);
                 let body = json!({"count": count, "lastTimestamp": time});
@@ -143,6 +198,7 @@ impl Writer {
             Decision::Create => self.create(&note, wall.as_nanosecond(), 1, &time).await,
         };
         if let Err(error) = result {
+            self.pending.count_dropped("write_failed", 1);
             tracing::debug!(reason = note.reason, code = error.code, "an event could not be written");
         }
     }
@@ -167,16 +223,16 @@ fn namespace(about: &Reference) -> &str {
     if about.namespace.is_empty() { "default" } else { &about.namespace }
 }
 
+fn shorten(message: &str) -> &str {
+    let mut end = MESSAGE_LIMIT.min(message.len());
+    while !message.is_char_boundary(end) {
+        end -= 1;
+    }
+    &message[..end]
+}
+
 fn event(note: &Note, key: &ObjectKey, count: u32, time: &str) -> Json {
     let about = &note.about;
-    let mut message = note.message.as_str();
-    if MESSAGE_LIMIT < message.len() {
-        let mut end = MESSAGE_LIMIT;
-        while !message.is_char_boundary(end) {
-            end -= 1;
-        }
-        message = &message[..end];
-    }
     json!({
         "apiVersion": "v1",
         "kind": "Event",
@@ -190,7 +246,7 @@ fn event(note: &Note, key: &ObjectKey, count: u32, time: &str) -> Json {
             "resourceVersion": about.resource_version,
         },
         "reason": note.reason,
-        "message": message,
+        "message": note.message,
         "type": match note.severity { Severity::Normal => "Normal", Severity::Warning => "Warning" },
         "source": {"component": note.source},
         "reportingComponent": note.source,
@@ -274,10 +330,17 @@ fn content(note: &Note) -> (String, String, String, Severity) {
 mod tests {
     use super::*;
 
-    fn note(name: &str, message: &str) -> Note {
+    pub(super) fn note(name: &str, message: &str) -> Note {
         let about = Reference { name: name.to_owned(), ..Reference::default() };
         let (severity, reason) = (Severity::Normal, "Updated".to_owned());
-        Note { about, severity, reason, message: message.to_owned(), source: "test" }
+        Note {
+            about,
+            severity,
+            reason,
+            message: message.to_owned(),
+            source: "test",
+            time: Timestamp::UNIX_EPOCH,
+        }
     }
 
     #[test]
@@ -321,9 +384,6 @@ mod tests {
     #[test]
     fn a_long_message_is_cut_between_characters() {
         let long = "ä".repeat(600);
-        let event = event(&note("a", &long), &ObjectKey::new("ns", "a.1"), 1, "now");
-        assert_eq!(event["message"].as_str().unwrap().len(), 1024);
-        let cut = super::event(&note("a", &format!("x{long}")), &ObjectKey::new("ns", "a.1"), 1, "now");
-        assert_eq!(cut["message"].as_str().unwrap().len(), 1023);
+        assert_eq!([shorten(&long).len(), shorten(&format!("x{long}")).len()], [1024, 1023]);
     }
 }

@@ -1,5 +1,6 @@
 //! `/healthz`, `/readyz`, `/livez` and `/metrics` of a controller, over plain HTTP.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,24 +12,63 @@ use tokio_util::sync::CancellationToken;
 use crate::metrics::{CONTENT_TYPE, Registry};
 use crate::serve::{Handler, Reply, reply};
 
-type Check = Box<dyn Fn() -> bool + Send + Sync>;
+struct Check {
+    name: String,
+    /// Whether a failure calls for a restart.
+    liveness: bool,
+    passes: Box<dyn Fn() -> bool + Send + Sync>,
+}
 
-/// Named checks; all must hold for `/readyz`.
+/// Named checks; all must hold for `/readyz`, and the liveness checks for `/healthz` and `/livez`.
 #[derive(Default)]
 pub struct Health {
-    checks: RwLock<Vec<(String, Check)>>,
+    checks: RwLock<Vec<Check>>,
 }
 
 impl Health {
-    /// Adds a check.
+    /// Adds a readiness check.
     pub fn add(&self, name: &str, check: impl Fn() -> bool + Send + Sync + 'static) {
-        self.checks.write().push((name.to_owned(), Box::new(check)));
+        self.checks.write().push(Check { name: name.to_owned(), liveness: false, passes: Box::new(check) });
+    }
+
+    /// Adds a check for a fault that a restart repairs. It must not depend on another server.
+    pub fn add_liveness(&self, name: &str, check: impl Fn() -> bool + Send + Sync + 'static) {
+        self.checks.write().push(Check { name: name.to_owned(), liveness: true, passes: Box::new(check) });
     }
 
     /// The names of the checks that fail.
     pub fn failing(&self) -> Vec<String> {
-        let checks = self.checks.read();
-        checks.iter().filter(|(_, check)| !check()).map(|(name, _)| name.clone()).collect()
+        self.failing_among(|_| true)
+    }
+
+    /// Reports every check in a gauge of `registry`.
+    pub fn export(self: &Arc<Self>, registry: &Registry) {
+        let help = "1 while a check of the liveness or readiness probe fails.";
+        let gauge = registry.gauge("coffer_health_check_failing", help, &["check", "probe"]);
+        let health = Arc::downgrade(self);
+        registry.on_render(move || {
+            let Some(health) = health.upgrade() else { return };
+            let checks = health.checks.read();
+            // Several checks may have one name.
+            let mut series = BTreeMap::<_, bool>::new();
+            for check in checks.iter() {
+                let probe = if check.liveness { "liveness" } else { "readiness" };
+                *series.entry([check.name.as_str(), probe]).or_default() |= !(check.passes)();
+            }
+            for (labels, failing) in series {
+                gauge.set(&labels, f64::from(u8::from(failing)));
+            }
+        });
+    }
+
+    fn failing_among(&self, selected: impl Fn(&Check) -> bool) -> Vec<String> {
+        let mut names = Vec::new();
+        for check in self.checks.read().iter() {
+            if selected(check) && !names.contains(&check.name) && !(check.passes)() {
+                names.push(check.name.clone());
+            }
+        }
+        names
     }
 }
 
@@ -56,9 +96,8 @@ impl Handler for Endpoints {
 
 fn answer(method: &Method, path: &str, health: Option<&Health>, metrics: Option<&Registry>) -> Reply {
     let (code, kind, body) = match (method, path, health, metrics) {
-        (&Method::GET, "/healthz" | "/livez", Some(_), _) => (StatusCode::OK, "text/plain", "ok".to_owned()),
-        (&Method::GET, "/readyz", Some(health), _) => {
-            let failing = health.failing();
+        (&Method::GET, "/healthz" | "/livez" | "/readyz", Some(health), _) => {
+            let failing = health.failing_among(|check| check.liveness || path == "/readyz");
             if failing.is_empty() {
                 (StatusCode::OK, "text/plain", "ok".to_owned())
             } else {
@@ -98,5 +137,9 @@ mod tests {
         assert_eq!(code(Some(&health), None, "/readyz"), 500);
         assert_eq!(code(Some(&health), None, "/healthz"), 200);
         assert_eq!(answer(&Method::POST, "/healthz", Some(&health), None).status().as_u16(), 404);
+        health.add_liveness("controller", || false);
+        for path in ["/healthz", "/livez", "/readyz"] {
+            assert_eq!(code(Some(&health), None, path), 500, "{path}");
+        }
     }
 }

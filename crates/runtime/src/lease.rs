@@ -5,6 +5,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use coffer_types::time::{Clock, Timestamp, rfc3339_micro};
@@ -33,6 +34,12 @@ impl ElectionConfig {
     /// How long one call may take: half of the deadline, as upstream's, so that there is time for another try.
     fn call_timeout(&self) -> Duration {
         self.renew_deadline / 2
+    }
+
+    /// How long after its last renewal a leader may still act. The rest of the Lease's duration allows for
+    /// requests that are under way.
+    fn term(&self) -> Duration {
+        self.lease_duration - self.lease_duration.saturating_sub(self.renew_deadline) / 5
     }
 
     /// Whether the three times fit together; client-go's rules and texts.
@@ -118,69 +125,89 @@ pub struct Election {
     clock: Arc<dyn Clock>,
     seen: Option<Seen>,
     trouble: Trouble,
+    usable: Arc<AtomicBool>,
 }
 
 impl Election {
     /// A candidate.
     pub fn new(config: ElectionConfig, api: Api, clock: Arc<dyn Clock>) -> Self {
-        Self { config, api, clock, seen: None, trouble: Trouble::default() }
+        Self { config, api, clock, seen: None, trouble: Trouble::default(), usable: Arc::default() }
+    }
+
+    /// A readiness check. It passes once the API server has accepted an attempt, whoever leads, and fails when
+    /// the server rejects one. An outage changes nothing.
+    pub fn readiness(&self) -> impl Fn() -> bool + Send + Sync + use<> {
+        let usable = self.usable.clone();
+        move || usable.load(Ordering::Relaxed)
     }
 
     /// Waits to become the leader, then runs `work` until it ends, leadership is lost, or `shutdown`.
-    /// The token that `work` gets is cancelled in the last two cases, and it is waited for.
+    ///
+    /// The token that `work` gets is cancelled in the last two cases, and it is waited for. After `shutdown`, the
+    /// Lease is renewed until `work` has ended. After a loss, `work` is dropped before the Lease can expire.
     pub async fn run<F, Fut>(mut self, shutdown: CancellationToken, work: F) -> Ended
     where
         F: FnOnce(CancellationToken) -> Fut,
         Fut: Future<Output = ()>,
     {
-        loop {
-            let patience = self.config.call_timeout();
-            let held = tokio::select! {
-                () = shutdown.cancelled() => return Ended::Shutdown,
-                held = self.attempt(patience) => held,
-            };
-            if held {
-                break;
-            }
-            tokio::select! {
-                () = shutdown.cancelled() => return Ended::Shutdown,
-                () = self.clock.sleep(self.config.retry_period) => {}
-            }
-        }
+        let Some(acquired) = shutdown.run_until_cancelled(self.acquire()).await else {
+            return Ended::Shutdown;
+        };
         tracing::info!(lease = %self.config.lease, identity = self.config.identity, "leading");
-        let stop = CancellationToken::new();
+        let stop = shutdown.child_token();
         let mut work = std::pin::pin!(work(stop.clone()));
-        let mut renewed = self.clock.monotonic();
-        let ended = loop {
-            tokio::select! {
-                () = &mut work => break Ended::Finished,
-                () = shutdown.cancelled() => break Ended::Shutdown,
-                () = self.clock.sleep(self.config.retry_period) => {}
-            }
-            let left =
-                self.config.renew_deadline.saturating_sub(self.clock.monotonic().saturating_sub(renewed));
-            let patience = left.min(self.config.call_timeout());
-            // The work goes on while the Lease is renewed.
-            let held = tokio::select! {
-                () = &mut work => break Ended::Finished,
-                held = self.attempt(patience) => held,
-            };
-            let now = self.clock.monotonic();
-            if held {
-                renewed = now;
-            } else if self.config.renew_deadline <= now.saturating_sub(renewed) {
-                tracing::error!(lease = %self.config.lease, "the lease could not be renewed: stepping down");
-                break Ended::Lost;
-            }
+        let lost = tokio::select! {
+            biased;
+            renewed = self.renew(acquired) => Some(renewed),
+            () = &mut work => None,
+        };
+        let ended = match lost {
+            _ if shutdown.is_cancelled() => Ended::Shutdown,
+            Some(_) => Ended::Lost,
+            None => Ended::Finished,
         };
         stop.cancel();
-        if ended != Ended::Finished {
-            work.await;
-        }
-        if ended != Ended::Lost {
+        let Some(renewed) = lost else {
             self.release().await;
+            return ended;
+        };
+        tracing::error!(lease = %self.config.lease, "the lease could not be renewed: stepping down");
+        let left = renewed.saturating_add(self.config.term()).saturating_sub(self.clock.monotonic());
+        tokio::select! {
+            biased;
+            () = work => {}
+            () = self.clock.sleep(left) => tracing::warn!("abandoning unfinished work before the Lease expires"),
         }
         ended
+    }
+
+    /// Returns when the successful attempt began. No other candidate can have seen its write earlier.
+    async fn acquire(&mut self) -> Duration {
+        loop {
+            let began = self.clock.monotonic();
+            if self.attempt(self.config.call_timeout()).await {
+                return began;
+            }
+            self.clock.sleep(self.config.retry_period).await;
+        }
+    }
+
+    /// Renews the Lease until the deadline is missed. Returns when the last successful attempt began.
+    async fn renew(&mut self, mut renewed: Duration) -> Duration {
+        let mut began = renewed;
+        loop {
+            let deadline = renewed.saturating_add(self.config.renew_deadline);
+            // Attempts begin one period apart, so that a slow one does not use up the time for the next.
+            let next = began.saturating_add(self.config.retry_period).min(deadline);
+            self.clock.sleep(next.saturating_sub(self.clock.monotonic())).await;
+            began = self.clock.monotonic();
+            if deadline <= began {
+                return renewed;
+            }
+            if self.attempt((deadline - began).min(self.config.call_timeout())).await {
+                renewed = began;
+            }
+        }
     }
 
     /// One try; whether the Lease is ours afterwards. A server that does not answer in time is asked again later.
@@ -190,6 +217,11 @@ impl Election {
             result = self.try_acquire() => result,
             () = clock.sleep(patience) => Err(ApiError::unreachable("the request timed out")),
         };
+        match result.as_ref().map_err(|error| error.code) {
+            Ok(_) | Err(409) => self.usable.store(true, Ordering::Relaxed),
+            Err(400..=407 | 422) => self.usable.store(false, Ordering::Relaxed),
+            Err(_) => {}
+        }
         match result {
             Ok(held) => {
                 self.trouble = Trouble::default();
@@ -283,16 +315,23 @@ impl Election {
         let body = json!({"spec": {
             "holderIdentity": "", "leaseDurationSeconds": 1, "renewTime": now, "acquireTime": now,
         }});
-        let write = async {
+        let write = || async {
             // Only if it is still ours.
             let lease: Option<Json> = self.api.get(&LEASES, &self.config.lease).await?;
             let Some(lease) = lease else { return Ok(()) };
             if lease["spec"]["holderIdentity"] != self.config.identity.as_str() {
                 return Ok(());
             }
-            let mut body = body;
+            let mut body = body.clone();
             body["metadata"]["resourceVersion"] = lease["metadata"]["resourceVersion"].clone();
             self.api.merge_patch::<Json>(&LEASES, &self.config.lease, "", &body, "").await.map(|_| ())
+        };
+        let write = async {
+            match write().await {
+                // A renewal was still under way when the work ended.
+                Err(error) if error.is_conflict() => write().await,
+                result => result,
+            }
         };
         tokio::select! {
             result = write => if let Err(error) = result {

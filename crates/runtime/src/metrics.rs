@@ -23,6 +23,15 @@ pub const SECONDS: &[f64] = &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5
 #[derive(Debug, Default)]
 pub struct Registry {
     families: RwLock<BTreeMap<&'static str, Arc<Family>>>,
+    collectors: RwLock<Vec<Collector>>,
+}
+
+struct Collector(Box<dyn Fn() + Send + Sync>);
+
+impl std::fmt::Debug for Collector {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("Collector")
+    }
 }
 
 /// What a family's numbers mean.
@@ -171,8 +180,15 @@ impl Registry {
         self.family(name, help, labels, Kind::Histogram(bounds))
     }
 
+    /// Calls `collect` before each [`Registry::render`], to set gauges that must stay current even when the task
+    /// that they describe is stuck.
+    pub fn on_render(&self, collect: impl Fn() + Send + Sync + 'static) {
+        self.collectors.write().push(Collector(Box::new(collect)));
+    }
+
     /// Everything in the Prometheus text format.
     pub fn render(&self) -> String {
+        self.collectors.read().iter().for_each(|collector| collector.0());
         let mut out = String::new();
         for family in self.families.read().values() {
             family.render(&mut out);

@@ -8,6 +8,7 @@ mod exec;
 mod kubeconfig;
 mod load;
 mod pool;
+mod throttle;
 mod transport;
 pub mod webhook;
 
@@ -19,6 +20,7 @@ use coffer_http::Proxies;
 use coffer_types::time::Clock;
 
 use kubeconfig::{Cluster, User};
+pub use throttle::RateLimit;
 
 /// The directory of a pod's service account files.
 pub const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";

@@ -10,10 +10,17 @@
 //! | `take` | – | – | running | – |
 //! | `done` | – | – | – | ready again, scheduled, or gone |
 
+use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::fmt::Debug;
 use std::hash::Hash;
 use std::time::Duration;
+
+use super::slots::{Claim, Pool, Slot, Slots};
+
+/// A run that takes this long marks its lane as slow. A healthy store responds much sooner, and a dead one takes
+/// at least the 10 seconds of a connection timeout.
+const SLOW: Duration = Duration::from_secs(5);
 
 /// How soon a key should run. Higher is sooner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -33,6 +40,7 @@ pub struct QueueConfig {
     pub per_lane: usize,
     /// How many keys may run at once in all lanes together, and how many deletions may twice. The first of each
     /// lane does not count, so that however many dead stores there are, another one still has its turn.
+    /// [`Queue::with_reserves`] limits those too.
     pub total: usize,
     /// A periodic key that has waited so long counts as fresh, so that a stream of fresh ones cannot starve it.
     pub ageing: Duration,
@@ -40,14 +48,14 @@ pub struct QueueConfig {
     pub backoff_base: Duration,
     /// The longest wait after a failure.
     pub backoff_max: Duration,
-    /// Retries a second that all keys share.
+    /// Retries a second that the keys of one lane share.
     pub retry_rate: f64,
-    /// Retries that may come at once.
+    /// Retries of one lane that may come at once.
     pub retry_burst: f64,
 }
 
 impl Default for QueueConfig {
-    /// Upstream's limiter: 1 s doubling to 7 minutes for one key, 10 a second with a burst of 100 for all.
+    /// Upstream's limiter: 1 s doubling to 7 minutes for one key, 10 a second with a burst of 100 for a lane.
     fn default() -> Self {
         Self {
             per_lane: 1,
@@ -91,12 +99,21 @@ pub struct Queue<K, L> {
     lanes: HashMap<L, Lane<K>>,
     /// Ordered by time, then by when they were asked for.
     schedule: BTreeSet<(Duration, u64, K)>,
-    running: usize,
-    /// How many of those that run are deletions.
-    deleting: usize,
+    slots: Slots,
+    tenant: fn(&K) -> u64,
     ready: usize,
     sequence: u64,
-    bucket: Bucket,
+    /// Only of lanes that have failed or been slow lately.
+    histories: HashMap<L, History>,
+    /// When old histories were last evicted.
+    swept: Duration,
+}
+
+#[derive(Debug)]
+struct History {
+    retries: Bucket,
+    slow: bool,
+    updated: Duration,
 }
 
 #[derive(Debug)]
@@ -111,7 +128,7 @@ enum Place {
     Idle,
     Scheduled { at: Duration, sequence: u64 },
     Ready(Ticket),
-    Running { lane_counted: bool, again: Option<Urgency>, later: Option<Duration> },
+    Running { slot: Slot, since: Duration, again: Option<Urgency>, later: Option<Duration> },
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -123,6 +140,9 @@ struct Ticket {
 
 /// A place in a line: since when, then in which order it was asked for.
 type Line<K> = BTreeSet<(Duration, u64, K)>;
+
+/// The lowest runs first: urgency, the slots that the tenant holds, and the place in the line.
+type Rank = (Reverse<Urgency>, usize, Duration, u64);
 
 /// One line for each urgency, and how many keys run.
 #[derive(Debug)]
@@ -160,18 +180,28 @@ where
 {
     /// An empty queue.
     pub fn new(config: QueueConfig) -> Self {
-        let bucket = Bucket { tokens: config.retry_burst, at: Duration::ZERO };
         Self {
             config,
             entries: HashMap::new(),
             lanes: HashMap::new(),
             schedule: BTreeSet::new(),
-            running: 0,
-            deleting: 0,
+            slots: Slots::new(config.total),
+            tenant: |_| 0,
             ready: 0,
             sequence: 0,
-            bucket,
+            histories: HashMap::new(),
+            swept: Duration::ZERO,
         }
+    }
+
+    /// Limits the keys that run beyond [`QueueConfig::total`] to two reserves of `reserve` slots each.
+    ///
+    /// Both are for the first key of a lane that is not slow, and a tenant gets only one slot of the second.
+    /// Among equally urgent keys, the tenant with the fewest running goes first.
+    #[must_use]
+    pub fn with_reserves(mut self, reserve: usize, tenant: fn(&K) -> u64) -> Self {
+        (self.slots.reserve, self.tenant) = (Some(reserve), tenant);
+        self
     }
 
     /// Asks for `key` to run as soon as its lane allows. The lane of a key that is ready or running stays.
@@ -225,19 +255,16 @@ where
     /// The next key that may run, if any. It runs until [`Queue::done`].
     pub fn take(&mut self, now: Duration) -> Option<Taken<K>> {
         self.wake(now);
-        let key = self.best(now)?;
+        let (key, slot) = self.best(now)?;
         let entry = self.entries.get_mut(&key)?;
         let Place::Ready(ticket) = entry.place else { return None };
-        // A deletion takes no place in a lane: it waits for no store.
-        let lane_counted = ticket.urgency < Urgency::Deletion;
-        entry.place = Place::Running { lane_counted, again: None, later: None };
+        entry.place = Place::Running { slot, since: now, again: None, later: None };
         let lane = entry.lane.clone();
         self.unready(&key, ticket);
-        self.running += 1;
-        if lane_counted {
+        self.slots.acquire(slot);
+        // A deletion takes no place in a lane: it waits for no store.
+        if slot.pool != Pool::Deletion {
             self.lanes.entry(lane).or_default().running += 1;
-        } else {
-            self.deleting += 1;
         }
         Some(Taken { key, urgency: ticket.urgency, waited: now.saturating_sub(ticket.since) })
     }
@@ -245,20 +272,21 @@ where
     /// Ends the run of `key`; returns how long a retry waits.
     pub fn done(&mut self, key: &K, next: Next, now: Duration) -> Option<Duration> {
         let entry = self.entries.get_mut(key)?;
-        let Place::Running { lane_counted, again, later } = entry.place else { return None };
+        let Place::Running { slot, since, again, later } = entry.place else { return None };
         entry.place = Place::Idle;
         let lane = entry.lane.clone();
-        self.running -= 1;
-        if !lane_counted {
-            self.deleting -= 1;
-        } else if let Some(state) = self.lanes.get_mut(&lane) {
-            state.running -= 1;
+        self.slots.release(slot);
+        if slot.pool != Pool::Deletion {
+            if let Some(state) = self.lanes.get_mut(&lane) {
+                state.running -= 1;
+            }
+            self.record_speed(&lane, now.saturating_sub(since), next, now);
         }
         self.drop_empty_lane(&lane);
         let wait = match next {
             Next::Forget => None,
             Next::After(delay) => Some(delay),
-            Next::Retry => Some(self.backoff(key, now)),
+            Next::Retry => Some(self.backoff(key, &lane, now)),
         };
         if next != Next::Retry
             && let Some(entry) = self.entries.get_mut(key)
@@ -319,7 +347,15 @@ where
 
     /// How many keys run.
     pub fn running(&self) -> usize {
-        self.running
+        self.slots.in_use()
+    }
+
+    /// When the run of `key` began, if it is running.
+    pub(super) fn running_since(&self, key: &K) -> Option<Duration> {
+        match self.entries.get(key)?.place {
+            Place::Running { since, .. } => Some(since),
+            _ => None,
+        }
     }
 
     /// How many keys are known: scheduled, ready, running or backing off.
@@ -342,28 +378,37 @@ where
         }
     }
 
-    /// The most urgent of the lanes' firsts; the oldest among equals. Linear in the lanes, of which there are
-    /// as many as stores in use.
-    fn best(&self, now: Duration) -> Option<K> {
-        let firsts = self.lanes.values().filter_map(|lane| self.first_of(lane, now));
-        firsts
-            .min_by(|(left, left_place), (right, right_place)| {
-                right
-                    .cmp(left)
-                    .then_with(|| (left_place.0, left_place.1).cmp(&(right_place.0, right_place.1)))
-            })
-            .map(|(_, (_, _, key))| key.clone())
+    /// The most urgent of the lanes' firsts that can get a slot; among equals, that of the tenant with the fewest
+    /// running, and then the oldest. Linear in the lanes, of which there are as many as stores in use.
+    fn best(&self, now: Duration) -> Option<(K, Slot)> {
+        let mut best: Option<(Rank, &K, Slot)> = None;
+        for (name, lane) in &self.lanes {
+            let deletion = lane.deletion.first().map(|first| (Urgency::Deletion, first));
+            for (urgency, (since, sequence, key)) in deletion.into_iter().chain(self.first_of(lane, now)) {
+                let rank = |held: usize| (Reverse(urgency), held, *since, *sequence);
+                let wins = |held: usize| best.is_none_or(|(other, _, _)| rank(held) < other);
+                // This spares most lanes the lookups below.
+                if !wins(0) {
+                    continue;
+                }
+                let claim = match urgency {
+                    Urgency::Deletion => Claim::Deletion,
+                    _ if lane.running == 0 && !self.is_slow(name) => Claim::FirstOfLane,
+                    _ => Claim::Ordinary,
+                };
+                if let Some((slot, held)) = self.slots.offer(claim, || (self.tenant)(key))
+                    && wins(held)
+                {
+                    best = Some((rank(held), key, slot));
+                }
+            }
+        }
+        best.map(|(_, key, slot)| (key.clone(), slot))
     }
 
+    /// The next key of `lane` other than a deletion, if the lane has room.
     fn first_of<'a>(&self, lane: &'a Lane<K>, now: Duration) -> Option<(Urgency, &'a (Duration, u64, K))> {
-        // Deletions wait for no store, and still do not flood the API server.
-        if let Some(first) = lane.deletion.first()
-            && self.deleting < self.config.total.saturating_mul(2)
-        {
-            return Some((Urgency::Deletion, first));
-        }
-        let full = 0 < lane.running && self.config.total <= self.running - self.deleting;
-        if full || self.config.per_lane <= lane.running {
+        if self.config.per_lane <= lane.running {
             return None;
         }
         let aged =
@@ -375,7 +420,36 @@ where
         }
     }
 
-    fn backoff(&mut self, key: &K, now: Duration) -> Duration {
+    fn is_slow(&self, lane: &L) -> bool {
+        self.slots.reserve.is_some() && self.histories.get(lane).is_some_and(|history| history.slow)
+    }
+
+    /// A quick failure does not clear the mark, because it may have come from a cache.
+    fn record_speed(&mut self, lane: &L, took: Duration, next: Next, now: Duration) {
+        if SLOW <= took {
+            self.history(lane, now).slow = true;
+        } else if next != Next::Retry
+            && let Some(history) = self.histories.get_mut(lane)
+        {
+            history.slow = false;
+        }
+    }
+
+    fn history(&mut self, lane: &L, now: Duration) -> &mut History {
+        // A lane that still fails has had another retry by then.
+        let lifetime = self.config.backoff_max.saturating_mul(2);
+        if lifetime <= now.saturating_sub(self.swept) {
+            self.histories.retain(|_, history| now.saturating_sub(history.updated) < lifetime);
+            self.swept = now;
+        }
+        let retries = Bucket { tokens: self.config.retry_burst, at: now };
+        let history =
+            self.histories.entry(lane.clone()).or_insert(History { retries, slow: false, updated: now });
+        history.updated = now;
+        history
+    }
+
+    fn backoff(&mut self, key: &K, lane: &L, now: Duration) -> Duration {
         let config = self.config;
         let failures = self.entries.get_mut(key).map_or(0, |entry| {
             let before = entry.failures;
@@ -383,7 +457,7 @@ where
             before
         });
         let own = backoff(config.backoff_base, config.backoff_max, failures);
-        own.max(self.bucket.reserve(&config, now))
+        own.max(self.history(lane, now).retries.reserve(&config, now))
     }
 
     fn entry(&mut self, key: &K, lane: &L) -> &mut Entry<L> {

@@ -198,7 +198,7 @@ fn the_wait_after_a_failure_is_upstreams() {
 }
 
 #[test]
-fn all_keys_share_the_rate_of_retries() {
+fn the_keys_of_a_lane_share_the_rate_of_retries() {
     let mut queue = Queue::new(QueueConfig { per_lane: 1000, total: 1000, ..QueueConfig::default() });
     let mut waits = Vec::new();
     for key in 0..120_u32 {
@@ -208,6 +208,69 @@ fn all_keys_share_the_rate_of_retries() {
     }
     assert_eq!(waits[99], seconds(1));
     assert_eq!(waits[119], seconds(2), "20 over the burst at 10 a second");
+}
+
+/// Runs `key` from `start` for `took` seconds, and returns the wait that follows.
+fn run_once(
+    queue: &mut Queue<u64, u64>,
+    key: u64,
+    lane: u64,
+    (start, took): (u64, u64),
+    next: Next,
+) -> Duration {
+    queue.add(key, lane, Urgency::Fresh, seconds(start));
+    assert_eq!(queue.take(seconds(start)).unwrap().key, key);
+    queue.done(&key, next, seconds(start + took)).unwrap_or_default()
+}
+
+#[test]
+fn failures_in_one_lane_delay_no_retry_in_another() {
+    let mut queue = Queue::new(QueueConfig::default());
+    let waits: Vec<_> = (0..1000).map(|key| run_once(&mut queue, key, 0, (0, 0), Next::Retry)).collect();
+    assert_eq!(waits[999], seconds(90));
+    assert_eq!(run_once(&mut queue, 1000, 1, (0, 0), Next::Retry), seconds(1));
+    queue.history(&2, seconds(840));
+    assert_eq!(queue.histories.len(), 1, "lanes that no longer fail are evicted");
+}
+
+/// Four shared slots and two in each reserve. The tenant is the key's hundreds digit.
+fn with_reserves() -> Queue<u64, u64> {
+    Queue::new(QueueConfig { total: 4, ..QueueConfig::default() }).with_reserves(2, |key| key / 100)
+}
+
+/// Adds `keys`, each in a lane of its own, and returns all that start.
+fn start(queue: &mut Queue<u64, u64>, keys: impl IntoIterator<Item = u64>, urgency: Urgency) -> Vec<u64> {
+    let now = seconds(100);
+    keys.into_iter().for_each(|key| queue.add(key, key, urgency, now));
+    std::iter::from_fn(|| queue.take(now)).map(|taken| taken.key).collect()
+}
+
+#[test]
+fn one_tenant_cannot_take_every_slot_and_the_total_holds() {
+    let mut queue = with_reserves();
+    assert_eq!(start(&mut queue, 0..99, Urgency::Fresh), [0, 1, 2, 3, 4, 5, 6]);
+    assert_eq!(start(&mut queue, [100, 200], Urgency::Fresh), [100]);
+    queue.done(&0, Next::Forget, seconds(100));
+    assert_eq!(start(&mut queue, [], Urgency::Fresh), [200], "it overtakes the tenant that holds the most");
+}
+
+#[test]
+fn one_tenants_deletions_leave_room_for_those_of_others() {
+    let mut queue = with_reserves();
+    assert_eq!(start(&mut queue, 0..99, Urgency::Deletion), [0, 1, 2, 3]);
+    assert_eq!(start(&mut queue, [100, 101, 200, 300, 400, 500], Urgency::Deletion), [100, 200, 300, 400]);
+}
+
+#[test]
+fn slow_lanes_get_no_reserved_slot_until_they_recover() {
+    let mut queue = with_reserves();
+    let slow = [100, 200, 300, 400, 500, 600];
+    for (index, key) in (0..).zip(slow) {
+        run_once(&mut queue, key, key, (index * 5, 5), Next::Forget);
+    }
+    run_once(&mut queue, 600, 600, (50, 4), Next::Forget);
+    run_once(&mut queue, 500, 500, (60, 0), Next::Retry);
+    assert_eq!(start(&mut queue, slow, Urgency::Fresh), [100, 200, 300, 400, 600]);
 }
 
 #[test]

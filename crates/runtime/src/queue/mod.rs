@@ -7,6 +7,7 @@
 
 pub mod core;
 mod shell;
+mod slots;
 
 pub use self::core::{QueueConfig, Urgency};
-pub use shell::{Outcome, Work, WorkQueue};
+pub use shell::{Outcome, QueueStatus, Work, WorkQueue};

@@ -41,6 +41,19 @@ pub struct Work<K> {
     pub cancelled: CancellationToken,
 }
 
+/// The state of a queue that is being run, for probes and metrics.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QueueStatus {
+    /// How many keys are ready and wait for their turn.
+    pub depth: usize,
+    /// The age of the oldest run.
+    pub longest_run: Duration,
+    /// How long [`WorkQueue::run`] has ignored new or due work. Keys that wait for a slot do not count, so slow
+    /// handlers leave this at zero.
+    pub unattended: Duration,
+}
+
 /// A queue that many tasks feed and one [`WorkQueue::run`] empties.
 pub struct WorkQueue<K, L> {
     clock: Arc<dyn Clock>,
@@ -52,6 +65,10 @@ struct State<K, L> {
     queue: Queue<K, L>,
     /// One token for each key that runs.
     tokens: std::collections::HashMap<K, CancellationToken>,
+    /// Whether [`WorkQueue::run`] hands out work.
+    active: bool,
+    /// The time of the first change that [`WorkQueue::run`] has not seen yet.
+    unseen: Option<Duration>,
 }
 
 impl<K, L> WorkQueue<K, L>
@@ -61,8 +78,21 @@ where
 {
     /// An empty queue.
     pub fn new(config: QueueConfig, clock: Arc<dyn Clock>) -> Self {
-        let state = State { queue: Queue::new(config), tokens: std::collections::HashMap::new() };
+        let state = State {
+            queue: Queue::new(config),
+            tokens: std::collections::HashMap::new(),
+            active: false,
+            unseen: None,
+        };
         Self { clock, state: Mutex::new(state), changed: Notify::new() }
+    }
+
+    /// See [`Queue::with_reserves`].
+    #[must_use]
+    pub fn with_reserves(self, reserve: usize, tenant: fn(&K) -> u64) -> Self {
+        let mut state = self.state.into_inner();
+        state.queue = state.queue.with_reserves(reserve, tenant);
+        Self { clock: self.clock, state: Mutex::new(state), changed: self.changed }
     }
 
     /// Asks for `key` as soon as possible.
@@ -75,6 +105,7 @@ where
             token.cancel();
         }
         state.queue.add(key, lane, urgency, now);
+        state.unseen.get_or_insert(now);
         drop(state);
         self.changed.notify_one();
     }
@@ -93,6 +124,18 @@ where
     /// How many keys are ready and wait for their turn.
     pub fn depth(&self) -> usize {
         self.state.lock().queue.depth()
+    }
+
+    /// `None` before [`WorkQueue::run`] and after its shutdown.
+    pub fn status(&self) -> Option<QueueStatus> {
+        let state = self.state.lock();
+        let now = self.clock.monotonic();
+        let age = |since: Option<Duration>| now.saturating_sub(since.unwrap_or(now));
+        state.active.then(|| QueueStatus {
+            depth: state.queue.depth(),
+            longest_run: age(state.tokens.keys().filter_map(|key| state.queue.running_since(key)).min()),
+            unattended: age(state.unseen).max(age(state.queue.next_wake())),
+        })
     }
 
     /// Hands work to `handler` until `shutdown`, then waits for what runs.
@@ -125,6 +168,7 @@ where
                 () = self.clock.sleep(wake.unwrap_or_default().saturating_sub(now)), if wake.is_some() => {}
             }
         }
+        self.state.lock().active = false;
         while tasks.join_next().await.is_some() {}
     }
 
@@ -133,6 +177,7 @@ where
             return None;
         }
         let mut state = self.state.lock();
+        (state.active, state.unseen) = (true, None);
         let taken = state.queue.take(self.clock.monotonic())?;
         let cancelled = shutdown.child_token();
         state.tokens.insert(taken.key.clone(), cancelled.clone());
@@ -147,7 +192,9 @@ where
         };
         let mut state = self.state.lock();
         state.tokens.remove(key);
-        state.queue.done(key, next, self.clock.monotonic());
+        let now = self.clock.monotonic();
+        state.queue.done(key, next, now);
+        state.unseen.get_or_insert(now);
         drop(state);
         self.changed.notify_one();
     }
@@ -238,6 +285,26 @@ mod tests {
         )
         .await;
         assert_eq!(fast.load(Ordering::SeqCst), 100);
+    }
+
+    #[tokio::test]
+    async fn work_is_unattended_when_the_loop_stalls_and_not_when_handlers_hang() {
+        let clock = coffer_sim::clock::SimClock::default();
+        let queue = Arc::new(WorkQueue::new(QueueConfig::default(), Arc::new(clock.clone())));
+        let minute = Duration::from_secs(60);
+        queue.add(1, "dead", Urgency::Fresh);
+        queue.add(2, "dead", Urgency::Fresh);
+        assert_eq!(queue.status(), None, "a standby does not run its queues");
+        let mut run = Box::pin(queue.clone().run(CancellationToken::new(), |_| std::future::pending()));
+        assert!((&mut run).now_or_never().is_none());
+        clock.advance(minute);
+        let waiting = QueueStatus { depth: 1, longest_run: minute, unattended: Duration::ZERO };
+        assert_eq!(queue.status(), Some(waiting));
+        queue.add(3, "alive", Urgency::Fresh);
+        clock.advance(minute);
+        assert_eq!(queue.status().unwrap().unattended, minute);
+        assert!((&mut run).now_or_never().is_none());
+        assert_eq!(queue.status().unwrap().unattended, Duration::ZERO);
     }
 
     #[tokio::test]

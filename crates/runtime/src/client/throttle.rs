@@ -1,0 +1,63 @@
+//! A limit on the rate of a client's requests.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_types::time::Clock;
+use tokio::sync::Mutex;
+use tokio_util::sync::CancellationToken;
+
+/// A token bucket, as in client-go.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RateLimit {
+    /// The time in which one token is earned.
+    spacing: Duration,
+    burst: u32,
+}
+
+impl RateLimit {
+    /// `per_second` requests in the long run, and `burst` at once. `None` unless the rate is positive.
+    pub fn new(per_second: f64, burst: u32) -> Option<Self> {
+        let spacing = Duration::try_from_secs_f64(per_second.recip()).ok()?;
+        (0.0 < per_second).then_some(Self { spacing, burst: burst.max(1) })
+    }
+
+    /// A client whose requests wait for a token in order of arrival, until `lifted` is cancelled.
+    pub fn apply(
+        self,
+        client: kube::Client,
+        clock: Arc<dyn Clock>,
+        lifted: CancellationToken,
+    ) -> kube::Client {
+        let namespace = client.default_namespace().to_owned();
+        let bucket = Arc::new(Bucket { limit: self, clock, full_at: Mutex::default() });
+        let send = move |request: http::Request<kube::client::Body>| {
+            let (client, bucket, lifted) = (client.clone(), bucket.clone(), lifted.clone());
+            async move {
+                lifted.run_until_cancelled(bucket.take()).await;
+                client.send(request).await
+            }
+        };
+        kube::Client::new(tower::service_fn(send), namespace)
+    }
+}
+
+struct Bucket {
+    limit: RateLimit,
+    clock: Arc<dyn Clock>,
+    /// When all tokens will be back. Locked while a request waits, so one that is abandoned uses no token.
+    full_at: Mutex<Duration>,
+}
+
+impl Bucket {
+    async fn take(&self) {
+        let RateLimit { spacing, burst } = self.limit;
+        let mut full_at = self.full_at.lock().await;
+        let now = self.clock.monotonic();
+        let wait = full_at.saturating_sub(now).saturating_sub(spacing.saturating_mul(burst - 1));
+        if !wait.is_zero() {
+            self.clock.sleep(wait).await;
+        }
+        *full_at = now.max(*full_at).saturating_add(spacing);
+    }
+}

@@ -23,8 +23,10 @@ pub mod notify;
 mod object;
 mod options;
 pub mod plan;
+mod probes;
 pub mod push_secret;
 mod reads;
+mod schedule;
 mod secret;
 mod shared;
 mod shutdown;
@@ -40,11 +42,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_providers::contract::Provider;
-use coffer_runtime::api::Api;
+use coffer_runtime::api::{Api, ObjectKey};
 use coffer_runtime::events;
 use coffer_runtime::lease::{Election, ElectionConfig, Ended};
 use coffer_runtime::metrics::Registry;
-use coffer_runtime::queue::{QueueConfig, WorkQueue};
 use coffer_template::Engine;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
@@ -59,9 +60,17 @@ pub use external_secret::offline::render_external_secret;
 pub use external_secret::sources::TemplateSources;
 pub use external_secret::validate::validate_external_secret;
 pub use options::{LeaderTask, Options};
+use probes::Probes;
 use shared::{Caches, Settings, Shared};
+use store::StoreKey;
 use store::manager::Manager;
 use watches::Watches;
+
+/// How long after a stop the controllers may finish their calls and the Lease may be released. With
+/// [`CLEANUP_TIMEOUT`], this fits into a pod's default grace period of 30 seconds.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(23);
+/// How long closing the stores' connections and writing the last events and notifications may take after that.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the operator is started with; the fields are named after upstream's flags.
 pub struct OperatorConfig {
@@ -143,74 +152,120 @@ pub fn run_with(
 }
 
 async fn operate(config: OperatorConfig, options: Options, stop: CancellationToken) -> Ended {
-    let api = Api::new(config.client.clone());
     let clock = config.clock.clone();
+    // A stop lifts the limit, so that the calls in flight can be recorded in time.
+    let api = Api::new(match options.rate_limit {
+        Some(limit) => limit.apply(config.client.clone(), clock.clone(), stop.clone()),
+        None => config.client.clone(),
+    });
     let (recorder, writer) = events::channel("external-secrets", api.clone(), clock.clone());
-    let shared = Arc::new(share(&config, options, api.clone(), recorder));
-    let queue_config = QueueConfig { per_lane: config.concurrent.max(1), ..QueueConfig::default() };
+    writer.export(&config.metrics);
+    let shared = Arc::new(share(&config, options, api, recorder));
+    let probes = &shared.probes;
+    probes.health.export(&config.metrics);
+    let election = config.leader_election.map(|election| {
+        let election = Election::new(election, Api::new(config.client.clone()), clock.clone());
+        probes.health.add("lease", election.readiness());
+        election
+    });
 
-    // What ends with the leadership ends the watches too.
-    let end = stop.child_token();
+    // The watches and the event writer outlast `stop`, because draining controllers need them.
+    let (end, notifications_end) = (CancellationToken::new(), stop.child_token());
+    let end_guards = [end.clone().drop_guard(), notifications_end.clone().drop_guard()];
     let mut tasks = JoinSet::new();
-    tasks.spawn(writer.run(end.clone()));
-    tasks.spawn(end.clone().run_until_cancelled_owned(shared.reads.clone().expire()).map(drop));
-    let watches = Watches { shared: shared.clone(), namespace: config.namespace, stop: end.clone() };
-    let secrets_queue = Arc::new(WorkQueue::new(queue_config, clock.clone()));
-    let stores_queue = Arc::new(WorkQueue::new(queue_config, clock.clone()));
-    let states_queue = Arc::new(WorkQueue::new(queue_config, clock.clone()));
+    tasks.spawn(probes.task("events", &end, writer.run(end.clone())));
+    let expiry = end.clone().run_until_cancelled_owned(shared.reads.clone().expire());
+    tasks.spawn(probes.task("read-cache", &end, expiry.map(drop)));
+    let watches =
+        Watches { shared: shared.clone(), client: config.client, namespace: config.namespace, stop: end };
+    let reconcile = controllers(&watches, &mut tasks, &config.metrics);
+    let serve = async {
+        if stop.run_until_cancelled(watches.synced()).await.is_none() {
+            return Ended::Shutdown;
+        }
+        tracing::info!("the operator's caches are filled");
+        if let Some(endpoint) = shared.options.notifications.clone() {
+            let endpoint = endpoint.start(shared.clone(), notifications_end.clone());
+            tasks.spawn(probes.task("notifications", &notifications_end, endpoint));
+        }
+        config.synced.cancel();
+        match election {
+            None => reconcile(stop.clone()).map(|()| Ended::Shutdown).await,
+            Some(election) => election.run(stop.clone(), reconcile).await,
+        }
+    };
+    let ended = tokio::select! {
+        biased;
+        ended = serve => ended,
+        () = stop.cancelled().then(|()| clock.sleep(DRAIN_TIMEOUT)) => {
+            tracing::warn!("abandoning the reconciles that did not finish before the shutdown");
+            Ended::Shutdown
+        }
+    };
+    drop(end_guards);
+    let cleanup = async {
+        shared.manager.close().await;
+        while tasks.join_next().await.is_some() {}
+    };
+    tokio::select! {
+        biased;
+        () = cleanup => {}
+        () = clock.sleep(CLEANUP_TIMEOUT) => tracing::warn!("some connections were not closed before the shutdown"),
+    }
+    ended
+}
+
+/// Starts the controllers' watches. Returns the leader's work, which runs until its token is cancelled.
+fn controllers(
+    watches: &Watches,
+    tasks: &mut JoinSet<()>,
+    registry: &Registry,
+) -> impl FnOnce(CancellationToken) -> BoxFuture<'static, ()> + use<> {
+    let shared = watches.shared.clone();
+    let namespace = |key: &ObjectKey| hash::digest(&key.namespace);
+    let secrets_queue = shared.queue("externalsecret", namespace);
+    let stores_queue = shared.queue("secretstore", |key: &StoreKey| hash::digest(&key.namespace));
+    let states_queue = shared.queue("generatorstate", namespace);
     let secrets = external_secret::controller::Controller::new(watches.clone(), secrets_queue.clone());
     let stores = Arc::new(store::controller::Controller::new(shared.clone(), stores_queue.clone()));
     let pushes = shared
         .options
         .push_secrets
-        .then(|| push_secret::controller::Controller::new(shared.clone(), queue_config, &config.metrics));
-    let parents = cluster::controllers(&watches, queue_config, &config.metrics);
-    watches.spawn(&mut tasks, &secrets, &stores, pushes.as_ref());
+        .then(|| push_secret::controller::Controller::new(shared.clone(), registry));
+    let parents = cluster::controllers(watches, registry);
+    watches.spawn(tasks, &secrets, &stores, pushes.as_ref());
     for controller in &parents {
-        tasks.spawn(controller.clone().watch(watches.clone()));
+        let plural = format!("{}s", controller.name());
+        tasks.spawn(watches.task(&plural, controller.clone().watch(watches.clone())));
     }
-    watches.spawn_generator_states(&mut tasks, states_queue.clone());
+    watches.spawn_generator_states(tasks, states_queue.clone());
 
-    let reconcile = |stop: CancellationToken| {
-        let shared = shared.clone();
-        let extra = shared.options.leader_task.as_ref().map(|task| task(stop.clone()));
+    move |stop: CancellationToken| {
+        let states = shared.clone();
         let mut controllers = vec![
-            stores_queue.run(stop.clone(), move |work| stores.clone().reconcile(work)).boxed(),
-            secrets_queue.run(stop.clone(), move |work| secrets.clone().reconcile(work)).boxed(),
-            states_queue
-                .run(stop.clone(), move |work| generator::state::reconcile(shared.clone(), work))
-                .boxed(),
+            (
+                "secretstore",
+                stores_queue.run(stop.clone(), move |work| stores.clone().reconcile(work)).boxed(),
+            ),
+            (
+                "externalsecret",
+                secrets_queue.run(stop.clone(), move |work| secrets.clone().reconcile(work)).boxed(),
+            ),
+            (
+                "generatorstate",
+                states_queue
+                    .run(stop.clone(), move |work| generator::state::reconcile(states.clone(), work))
+                    .boxed(),
+            ),
         ];
-        controllers.extend(pushes.map(|controller| controller.run(stop.clone()).boxed()));
-        controllers.extend(parents.into_iter().map(|controller| controller.run(stop.clone()).boxed()));
-        controllers.extend(extra);
-        join_all(controllers).map(drop)
-    };
-    let synced = tokio::select! {
-        () = stop.cancelled() => false,
-        () = watches.synced() => true,
-    };
-    let ended = match config.leader_election {
-        _ if !synced => Ended::Shutdown,
-        election => {
-            tracing::info!("the operator's caches are filled");
-            if let Some(endpoint) = shared.options.notifications.clone() {
-                tasks.spawn(endpoint.start(shared.clone(), end.clone()));
-            }
-            config.synced.cancel();
-            match election {
-                None => {
-                    reconcile(stop.clone()).await;
-                    Ended::Shutdown
-                }
-                Some(election) => Election::new(election, api, clock).run(stop.clone(), reconcile).await,
-            }
-        }
-    };
-    end.cancel();
-    shared.manager.close().await;
-    while tasks.join_next().await.is_some() {}
-    ended
+        controllers.extend(pushes.map(|controller| ("pushsecret", controller.run(stop.clone()).boxed())));
+        controllers
+            .extend(parents.into_iter().map(|parent| (parent.name(), parent.run(stop.clone()).boxed())));
+        controllers.extend(shared.options.leader_task.as_ref().map(|task| ("leader", task(stop.clone()))));
+        let probed =
+            controllers.into_iter().map(|(name, controller)| shared.probes.task(name, &stop, controller));
+        join_all(probed).map(drop).boxed()
+    }
 }
 
 fn share(config: &OperatorConfig, options: Options, api: Api, recorder: events::Recorder) -> Shared {
@@ -232,6 +287,7 @@ fn share(config: &OperatorConfig, options: Options, api: Api, recorder: events::
         .with_delimiters(&options.template_left_delimiter, &options.template_right_delimiter);
     let settings = Settings {
         controller_class: config.controller_class.clone(),
+        concurrent: config.concurrent,
         store_requeue_interval: config.store_requeue_interval,
         flood_gate: config.enable_flood_gate,
         cluster_stores: config.enable_cluster_store_reconciler && config.namespace.is_empty(),
@@ -239,6 +295,7 @@ fn share(config: &OperatorConfig, options: Options, api: Api, recorder: events::
         refuse_foreign_keys: config.refuse_foreign_keys,
         record_source_versions: config.record_source_versions,
     };
+    let health = options.health.clone().unwrap_or_default();
     Shared {
         api,
         clock: config.clock.clone(),
@@ -247,6 +304,7 @@ fn share(config: &OperatorConfig, options: Options, api: Api, recorder: events::
         reads,
         pool: Arc::default(),
         metrics,
+        probes: Probes { health, registry: config.metrics.clone(), clock: config.clock.clone() },
         recorder,
         settings,
         options,

@@ -26,7 +26,6 @@ pub(crate) struct Metrics {
     sync_calls: Arc<Family>,
     sync_errors: Arc<Family>,
     provider_calls: Arc<Family>,
-    queue_depth: Arc<Family>,
 }
 
 impl Metrics {
@@ -55,7 +54,6 @@ impl Metrics {
                 "Number of API calls towards the secret provider",
                 &["provider", "call", "status"],
             ),
-            queue_depth: registry.gauge("workqueue_depth", "Current depth of workqueue", &["name"]),
         }
     }
 
@@ -67,19 +65,12 @@ impl Metrics {
         self.sync_errors.increment(&[name, namespace]);
     }
 
-    pub(crate) fn depth(&self, queue: &str, depth: usize) {
-        #[expect(clippy::cast_precision_loss, reason = "a depth is far below 2^52")]
-        self.queue_depth.set(&[queue], depth as f64);
-    }
-
-    /// Everything of an ExternalSecret that is gone, but upstream's mark that it was deleted.
+    /// Removes every series of an ExternalSecret that is gone.
     pub(crate) fn forget(&self, name: &str, namespace: &str) {
         let gone = |labels: &[String]| labels[0] == name && labels[1] == namespace;
         self.sync_calls.remove(gone);
         self.sync_errors.remove(gone);
-        self.external_secret.duration.remove(gone);
-        self.external_secret.condition.remove(gone);
-        self.external_secret.condition.set(&[name, namespace, "Deleted", "False"], 1.0);
+        self.external_secret.forget(name, namespace);
     }
 }
 

@@ -184,7 +184,7 @@ impl Watches {
         parse: impl Fn(Meta, &Json) -> T,
         changed: impl Fn(Change<'_, T>),
     ) {
-        let events = self.events(resource);
+        let events = self.shared.probes.watch(self.events(resource));
         let keep = |object: wire::Object| kept(&object.into_json(), &parse);
         cache.run(events, keep, changed, self.shared.clock.as_ref(), self.stop.clone()).await;
     }

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use coffer_providers::contract::{Ambient, Generator};
 use coffer_providers::registry;
+use coffer_runtime::client::RateLimit;
+use coffer_runtime::health::Health;
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
@@ -42,6 +44,12 @@ pub struct Options {
     pub leader_task: Option<LeaderTask>,
     /// The notification endpoint that this operator serves, whether or not it is the leader.
     pub notifications: Option<Arc<crate::notify::Endpoint>>,
+    /// `--concurrent-total`: how many reconciles of one kind run at once over all stores; at least 4.
+    pub concurrent_total: usize,
+    /// `--client-qps` and `--client-burst`. Watches and the Lease are exempt.
+    pub rate_limit: Option<RateLimit>,
+    /// Receives the operator's liveness and readiness checks.
+    pub health: Option<Arc<Health>>,
     /// Whether a store may log in with the token of the pod that this process runs in.
     pub(crate) pod_token: bool,
 }
@@ -62,6 +70,9 @@ impl Default for Options {
             record_key_changes: false,
             leader_task: None,
             notifications: None,
+            concurrent_total: 128,
+            rate_limit: None,
+            health: None,
             pod_token: true,
         }
     }

@@ -1,6 +1,8 @@
 //! What all controllers see: the caches, the API, the connections.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +10,7 @@ use coffer_providers::budget::Pool;
 use coffer_runtime::api::{Api, ObjectKey, Resource};
 use coffer_runtime::events::Recorder;
 use coffer_runtime::informer::Informer;
+use coffer_runtime::queue::{QueueConfig, WorkQueue};
 use coffer_template::Engine;
 use coffer_types::time::Clock;
 
@@ -17,6 +20,7 @@ use crate::external_secret::spec::ExternalSecret;
 use crate::generator::state::State;
 use crate::metrics::Metrics;
 use crate::options::Options;
+use crate::probes::Probes;
 use crate::reads::Reads;
 use crate::store::StoreKey;
 use crate::store::manager::Manager;
@@ -36,6 +40,7 @@ pub(crate) const FIELD_MANAGER: &str = "external-secrets";
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
     pub(crate) controller_class: String,
+    pub(crate) concurrent: usize,
     pub(crate) store_requeue_interval: Duration,
     pub(crate) flood_gate: bool,
     pub(crate) cluster_stores: bool,
@@ -67,6 +72,7 @@ pub(crate) struct Shared {
     pub(crate) reads: Arc<Reads>,
     pub(crate) pool: Arc<Pool>,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) probes: Probes,
     pub(crate) recorder: Recorder,
     pub(crate) settings: Settings,
     pub(crate) options: Options,
@@ -75,6 +81,22 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// The queue of the controller `name`. `tenant` returns a digest of a key's namespace.
+    pub(crate) fn queue<K, L>(&self, name: &'static str, tenant: fn(&K) -> u64) -> Arc<WorkQueue<K, L>>
+    where
+        K: Clone + Eq + Hash + Ord + Debug + Send + 'static,
+        L: Clone + Eq + Hash + Debug + Send + 'static,
+    {
+        // Half of the slots are shared, and each of the two reserves has a quarter.
+        let all = self.options.concurrent_total.max(4);
+        let reserve = all / 4;
+        let per_lane = self.settings.concurrent.max(1);
+        let config = QueueConfig { per_lane, total: all - 2 * reserve, ..QueueConfig::default() };
+        let queue = Arc::new(WorkQueue::new(config, self.clock.clone()).with_reserves(reserve, tenant));
+        self.probes.queue(name, &queue);
+        queue
+    }
+
     /// A store by its key.
     pub(crate) fn store(&self, key: &StoreKey) -> Option<Arc<Store>> {
         let stores = if key.cluster { &self.caches.cluster_stores } else { &self.caches.secret_stores };

@@ -30,6 +30,8 @@ const RETRY: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub(crate) struct Watches {
     pub(crate) shared: Arc<Shared>,
+    /// Not subject to `--client-qps`.
+    pub(crate) client: kube::Client,
     /// Empty for all namespaces.
     pub(crate) namespace: String,
     pub(crate) stop: CancellationToken,
@@ -44,7 +46,7 @@ impl Watches {
         pushes: Option<&Arc<push_secret::controller::Controller>>,
     ) {
         if let Some(pushes) = pushes {
-            tasks.spawn(pushes.clone().watch(self.clone()));
+            tasks.spawn(self.task("pushsecrets", pushes.clone().watch(self.clone())));
         }
         let caches = &self.shared.caches;
         let (controller, cache) = (secrets.clone(), caches.external_secrets.clone());
@@ -73,11 +75,13 @@ impl Watches {
                     secrets.store_changed(store);
                 }
             };
-            let (feed, watches) = (self.feed(resource, cache, keep_store, changed), self.clone());
+            // A withheld watch ends through a token of its own, so that its end is not a fault.
+            let watches = Self { stop: self.stop.child_token(), ..self.clone() };
+            let mut feed = watches.feed(resource, cache, keep_store, changed);
             tasks.spawn(async move {
                 tokio::select! {
-                    () = feed => {}
-                    () = watches.cluster_stores_withheld(), if !resource.namespaced => {}
+                    () = &mut feed => {}
+                    () = watches.cluster_stores_withheld(), if !resource.namespaced => watches.stop.cancel(),
                 }
             });
         }
@@ -115,12 +119,37 @@ impl Watches {
         }
     }
 
+    /// Fails liveness if the watch of `plural` ends before the operator stops.
+    pub(crate) fn task(
+        &self,
+        plural: &str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> BoxFuture<'static, ()> {
+        self.shared.probes.task(&format!("watch-{plural}"), &self.stop, task)
+    }
+
     /// Keeps `cache` current until the operator stops. The argument type of `keep` selects a metadata-only watch.
-    pub(crate) fn feed<T: Send + Sync + 'static, const METADATA_ONLY: bool>(
+    fn feed<T: Send + Sync + 'static, const METADATA_ONLY: bool>(
         &self,
         resource: &Resource,
         cache: &Arc<Informer<T>>,
         keep: impl Fn(wire::Object<METADATA_ONLY>) -> Option<Kept<T>> + Send + 'static,
+        changed: impl Fn(Change<'_, T>) + Send + 'static,
+    ) -> BoxFuture<'static, ()> {
+        let events = self.shared.probes.watch(self.events(resource));
+        let (cache, clock, stop) = (cache.clone(), self.shared.clock.clone(), self.stop.clone());
+        self.task(
+            resource.plural,
+            async move { cache.run(events, keep, changed, clock.as_ref(), stop).await },
+        )
+    }
+
+    /// Like [`Self::feed`], for a kind that a tenant's object names. Its failures must not fail a probe.
+    pub(crate) fn feed_on_demand<T: Send + Sync + 'static>(
+        &self,
+        resource: &Resource,
+        cache: &Arc<Informer<T>>,
+        keep: impl Fn(wire::Metadata) -> Option<Kept<T>> + Send + 'static,
         changed: impl Fn(Change<'_, T>) + Send + 'static,
     ) -> BoxFuture<'static, ()> {
         let events = self.events(resource);
@@ -133,8 +162,7 @@ impl Watches {
         &self,
         resource: &Resource,
     ) -> wire::Events<wire::Object<METADATA_ONLY>> {
-        let Source { plural, events } =
-            wire::Object::watch(self.shared.api.client(), resource, &self.namespace);
+        let Source { plural, events } = wire::Object::watch(&self.client, resource, &self.namespace);
         let (shared, resource) = (self.shared.clone(), *resource);
         let events = events.inspect_ok(move |event: &Event<wire::Object<METADATA_ONLY>>| {
             if let Event::Apply(object) | Event::InitApply(object) = event

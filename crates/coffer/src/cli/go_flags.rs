@@ -49,7 +49,6 @@ impl std::str::FromStr for ListenAddress {
 const IGNORED: &[(&[&str], &str)] = &[
     (&["zap-time-encoding"], "log times are always RFC 3339"),
     (&["enable-http2"], "metrics and webhooks are served over HTTP/1.1"),
-    (&["client-qps", "client-burst"], "the API server's flow control limits requests"),
     (&["enable-extended-metric-labels"], "metrics have the standard labels only"),
     (
         &[
@@ -138,6 +137,7 @@ pub(super) fn translate(mut arguments: Vec<OsString>) -> Vec<OsString> {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use coffer_runtime::client::RateLimit;
 
     use super::*;
     use crate::cli::{Cli, Command};
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn flags_are_read_as_in_go() {
-        let line = "external-secrets --concurrent=1 --controller-class webhook --concurrent 5 --enable-flood-gate=F --client-qps -1";
+        let line = "external-secrets --concurrent=1 --controller-class webhook --concurrent 5 --enable-flood-gate=F --client-qps -1 --enable-http2";
         let Ok(Command::Operator(flags)) = parse(line) else { panic!("{:?}", parse(line)) };
         assert_eq!(
             (flags.concurrent, flags.enable_flood_gate, flags.record_source_versions),
@@ -184,8 +184,20 @@ mod tests {
         assert_eq!(flags.process.metrics_addr.0, "[::]:8080".parse().ok());
         assert_eq!(
             flags.process.ignored.0,
-            ["--client-qps has no effect: the API server's flow control limits requests"]
+            ["--enable-http2 has no effect: metrics and webhooks are served over HTTP/1.1"]
         );
+        for (given, expected) in [
+            ("", None),
+            ("--client-qps -1", None),
+            ("--client-qps=2.5", RateLimit::new(2.5, 100)),
+            ("--client-burst=7", RateLimit::new(50.0, 7)),
+            ("--client-qps=0 --client-burst=0", RateLimit::new(5.0, 10)),
+        ] {
+            let Ok(Command::Operator(flags)) = parse(&format!("external-secrets {given}")) else {
+                panic!("{given}")
+            };
+            assert_eq!(flags.process.rate_limit(), expected, "{given}");
+        }
         assert!(
             matches!(parse("external-secrets --port=1 webhook"), Ok(Command::Webhook(flags)) if flags.port == 1)
         );

@@ -5,12 +5,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use coffer_runtime::client::RateLimit;
 
 use super::go_duration;
 use super::go_flags::{GoBool, Ignored, ListenAddress};
 
 /// `coffer operator`.
 #[derive(Debug, Clone, Args)]
+#[command(mut_arg("client_qps", |flag| flag.hide(false)), mut_arg("client_burst", |flag| flag.hide(false)))]
 pub(crate) struct Operator {
     #[command(subcommand)]
     pub(crate) command: Option<OperatorCommand>,
@@ -18,6 +20,10 @@ pub(crate) struct Operator {
     /// Number of ExternalSecrets reconciled at once for each store
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) concurrent: u16,
+
+    /// Number of objects of one kind reconciled at once over all stores
+    #[arg(long, value_name = "N", default_value_t = 128, value_parser = clap::value_parser!(u16).range(4..))]
+    pub(crate) concurrent_total: u16,
 
     /// Use only stores with this spec.controller, or with none
     #[arg(long, value_name = "CLASS", default_value = "default")]
@@ -285,8 +291,29 @@ pub(crate) struct ProcessFlags {
     #[arg(long, value_name = "LEVEL", value_parser = zap_level)]
     pub(crate) loglevel: Option<&'static str>,
 
+    /// API requests per second, except watches and the Lease. Unlimited by default
+    #[arg(long, value_name = "RATE", hide = true, allow_negative_numbers = true)]
+    pub(crate) client_qps: Option<f64>,
+
+    /// API requests that may exceed --client-qps at once; defaults to 100
+    #[arg(long, value_name = "N", hide = true, allow_negative_numbers = true)]
+    pub(crate) client_burst: Option<i64>,
+
     #[command(flatten)]
     pub(crate) ignored: Ignored,
+}
+
+impl ProcessFlags {
+    /// If only one of the two flags is given, the other has ESO's default. As in client-go, zero means 5 per
+    /// second or 10 at once, and a negative rate means no limit.
+    pub(crate) fn rate_limit(&self) -> Option<RateLimit> {
+        let rate = self.client_qps.or(self.client_burst.map(|_| 50.0))?;
+        let burst = match self.client_burst.unwrap_or(100) {
+            ..=0 => 10,
+            burst => u32::try_from(burst).unwrap_or(u32::MAX),
+        };
+        RateLimit::new(if rate == 0.0 { 5.0 } else { rate }, burst)
+    }
 }
 
 fn zap_level(name: &str) -> Result<&'static str, &'static str> {

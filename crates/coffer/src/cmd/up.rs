@@ -87,6 +87,9 @@ pub(crate) struct Chain {
     data: DataDir,
     parts: JoinSet<Result<(), Failure>>,
     stop: CancellationToken,
+    /// Stopped first, because it needs the API server to record its calls in flight.
+    operator: JoinSet<Result<(), Failure>>,
+    stop_operator: CancellationToken,
 }
 
 impl Chain {
@@ -166,12 +169,13 @@ impl Chain {
         control_plane.wait_ready().await?;
         let client = |user| kube::Client::new(control_plane.server.in_process(user), "default");
         operator::install(&client(admin()), "its own API server", &*clock, operator::Old::Stored).await?;
-        let operator = operator::Parts {
+        let operator_parts = operator::Parts {
             client: client(service_account("coffer-operator")),
             clock: clock.clone(),
             random: random.clone(),
         };
-        parts.spawn(operator::start(operator, stop.clone()));
+        let (mut operator, stop_operator) = (JoinSet::new(), CancellationToken::new());
+        operator.spawn(operator::start(operator_parts, stop_operator.clone()));
         let keys = Embedded {
             client: client(user("coffer-keys", &["system:masters", "system:authenticated"])),
             store: (kv.clone(), options.etcd.etcd_prefix.clone()),
@@ -204,6 +208,8 @@ impl Chain {
             data,
             parts,
             stop,
+            operator,
+            stop_operator,
         })
     }
 
@@ -232,7 +238,11 @@ impl Chain {
 
     /// Completes when a part ended by itself, with why.
     pub(crate) async fn part_ended(&mut self) -> Failure {
-        match self.parts.join_next().await {
+        let ended = tokio::select! {
+            ended = self.parts.join_next() => ended,
+            ended = self.operator.join_next() => ended,
+        };
+        match ended {
             Some(Ok(Err(failure))) => failure,
             Some(Err(_)) => Failure::problem("a component stopped"),
             Some(Ok(Ok(()))) | None => Failure::problem("a component exited unexpectedly"),
@@ -242,6 +252,8 @@ impl Chain {
     /// Ends the parts, the clients before the server, and takes the volumes out of memory: no container
     /// holds them, nobody would keep them current, and the directory could not be removed.
     pub(crate) async fn stop(mut self) -> Result<(), Failure> {
+        self.stop_operator.cancel();
+        self.operator.join_next().await;
         self.stop.cancel();
         self.control_plane.stop().await;
         while self.parts.join_next().await.is_some() {}

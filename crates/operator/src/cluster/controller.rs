@@ -8,7 +8,7 @@ use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey, Preconditions};
 use coffer_runtime::events::Severity;
 use coffer_runtime::informer::{Change, Informer};
 use coffer_runtime::metrics::Registry;
-use coffer_runtime::queue::{Outcome, QueueConfig, Urgency, WorkQueue};
+use coffer_runtime::queue::{Outcome, Urgency, WorkQueue};
 use coffer_types::go::duration;
 use coffer_types::names::is_qualified_name;
 use serde_json::{Value as Json, json};
@@ -21,6 +21,7 @@ use crate::external_secret::spec::Condition;
 use crate::external_secret::status::conditions_json;
 use crate::metrics::KindMetrics;
 use crate::object::{FIELD_MANAGER, Meta, kept, merge_diff, retry};
+use crate::schedule;
 use crate::shared::Shared;
 use crate::watches::Watches;
 
@@ -68,21 +69,20 @@ pub(crate) struct Controller {
 }
 
 impl Controller {
-    pub(super) fn new(
-        kind: &'static Kind,
-        shared: Arc<Shared>,
-        queue: QueueConfig,
-        registry: &Registry,
-    ) -> Arc<Self> {
+    pub(super) fn new(kind: &'static Kind, shared: Arc<Shared>, registry: &Registry) -> Arc<Self> {
         Arc::new(Self {
             kind,
-            queue: Arc::new(WorkQueue::new(queue, shared.clock.clone())),
+            queue: shared.queue(kind.name, |_| 0),
             shared,
             metrics: KindMetrics::new(registry, kind.metrics.0, kind.metrics.1),
             parents: Informer::default(),
             children: Informer::default(),
             namespaces: Informer::default(),
         })
+    }
+
+    pub(crate) fn name(&self) -> &'static str {
+        self.kind.name
     }
 
     /// Fills the caches. Children and namespaces are watched only once a parent exists.
@@ -262,7 +262,7 @@ impl Controller {
         Ok(match refresh {
             _ if failures.retry => Outcome::Retry,
             Duration::ZERO => Outcome::Done,
-            refresh => Outcome::After(refresh),
+            refresh => Outcome::After(schedule::period(&meta.name, refresh, self.shared.clock.now())),
         })
     }
 

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use coffer_runtime::api::Resource;
 use coffer_runtime::metrics::Registry;
-use coffer_runtime::queue::QueueConfig;
 use serde_json::Value as Json;
 
 use crate::push_secret::PUSH_SECRETS;
@@ -17,11 +16,7 @@ use crate::watches::Watches;
 use controller::Controller;
 
 /// The enabled controllers. An operator that is limited to one namespace has none.
-pub(crate) fn controllers(
-    watches: &Watches,
-    queue: QueueConfig,
-    registry: &Registry,
-) -> Vec<Arc<Controller>> {
+pub(crate) fn controllers(watches: &Watches, registry: &Registry) -> Vec<Arc<Controller>> {
     let options = &watches.shared.options;
     [
         (&CLUSTER_EXTERNAL_SECRET, options.cluster_external_secrets),
@@ -29,12 +24,14 @@ pub(crate) fn controllers(
     ]
     .into_iter()
     .filter(|(_, enabled)| *enabled && watches.namespace.is_empty())
-    .map(|(kind, _)| Controller::new(kind, watches.shared.clone(), queue, registry))
+    .map(|(kind, _)| Controller::new(kind, watches.shared.clone(), registry))
     .collect()
 }
 
 /// The differences between the two kinds.
 struct Kind {
+    /// The controller's name in metrics and probes.
+    name: &'static str,
     parent: Resource,
     child: Resource,
     /// The child's kind in messages.
@@ -47,6 +44,7 @@ struct Kind {
 }
 
 const CLUSTER_EXTERNAL_SECRET: Kind = Kind {
+    name: "clusterexternalsecret",
     parent: Resource::cluster("external-secrets.io", "v1", "clusterexternalsecrets", "ClusterExternalSecret"),
     child: EXTERNAL_SECRETS,
     noun: "external secret",
@@ -56,6 +54,7 @@ const CLUSTER_EXTERNAL_SECRET: Kind = Kind {
 };
 
 const CLUSTER_PUSH_SECRET: Kind = Kind {
+    name: "clusterpushsecret",
     parent: Resource::cluster("external-secrets.io", "v1alpha1", "clusterpushsecrets", "ClusterPushSecret"),
     child: PUSH_SECRETS,
     noun: "push secret",

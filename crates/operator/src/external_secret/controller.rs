@@ -119,7 +119,6 @@ impl Controller {
                 self.shared.clock.monotonic().saturating_sub(started),
             );
         }
-        metrics.depth("externalsecret", self.queue.depth());
         outcome
     }
 

@@ -6,9 +6,11 @@
 
 use std::time::Duration;
 
+use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
 
 use super::spec::{CreationPolicy, DeletionPolicy, RefreshPolicy, Spec, Status};
+use crate::schedule;
 
 /// Reasons of the Ready condition.
 pub(crate) const SYNCED: &str = "SecretSynced";
@@ -32,6 +34,16 @@ impl<'a> Snapshot<'a> {
     pub(crate) fn new(spec: &Spec, status: &'a Status, current: &'a str, now: Timestamp) -> Self {
         let (synced, refresh_time) = (&status.synced, status.refresh_time);
         Self { refresh: spec.refresh, interval: spec.interval, synced, current, refresh_time, now }
+    }
+
+    /// Shortens the interval that follows `refresh_time` to the object's [`schedule::period`].
+    pub(crate) fn spread(self, object: &ObjectKey) -> Self {
+        match self.refresh_time {
+            Some(last) if !self.interval.is_zero() => {
+                Self { interval: schedule::period(object, self.interval, last), ..self }
+            }
+            _ => self,
+        }
     }
 }
 

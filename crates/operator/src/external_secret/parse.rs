@@ -96,7 +96,7 @@ pub(super) struct RawSource {
 
 pub(super) fn parse_spec(spec: &Json) -> Result<Spec, String> {
     let raw = RawSpec::decode(spec)?;
-    let interval = raw.interval()?;
+    let interval = crate::schedule::floored(raw.interval()?);
     let refresh = match raw.refresh_policy.as_str() {
         "" | "Periodic" => RefreshPolicy::Periodic,
         "CreatedOnce" => RefreshPolicy::CreatedOnce,

@@ -108,7 +108,7 @@ impl Controller {
         now: Timestamp,
     ) -> Result<Decision, ApiError> {
         let current = object.current();
-        let mut snapshot = Snapshot::new(spec, &object.status, &current, now);
+        let mut snapshot = Snapshot::new(spec, &object.status, &current, now).spread(&object.key);
         let exact = self.remember(object, |memory| memory.refreshed);
         if exact.map(Timestamp::as_second) == snapshot.refresh_time.map(Timestamp::as_second) {
             snapshot.refresh_time = exact;
@@ -291,7 +291,7 @@ impl Controller {
             (Next::BackOff, _) => Outcome::Retry,
             (Next::AtInterval, Some(spec)) => {
                 let snapshot = Snapshot::new(spec, &new, &new.synced, self.shared.clock.now());
-                let snapshot = Snapshot { refresh_time: Some(started), ..snapshot };
+                let snapshot = Snapshot { refresh_time: Some(started), ..snapshot }.spread(&object.key);
                 machine::next_look(&snapshot).map_or(Outcome::Done, Outcome::After)
             }
             (_, Some(spec)) if !spec.interval.is_zero() => Outcome::After(spec.interval),

@@ -125,7 +125,7 @@ impl Controller {
         let changed = move |change: Change<'_, bool>| {
             this.related_changed(kind, change.key, change.new.is_some_and(|managed| *managed));
         };
-        tokio::spawn(self.watches.feed(resource, &Arc::default(), keep, changed));
+        tokio::spawn(self.watches.feed_on_demand(resource, &Arc::default(), keep, changed));
     }
 
     fn related_changed(&self, kind: &str, key: &ObjectKey, managed: bool) {

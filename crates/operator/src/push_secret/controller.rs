@@ -9,7 +9,7 @@ use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::{Reference, Severity};
 use coffer_runtime::informer::{Change, Informer};
 use coffer_runtime::metrics::Registry;
-use coffer_runtime::queue::{Outcome, QueueConfig, Urgency, WorkQueue};
+use coffer_runtime::queue::{Outcome, Urgency, WorkQueue};
 use coffer_types::time::rfc3339;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
@@ -45,6 +45,15 @@ enum Task {
     StoreFinalizer(StoreKey),
 }
 
+impl Task {
+    fn tenant(&self) -> u64 {
+        crate::hash::digest(match self {
+            Self::Push(key) => &key.namespace,
+            Self::StoreFinalizer(key) => &key.namespace,
+        })
+    }
+}
+
 pub(crate) struct Controller {
     pub(super) shared: Arc<Shared>,
     /// PushSecrets with the same stores share a lane, so a slow store delays only those that use it.
@@ -58,9 +67,9 @@ pub(crate) struct Controller {
 }
 
 impl Controller {
-    pub(crate) fn new(shared: Arc<Shared>, queue: QueueConfig, registry: &Registry) -> Arc<Self> {
+    pub(crate) fn new(shared: Arc<Shared>, registry: &Registry) -> Arc<Self> {
         Arc::new(Self {
-            queue: Arc::new(WorkQueue::new(queue, shared.clock.clone())),
+            queue: shared.queue("pushsecret", Task::tenant),
             shared,
             cache: Informer::default(),
             metrics: KindMetrics::new(

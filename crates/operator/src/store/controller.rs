@@ -145,7 +145,7 @@ impl Controller {
         }
         match self.write(&store, &verdict).await {
             Ok(()) if verdict.failed => Outcome::Retry,
-            Ok(()) => Outcome::After(interval),
+            Ok(()) => Outcome::After(crate::schedule::period(key, interval, self.shared.clock.now())),
             Err(outcome) => outcome,
         }
     }

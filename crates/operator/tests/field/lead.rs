@@ -1,5 +1,6 @@
 //! Two operators, one Lease, and a Lease that cannot be renewed (O9).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_runtime::api::ObjectKey;
@@ -7,8 +8,9 @@ use coffer_runtime::lease::{ElectionConfig, Ended};
 use coffer_types::time::Clock as _;
 use http::Method;
 use serde_json::json;
+use tokio_util::sync::CancellationToken;
 
-use crate::world::{ES, SECRETS, World, external_secret, seconds, shown};
+use crate::world::{ES, Operator, SECRETS, World, external_secret, seconds, shown};
 
 pub(crate) fn election(identity: &str) -> Option<ElectionConfig> {
     Some(ElectionConfig {
@@ -97,4 +99,69 @@ async fn o9_a_leader_that_ends_hands_over_at_once() {
     assert_eq!(shown(world.secret("es")), "k=v");
     assert_eq!(world.clock.monotonic() - start, seconds(2), "a retry period, not the lease's duration");
     second.end().await;
+}
+
+/// Stops an operator that may have to wait for the clock, within a pod's default grace period.
+pub(crate) async fn stop(world: &World, operator: Operator) -> Ended {
+    let ending = tokio::spawn(operator.end());
+    world.pass(seconds(29)).await;
+    assert!(ending.is_finished());
+    ending.await.unwrap()
+}
+
+/// Gives the next operator a controller that goes on for `time` after it was stopped. The token is cancelled
+/// when that controller ends or is dropped.
+fn drain_for(world: &mut World, time: Duration) -> CancellationToken {
+    let (clock, ended) = (world.clock.clone(), CancellationToken::new());
+    let signal = ended.clone();
+    world.options.leader_task = Some(Arc::new(move |stop: CancellationToken| {
+        let (clock, guard) = (clock.clone(), signal.clone().drop_guard());
+        Box::pin(async move {
+            stop.cancelled().await;
+            clock.sleep(time).await;
+            drop(guard);
+        })
+    }));
+    ended
+}
+
+fn holder(world: &World) -> serde_json::Value {
+    world.api.get("leases", "ns", "operator").unwrap()["spec"]["holderIdentity"].clone()
+}
+
+#[tokio::test]
+async fn a_leader_keeps_its_lease_while_it_drains_and_releases_it_afterwards() {
+    let mut world = World::new();
+    let drained = drain_for(&mut world, seconds(20));
+    let first = world.start("first", |config| config.leader_election = election("first")).await;
+    world.options.leader_task = None;
+    let second = world.start("second", |config| config.leader_election = election("second")).await;
+    let first = tokio::spawn(first.end());
+    world.pass(seconds(19)).await;
+    assert!(holder(&world) == "first" && !drained.is_cancelled());
+    world.pass(seconds(3)).await;
+    assert_eq!(holder(&world), "second");
+    assert_eq!(first.await.unwrap(), Ended::Shutdown);
+    second.end().await;
+}
+
+#[tokio::test]
+async fn a_controller_that_never_ends_does_not_outlast_the_grace_period() {
+    let mut world = World::new();
+    drain_for(&mut world, seconds(3600));
+    let operator = world.start("operator", |_| {}).await;
+    assert_eq!(stop(&world, operator).await, Ended::Shutdown);
+}
+
+#[tokio::test]
+async fn a_leader_that_loses_its_lease_stops_draining_before_the_lease_expires() {
+    let mut world = World::new();
+    let drained = drain_for(&mut world, seconds(20));
+    let operator = world.start("first", |config| config.leader_election = election("first")).await;
+    world.api.silence("leases", true);
+    world.pass(seconds(13)).await;
+    assert!(!drained.is_cancelled(), "it may use the time that is left");
+    world.pass(seconds(1)).await;
+    assert!(drained.is_cancelled(), "a second before the Lease of 15 s expires");
+    assert_eq!(operator.end().await, Ended::Lost);
 }

@@ -155,7 +155,9 @@ async fn o7_so_many_of_one_store_run_at_once() {
 
 #[tokio::test]
 async fn o7_120_dead_stores_leave_the_living_one_alone() {
-    let world = World::new();
+    let mut world = World::new();
+    // By default, 96 stores of one namespace can be called at once.
+    world.options.concurrent_total = 256;
     world.remote.set("k", "v");
     world.store("alive", json!({}));
     for index in 0..120 {
@@ -209,10 +211,12 @@ async fn o11_one_remote_read_for_each_store_key_and_version_in_a_window() {
     world.settle().await;
     assert_eq!(world.remote.take(), [call("one", "1", "7"), call("two", "2", "")]);
 
-    // When the interval is over there is one read for each of the three again.
+    // Refreshes are spread over the last tenth of the interval, and those within one window share a read.
     world.pass(seconds(3605)).await;
     let mut calls = world.remote.take();
+    assert!(calls.len() < 52, "{} reads for 52 objects", calls.len());
     calls.sort();
+    calls.dedup();
     assert_eq!(calls, [call("one", "1", ""), call("one", "1", "7"), call("two", "2", "")]);
     operator.end().await;
 }

@@ -9,6 +9,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No operator is running, so no Secret is refreshed.
+      - alert: CofferOperatorUnhealthy
+        expr: max by (check) (coffer_health_check_failing{job="coffer-metrics"}) == 1
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: The operator's check {{ $labels.check }} fails. Its log names the cause.
       - alert: CofferExternalSecretNotReady
         expr: >-
           max by (namespace, name) (label_replace(

@@ -16,6 +16,7 @@ use crate::{client, say};
 /// Runs until a signal arrives or the leadership is lost.
 pub(crate) async fn run(global: &Global, flags: &Certcontroller) -> Result<Exit, Failure> {
     let process = Process::new(global, &flags.process)?;
+    process.ignore_rate_limit();
     let configuration = client::configuration(global)?;
     let election = election(&flags.election, &configuration.namespace)?;
     let clock = Arc::new(SystemClock::new());
@@ -30,14 +31,16 @@ pub(crate) async fn run(global: &Global, flags: &Certcontroller) -> Result<Exit,
     let controller = Arc::new(Controller::new(settings, api.clone(), clock.clone()));
     let probed = controller.clone();
     process.health.add("validation-webhook-inject", move || probed.is_ready());
+    let election = election.map(|config| Election::new(config, api, clock));
+    if let Some(election) = &election {
+        process.health.add("lease", election.readiness());
+    }
     let endpoints = process.listen(Arc::default(), flags.healthz_addr, "--healthz-addr").await?;
     say(&format!("coffer: the certcontroller maintains Secret {secret}; {endpoints}"));
     let stop = process.stop.clone();
     let work = async {
         match election {
-            Some(config) => {
-                done(Election::new(config, api, clock).run(stop, |stop| controller.run(stop)).await)?
-            }
+            Some(election) => done(election.run(stop, |stop| controller.run(stop)).await)?,
             None => controller.run(stop).await,
         }
         Ok(())

@@ -44,6 +44,7 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
     let Server { client, url } = start::connect(&configuration, &SystemClock::new()).await?;
     let (mut config, mut options) = settings(global, flags, client.clone());
     config.leader_election = election;
+    options.health = Some(process.health.clone());
     let (clock, synced) = (config.clock.clone(), config.synced.clone());
     process.health.add("caches", move || synced.is_cancelled());
     let mut endpoints = process.listen(config.metrics.clone(), flags.live_addr, "--live-addr").await?;
@@ -88,6 +89,8 @@ fn settings(global: &Global, flags: &Operator, client: Client) -> (OperatorConfi
     config.record_source_versions = flags.record_source_versions;
     let mut options = default_options(&config);
     options.leader_task = super::restart::controller(&flags.restarts, &config);
+    options.concurrent_total = usize::from(flags.concurrent_total);
+    options.rate_limit = flags.process.rate_limit();
     options.push_secrets = flags.enable_push_secret_reconciler;
     options.cluster_push_secrets = flags.enable_cluster_push_secret_reconciler;
     options.cluster_external_secrets = flags.enable_cluster_external_secret_reconciler;

@@ -31,6 +31,8 @@ pub(super) struct Process<'a> {
     signals: Signals,
     pub(super) health: Arc<Health>,
     pub(super) stop: CancellationToken,
+    /// Ends the probes and metrics, which are still served while the work drains.
+    ended: CancellationToken,
 }
 
 impl<'a> Process<'a> {
@@ -43,13 +45,22 @@ impl<'a> Process<'a> {
         for message in &flags.ignored.0 {
             say(&format!("coffer: {message}"));
         }
-        Ok(Self {
-            global,
-            flags,
-            signals: Signals::listen()?,
-            health: Arc::default(),
-            stop: CancellationToken::new(),
-        })
+        let (health, stop) = (Arc::<Health>::default(), CancellationToken::new());
+        let stopping = stop.clone();
+        health.add("shutdown", move || !stopping.is_cancelled());
+        Ok(Self { global, flags, signals: Signals::listen()?, health, stop, ended: CancellationToken::new() })
+    }
+
+    /// Reports the flags that only the operator uses.
+    pub(super) fn ignore_rate_limit(&self) {
+        let flags = self.flags;
+        for (name, given) in [("qps", flags.client_qps.is_some()), ("burst", flags.client_burst.is_some())] {
+            if given {
+                say(&format!(
+                    "coffer: --client-{name} has no effect: the API server's flow control limits requests"
+                ));
+            }
+        }
     }
 
     /// Starts the metrics and the probes, whose address came from `flag`. Returns their URLs for the user.
@@ -74,12 +85,17 @@ impl<'a> Process<'a> {
             };
             let (listener, address) = bind(address, "--metrics-addr").await?;
             metrics = format!("metrics {}://{address}/metrics", if tls.is_some() { "https" } else { "http" });
-            tokio::spawn(serve(listener, tls, Arc::new(Metrics { registry, authorizer }), self.stop.clone()));
+            tokio::spawn(serve(
+                listener,
+                tls,
+                Arc::new(Metrics { registry, authorizer }),
+                self.ended.clone(),
+            ));
         }
         if let Some(address) = probes.0 {
             let (listener, address) = bind(address, flag).await?;
             health = format!("health http://{address}/readyz");
-            tokio::spawn(health::serve(listener, Some(self.health.clone()), None, self.stop.clone()));
+            tokio::spawn(health::serve(listener, Some(self.health.clone()), None, self.ended.clone()));
         }
         Ok(format!("{metrics}, {health}"))
     }
@@ -114,6 +130,7 @@ impl<'a> Process<'a> {
             }
         };
         self.stop.cancel();
+        self.ended.cancel();
         result.map(|()| Exit::Done)
     }
 }

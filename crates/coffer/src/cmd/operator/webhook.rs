@@ -22,6 +22,7 @@ const POLL: Duration = Duration::from_secs(1);
 /// Runs until a signal arrives.
 pub(crate) async fn run(global: &Global, flags: &Webhook) -> Result<Exit, Failure> {
     let process = Process::new(global, &flags.process)?;
+    process.ignore_rate_limit();
     let tls = tls(flags)?;
     let probed = flags.clone();
     process.health.add("certs", move || check(&probed, Duration::ZERO).is_ok());

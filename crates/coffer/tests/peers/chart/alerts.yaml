@@ -10,7 +10,7 @@ tests:
       - {series: 'up{job="coffer-webhook-metrics"}', values: 1x130}
       - {series: 'externalsecret_status_condition{job="coffer-metrics", name="a", condition="Ready", status="True"}', values: 1x130}
       - {series: 'externalsecret_status_condition{job="coffer-metrics", name="b", condition="Ready", status="False"}', values: 0x120 1x10}
-      - {series: 'externalsecret_status_condition{job="coffer-metrics", name="c", condition="Deleted", status="False"}', values: 1x130}
+      - {series: 'coffer_health_check_failing{job="coffer-metrics", check="caches"}', values: 0x125 1x5}
       - {series: 'externalsecret_status_condition{job="another", name="d", condition="Ready", status="False"}', values: 1x130}
       - {series: 'coffer_keys_revision{job="coffer-key-manager-metrics"}', values: 0x130}
       - {series: 'coffer_keys_condition{job="coffer-key-manager-metrics", type="Ready"}', values: 1x130}
@@ -27,6 +27,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="coffer-metrics"}', values: 0x130}
+      - {series: 'coffer_health_check_failing{job="coffer-metrics", check="lease"}', values: 1x130}
       # Without and with honorLabels.
       - {series: 'externalsecret_status_condition{job="coffer-metrics", namespace="coffer", exported_namespace="shop", name="db", condition="Ready", status="False"}', values: 1x130}
       - {series: 'externalsecret_status_condition{job="coffer-metrics", namespace="web", name="tls", condition="Ready", status="False"}', values: 1x130}
@@ -45,6 +46,7 @@ tests:
         eval_time: 130m
         exp_samples:
           - {labels: '{alertname="CofferOperatorDown"}', value: 1}
+          - {labels: '{alertname="CofferOperatorUnhealthy"}', value: 1}
           - {labels: '{alertname="CofferExternalSecretNotReady", namespace="shop"}', value: 1}
           - {labels: '{alertname="CofferExternalSecretNotReady", namespace="web"}', value: 1}
           - {labels: '{alertname="CofferPushSecretNotReady", namespace="shop"}', value: 1}

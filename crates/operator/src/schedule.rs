@@ -1,0 +1,76 @@
+//! When a periodic refresh is due. Pure.
+
+use std::hash::Hash;
+use std::time::Duration;
+
+use coffer_types::time::Timestamp;
+
+/// The shortest interval. A status records whole seconds, and a shorter interval would let one object keep a
+/// store and the API server busy.
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+/// A refresh comes early by less than the interval divided by this.
+const EARLY_DIVISOR: u32 = 10;
+
+/// `interval`, raised to the minimum. Zero means never, and stays.
+pub(crate) fn floored(interval: Duration) -> Duration {
+    if interval.is_zero() { interval } else { interval.max(MIN_INTERVAL) }
+}
+
+/// The time from the refresh of `object` at `last` to its next one: between 90% and 100% of `interval`, and at
+/// least the minimum.
+///
+/// Each object has a fixed phase within the interval, and each refresh moves a tenth of the way back towards it.
+/// Objects that start together therefore drift apart, and then refresh exactly once per interval.
+pub(crate) fn period(object: &impl Hash, interval: Duration, last: Timestamp) -> Duration {
+    let interval = interval.max(MIN_INTERVAL);
+    let length = i128::try_from(interval.as_nanos()).unwrap_or(i128::MAX);
+    let past_phase = (last.as_nanosecond() - i128::from(crate::hash::digest(object))).rem_euclid(length);
+    let early = Duration::from_nanos(u64::try_from(past_phase).unwrap_or(u64::MAX)) / EARLY_DIVISOR;
+    (interval - early).max(MIN_INTERVAL)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    /// The times of the first refreshes of an object that was created at a fixed instant.
+    fn refreshes(object: u32) -> impl Iterator<Item = Duration> {
+        let created = Timestamp::from_second(1_700_000_000).unwrap();
+        std::iter::successors(Some(Duration::ZERO), move |last| {
+            Some(*last + period(&object, HOUR, created.checked_add(*last).unwrap()))
+        })
+    }
+
+    #[test]
+    fn a_refresh_is_never_late_and_the_long_run_rate_is_one_per_interval() {
+        for object in 0..100 {
+            let times: Vec<_> = refreshes(object).take(201).collect();
+            assert!(times.windows(2).all(|pair| (HOUR * 9 / 10..=HOUR).contains(&(pair[1] - pair[0]))));
+            assert!(HOUR * 199 <= times[200], "{object}");
+        }
+    }
+
+    #[test]
+    fn objects_that_start_together_drift_apart() {
+        for (round, most_per_minute) in [(1, 220), (10, 50), (50, 35)] {
+            let mut minutes = [0; 60];
+            for object in 0..1000 {
+                let second = refreshes(object).nth(round).unwrap().as_secs();
+                minutes[usize::try_from(second / 60 % 60).unwrap()] += 1;
+            }
+            assert!(minutes.iter().all(|count| *count <= most_per_minute), "{round}: {minutes:?}");
+        }
+    }
+
+    #[test]
+    fn intervals_have_a_floor_and_no_ceiling() {
+        let nanosecond = Duration::from_nanos(1);
+        assert_eq!([Duration::ZERO, nanosecond, HOUR].map(floored), [Duration::ZERO, MIN_INTERVAL, HOUR]);
+        for interval in [Duration::ZERO, nanosecond, MIN_INTERVAL] {
+            assert_eq!(period(&0, interval, Timestamp::MIN), MIN_INTERVAL);
+        }
+        assert!(Duration::MAX / 2 < period(&0, Duration::MAX, Timestamp::MAX));
+    }
+}

@@ -68,7 +68,7 @@ use watches::Watches;
 
 /// How long after a stop the controllers may finish their calls and the Lease may be released. With
 /// [`CLEANUP_TIMEOUT`], this fits into a pod's default grace period of 30 seconds.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(23);
+const DRAIN_TIMEOUT: Duration = shutdown::GRACE.saturating_add(Duration::from_secs(3));
 /// How long closing the stores' connections and writing the last events and notifications may take after that.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -194,14 +194,10 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
             Some(election) => election.run(stop.clone(), reconcile).await,
         }
     };
-    let ended = tokio::select! {
-        biased;
-        ended = serve => ended,
-        () = stop.cancelled().then(|()| clock.sleep(DRAIN_TIMEOUT)) => {
-            tracing::warn!("abandoning the reconciles that did not finish before the shutdown");
-            Ended::Shutdown
-        }
-    };
+    let ended = shutdown::within(DRAIN_TIMEOUT, &*clock, &stop, serve).await.unwrap_or_else(|| {
+        tracing::warn!("abandoning the reconciles that did not finish before the shutdown");
+        Ended::Shutdown
+    });
     drop(end_guards);
     let cleanup = async {
         shared.manager.close().await;

@@ -65,7 +65,8 @@ impl Controller {
             synced,
             refresh_time: record.time(),
             ..Snapshot::new(spec, &object.status, &current, now)
-        };
+        }
+        .spread(&object.key);
         let is_current = object.status.refresh_time <= record.time() && machine::observe(&snapshot).is_none();
         let keeps_values = is_current || why == Why::Drifted;
         // If its generated values can be recovered, a successor reads its stores again.

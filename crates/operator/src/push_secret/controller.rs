@@ -311,8 +311,8 @@ impl Controller {
             }
         };
         attempt.save(status).await?;
-        let waited = Duration::try_from(now.duration_since(since)).unwrap_or_default();
-        Ok(if interval.is_zero() { Outcome::Done } else { Outcome::After(interval.saturating_sub(waited)) })
+        let wait = object.wait_after(since, interval, self.shared.clock.now());
+        Ok(if interval.is_zero() { Outcome::Done } else { Outcome::After(wait) })
     }
 
     async fn bounded<T>(

@@ -120,8 +120,14 @@ impl PushSecret {
             return Some(Duration::ZERO);
         }
         let last = self.status.refresh_time.as_ref().and_then(|time| time.parse::<Timestamp>().ok());
-        let elapsed = last.map_or(interval, |last| now.duration_since(last).try_into().unwrap_or_default());
-        (!interval.is_zero()).then(|| interval.saturating_sub(elapsed))
+        let wait = last.map_or(Duration::ZERO, |last| self.wait_after(last, interval, now));
+        (!interval.is_zero()).then_some(wait)
+    }
+
+    /// The time from `now` until the periodic push that follows the one at `last`.
+    fn wait_after(&self, last: Timestamp, interval: Duration, now: Timestamp) -> Duration {
+        let elapsed = now.duration_since(last).try_into().unwrap_or_default();
+        crate::schedule::period(&self.meta.key(), interval, last).saturating_sub(elapsed)
     }
 }
 
@@ -160,6 +166,11 @@ mod tests {
         assert_eq!([next(&object, 0, 100), next(&object, 60, 100)], [Some(0); 2]);
         object.status.synced_resource_version = object.version();
         assert_eq!(next(&object, 0, 999), None);
-        assert_eq!([90, 110, 160, 999].map(|now| next(&object, 60, now)), [60, 50, 0, 0].map(Some));
+        let period = next(&object, 60, 100).unwrap();
+        assert!((54..60).contains(&period), "{period}");
+        assert_eq!(
+            [90, 110, 160, 999].map(|now| next(&object, 60, now)),
+            [period, period - 10, 0, 0].map(Some)
+        );
     }
 }

@@ -1,6 +1,6 @@
 //! The limits that keep one tenant's load from the others: retries, calls in flight, request rate and events.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use crate::lead::election;
-use crate::world::{CLUSTER_STORES, ES, SECRETS, STORES, World, external_secret, seconds, shown};
+use crate::push_world::{PUSHES, Pushing, push_secret};
+use crate::world::{CLUSTER_STORES, ES, SECRETS, STORES, World, external_secret, seconds, shown, with};
 
 /// A store and an ExternalSecret, both called `name`, that read the key `k`.
 fn tenant(world: &World, namespace: &str, name: &str, remote: serde_json::Value) {
@@ -148,6 +149,36 @@ async fn objects_that_were_created_together_refresh_apart_and_a_restart_refreshe
     }
     assert!(reads.iter().sum::<usize>() == 100 && reads.iter().all(|count| *count < 25), "{reads:?}");
     second.end().await;
+}
+
+#[tokio::test]
+async fn pushes_have_the_same_floor_and_spread() {
+    let pushing = Pushing::new();
+    let world = &pushing.world;
+    let every = |interval: &str, key: &str| {
+        with(push_secret(&[&format!("a>{key}")]), "refreshInterval", json!(interval))
+    };
+    for index in 0..20 {
+        pushing.apply(&format!("p{index}"), every("1000s", &format!("k{index}"))).await;
+    }
+    pushing.apply("hot", every("1ns", "hot")).await;
+    let (stop, task) = pushing.start().await;
+    world.pass(Duration::from_millis(10_500)).await;
+    let events = world.api.all("events");
+    let synced =
+        events.iter().find(|event| event["involvedObject"]["name"] == "hot" && event["reason"] == "Synced");
+    assert_eq!(synced.unwrap()["count"], 11);
+    pushing.delete("hot").await;
+    let times = || -> BTreeSet<String> {
+        world.api.all(PUSHES).iter().map(|object| object["status"]["refreshTime"].to_string()).collect()
+    };
+    world.pass(seconds(889)).await;
+    let created = times();
+    assert_eq!(created.len(), 1);
+    world.pass(seconds(101)).await;
+    assert!(10 < times().len() && times().is_disjoint(&created), "{:?}", times());
+    stop.cancel();
+    task.await.unwrap();
 }
 
 #[tokio::test]

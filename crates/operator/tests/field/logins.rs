@@ -148,9 +148,10 @@ async fn the_next_validation_notices_a_changed_or_deleted_role() {
     }
     let operator = start(&world, VALIDATION_INTERVAL).await;
     vault.lock().role = Some(vec!["plum", "pear"]);
-    world.pass(seconds(290)).await;
+    // A validation comes up to a tenth of its interval early.
+    world.pass(seconds(269)).await;
     assert_eq!((status(&world, ES, "pear").as_str(), vault.lock().logins), (FAILED, 1));
-    world.pass(seconds(260)).await;
+    world.pass(seconds(270)).await;
     assert_eq!((status(&world, ES, "pear").as_str(), vault.lock().logins), (SYNCED, 2));
     assert_eq!(vault.lock().tokens.len(), 1, "the replaced token is revoked");
 

@@ -21,10 +21,6 @@ pub(crate) struct Operator {
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) concurrent: u16,
 
-    /// Number of objects of one kind reconciled at once over all stores
-    #[arg(long, value_name = "N", default_value_t = 128, value_parser = clap::value_parser!(u16).range(4..))]
-    pub(crate) concurrent_total: u16,
-
     /// Use only stores with this spec.controller, or with none
     #[arg(long, value_name = "CLASS", default_value = "default")]
     pub(crate) controller_class: String,
@@ -44,6 +40,10 @@ pub(crate) struct Operator {
     /// Interval between validations of a store
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = go_duration)]
     pub(crate) store_requeue_interval: Duration,
+
+    /// Number of objects of one kind reconciled at once over all stores
+    #[arg(long, value_name = "N", default_value_t = 128, value_parser = clap::value_parser!(u16).range(4..))]
+    pub(crate) concurrent_total: u16,
 
     /// Read from a store only when it is ready
     #[arg(long, go_bool = true)]

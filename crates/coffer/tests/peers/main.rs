@@ -39,6 +39,7 @@ mod release;
 mod reload;
 mod requests;
 mod rotation;
+mod shutdown;
 mod storage_flags;
 mod stored_forms;
 mod stores;

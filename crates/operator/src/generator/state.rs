@@ -166,7 +166,7 @@ impl Case<'_> {
         }
         for owner in self.object.metadata.owner_references.iter().flatten() {
             let key = ObjectKey::new(&self.key.namespace, &owner.name);
-            if self.shared.api.get::<IgnoredAny>(&PUSH_SECRETS, &key).await?.is_some() {
+            if self.shared.look_up(&PUSH_SECRETS, &key).await?.is_some() {
                 return Ok(false);
             }
         }

@@ -51,7 +51,7 @@ impl<'a> Journal<'a> {
     /// Reads the object past the cache. Fails if it is gone or was recreated.
     pub(super) async fn reload(&mut self) -> Result<(), ApiError> {
         let meta = &self.current.meta;
-        let found = self.controller.shared.api.get::<wire::Object>(&PUSH_SECRETS, &meta.key()).await?;
+        let found = self.controller.shared.look_up(&PUSH_SECRETS, &meta.key()).await?;
         let found = found.map(wire::Object::into_json);
         let found = found.filter(|found| found["metadata"]["uid"] == meta.uid.as_str()).ok_or_else(gone)?;
         self.accept(&found);

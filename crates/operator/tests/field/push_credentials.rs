@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Value as Json, json};
 
+use crate::api::{self, Interceptor};
 use crate::generators::{STATES, Tokens};
 use crate::push_world::{PUSHES, Pushing, entries, push_secret};
 use crate::world::{SECRETS, encode, seconds, with};
@@ -89,4 +90,30 @@ async fn a_push_secret_is_cleaned_up_after_its_login_was_deleted() {
             pushing.expect_message("p", "set spec.deletionPolicy to None");
         }
     }
+}
+
+#[tokio::test]
+async fn cleanup_needs_no_permission_to_get_a_push_secret() {
+    let (pushing, tokens, object) = setting();
+    let world = &pushing.world;
+    world.api.put("namespaces", "", "ns", json!({"metadata": {"finalizers": ["kubernetes"]}}));
+    // The chart's role allows only list, watch and patch.
+    let role: Interceptor = Arc::new(|method, place, _| {
+        if method == http::Method::GET && place.0 == PUSHES {
+            api::Fault::Reject(403)
+        } else {
+            api::Fault::None
+        }
+    });
+    let mut restricted = pushing.config("operator");
+    restricted.client = world.api.intercepted_client("operator", role);
+    let operator = world.start("operator", |config| *config = restricted).await;
+    pushing.apply("p", object.clone()).await;
+    assert_eq!(pushing.finalize("p").await, "");
+    pushing.apply("kept", with(object, "deletionPolicy", json!("None"))).await;
+    world.api.delete_object("namespaces", "", "ns");
+    world.api.delete_namespace("ns");
+    world.pass(seconds(10)).await;
+    assert_eq!((live(&tokens), world.api.all(STATES)), (vec![2], vec![]));
+    operator.end().await;
 }

@@ -54,6 +54,8 @@ struct Issued {
     recorded: bool,
     /// Whether a destination may have it.
     exposed: bool,
+    /// Whether its revocation was requested. A request that failed may still have taken effect.
+    maybe_revoked: bool,
 }
 
 /// Runs generators for one ExternalSecret or PushSecret. End it with [`Run::finish`].
@@ -129,7 +131,14 @@ impl Run {
                 self.issue(resolved, key).await?
             }
         };
-        let result = match self.record(&mut issued).await {
+        let mut recorded = self.record(&mut issued).await;
+        if recorded.is_ok() && issued.maybe_revoked {
+            self.discard(&issued).await;
+            issued = self.issue(resolved, key).await?;
+            recorded = self.record(&mut issued).await;
+        }
+        issued.maybe_revoked = recorded.is_err();
+        let result = match recorded {
             Ok(()) => Ok(issued.data.clone()),
             Err(error) => Err(format!("error committing generator state: {error}")),
         };
@@ -244,7 +253,15 @@ impl Run {
         let state = generated
             .state
             .map(|state| record::manifest(&self.owner, key, &note, &resolved.resource, &state));
-        Ok(Issued { by: resolved.clone(), data: generated.data, at, state, recorded: false, exposed: false })
+        Ok(Issued {
+            by: resolved.clone(),
+            data: generated.data,
+            at,
+            state,
+            recorded: false,
+            exposed: false,
+            maybe_revoked: false,
+        })
     }
 
     async fn record(&self, issued: &mut Issued) -> Result<(), ApiError> {

@@ -21,6 +21,8 @@ pub(crate) struct Ledger {
     pub(crate) issued: u64,
     pub(crate) live: Vec<u64>,
     cannot_revoke: bool,
+    /// Whether a revocation takes effect, but reports a timeout.
+    pub(crate) loses_responses: bool,
     /// How long the response to a request takes.
     pub(crate) delay: Duration,
 }
@@ -67,7 +69,7 @@ impl Generator for Tokens {
             return Err(ProviderError::Retryable("unavailable".to_owned()));
         }
         ledger.live.retain(|id| state != id);
-        Ok(())
+        if ledger.loses_responses { Err(ProviderError::Retryable("timed out".to_owned())) } else { Ok(()) }
     }
 }
 

@@ -246,6 +246,18 @@ async fn a_token_that_cannot_be_recorded_is_not_delivered() {
 }
 
 #[tokio::test]
+async fn a_token_whose_revocation_timed_out_is_not_delivered() {
+    let (world, tokens) = setting();
+    tokens.0.lock().loses_responses = true;
+    world.api.put(ES, "ns", "es", generated("Token", "t", "1h"));
+    let (operator, failing) = start_with(&world, STATES, Fault::Reject(500), true).await;
+    failing.store(false, Ordering::SeqCst);
+    world.pass(seconds(60)).await;
+    assert_eq!((shown(world.secret("es")).as_str(), live(&tokens)), ("token=2", vec![2]));
+    operator.end().await;
+}
+
+#[tokio::test]
 async fn a_namespace_that_loses_its_login_first_still_goes() {
     for is_down in [false, true] {
         let (world, tokens) = setting();

@@ -3,7 +3,7 @@
 //! The record is written in the same request as the data. It lets any replica decide, from the Secret alone,
 //! that values which cannot be read again are still there, whatever became of the status and of other keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_providers::contract::SecretMap;
 use coffer_types::time::Timestamp;
@@ -35,6 +35,9 @@ pub(crate) struct Provenance {
     /// The generator entries whose values appear unchanged in those keys, by index.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     generated: BTreeMap<String, Generated>,
+    /// The generator entries whose credentials may have been revoked once that ExternalSecret is gone.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) revocable: BTreeSet<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -50,6 +53,7 @@ pub(crate) struct Refresh<'a> {
     pub(crate) time: Timestamp,
     /// The values of each generator entry.
     pub(crate) generated: BTreeMap<&'a str, &'a SecretMap>,
+    pub(crate) revocable: &'a BTreeSet<String>,
 }
 
 /// Whether a repeated refresh would destroy something. An owner reference is evidence enough for a
@@ -74,6 +78,7 @@ impl Provenance {
             keys: data.keys().cloned().collect(),
             hash: hash::data_hash(data),
             generated: generated.collect(),
+            revocable: refresh.revocable.clone(),
         }
     }
 

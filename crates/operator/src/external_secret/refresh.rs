@@ -247,6 +247,7 @@ impl Controller {
         let refresh = Refresh {
             time: run.oldest().unwrap_or_else(|| self.shared.clock.now()),
             generated: run.values(),
+            revocable: run.revocable(),
         };
         self.sync_secret(object, spec, Fetched { content, is_empty, is_partial, refresh }).await
     }

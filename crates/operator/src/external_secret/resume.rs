@@ -70,8 +70,11 @@ impl Controller {
         let is_current = object.status.refresh_time <= record.time() && machine::observe(&snapshot).is_none();
         let keeps_values = is_current || why == Why::Drifted;
         // If its generated values can be recovered, a successor reads its stores again.
-        let needs_whole =
-            || record.has_spec(spec) && record.recover(spec, &secret).len() < spec.generators().count();
+        let needs_whole = || {
+            let recovered = record.recover(spec, &secret);
+            let is_lost = |key: String| !recovered.contains_key(&key) && !record.revocable.contains(&key);
+            record.has_spec(spec) && spec.generators().any(|(index, _)| is_lost(index.to_string()))
+        };
         let is_complete = is_current
             && why != Why::Drifted
             && record.is_in(&secret)
@@ -102,7 +105,11 @@ impl Evidence {
             && let Some(time) = record.time()
         {
             for (key, values) in record.recover(spec, secret) {
-                run.keep(key, time, values);
+                // A Secret from a backup can hold a credential that was revoked with the earlier ExternalSecret.
+                let revocable = record.revocable.contains(&key);
+                if !revocable || record.is_by(object) {
+                    run.keep(key, time, values, revocable);
+                }
             }
         }
     }

@@ -6,7 +6,7 @@
 //! | rejected or uncertain | kept for the next attempt | stay |
 //! | not wanted | revoked, unless an earlier attempt may have delivered it | stay |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,6 +66,8 @@ pub(crate) struct Run {
     undelivered: Undelivered,
     /// Values that the destination already has, with the time of their issue.
     kept: BTreeMap<String, (Timestamp, SecretMap)>,
+    /// The keys whose values are credentials that get revoked.
+    revocable: BTreeSet<String>,
     /// The keys whose older credentials a complete delivery retires.
     superseded: Vec<String>,
     /// Locked from the request for a credential until it is recorded.
@@ -80,6 +82,7 @@ impl Run {
             holder,
             undelivered: Undelivered::default(),
             kept: BTreeMap::new(),
+            revocable: BTreeSet::new(),
             superseded: Vec::new(),
             issuing: Arc::default(),
         }
@@ -100,7 +103,8 @@ impl Run {
     }
 
     /// Makes [`Run::generate`] return `data`, which the destination has had since `issued`.
-    pub(crate) fn keep(&mut self, key: String, issued: Timestamp, data: SecretMap) {
+    pub(crate) fn keep(&mut self, key: String, issued: Timestamp, data: SecretMap, revocable: bool) {
+        self.revocable.extend(revocable.then(|| key.clone()));
         self.kept.insert(key, (issued, data));
     }
 
@@ -138,6 +142,7 @@ impl Run {
             recorded = self.record(&mut issued).await;
         }
         issued.maybe_revoked = recorded.is_err();
+        self.revocable.extend(issued.state.is_some().then(|| key.to_owned()));
         let result = match recorded {
             Ok(()) => Ok(issued.data.clone()),
             Err(error) => Err(format!("error committing generator state: {error}")),
@@ -161,6 +166,11 @@ impl Run {
     pub(crate) fn values(&self) -> BTreeMap<&str, &SecretMap> {
         let issued = self.undelivered.issued.iter().map(|(key, issued)| (key.as_str(), &issued.data));
         issued.chain(self.kept.iter().map(|(key, (_, data))| (key.as_str(), data))).collect()
+    }
+
+    /// The keys whose values are credentials that get revoked.
+    pub(crate) fn revocable(&self) -> &BTreeSet<String> {
+        &self.revocable
     }
 
     /// When the oldest value was issued. The next refresh counts from then, because credentials expire.

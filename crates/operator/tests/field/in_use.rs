@@ -218,6 +218,27 @@ async fn a_restored_external_secret_keeps_its_password() {
 }
 
 #[tokio::test]
+async fn a_restored_secret_does_not_keep_a_revoked_token() {
+    for template in [Json::Null, json!({"data": {"encoded": "{{ b64enc .token }}"}})] {
+        let (world, tokens) = setting();
+        let object = with(generated("Token", "t", "1h"), "target", json!({"template": template}));
+        world.api.put(ES, "ns", "es", object.clone());
+        let operator = world.start("operator", |_| {}).await;
+        let (before, mut backup) = (world.secret("es"), world.api.get(SECRETS, "ns", "es").unwrap());
+        world.api.delete_object(ES, "ns", "es");
+        world.pass_collecting(seconds(61)).await;
+        assert!(live(&tokens).is_empty(), "{template}");
+        backup["metadata"]["ownerReferences"] = Json::Null;
+        world.api.put(SECRETS, "ns", "es", backup);
+        world.api.put(ES, "ns", "es", object);
+        world.pass(seconds(5)).await;
+        assert!(world.secret("es") != before, "{template}");
+        assert_eq!((live(&tokens), status(&world).as_str()), (vec![2], "True SecretSynced"));
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
 async fn a_token_that_is_being_issued_at_shutdown_is_recorded() {
     let (world, tokens) = setting();
     tokens.0.lock().delay = seconds(10);

@@ -47,7 +47,7 @@ pub(super) struct Attempt<'a> {
     pub(super) run: Run,
     /// Whether a write was sent, whatever its result.
     pub(super) wrote: bool,
-    /// Whether an entry kept the value that it had.
+    /// Whether an entry may have kept an older value.
     pub(super) skipped: bool,
     /// The bytes that new records may take.
     room: usize,
@@ -232,7 +232,8 @@ impl<'a> Attempt<'a> {
         let standing = match step {
             Step::Block => return Err(blocked(location)),
             Step::Skip(standing) => {
-                self.skipped = true;
+                // Replace skips only a value that is equal.
+                self.skipped |= rules.policy == UpdatePolicy::IfNotExists;
                 self.survey.ledger.put(Record { standing, ..record });
                 return Ok(None);
             }

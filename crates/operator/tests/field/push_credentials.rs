@@ -117,3 +117,14 @@ async fn cleanup_needs_no_permission_to_get_a_push_secret() {
     assert_eq!((live(&tokens), world.api.all(STATES)), (vec![2], vec![]));
     operator.end().await;
 }
+
+#[tokio::test]
+async fn an_entry_that_is_already_equal_does_not_keep_old_tokens_alive() {
+    let (pushing, tokens, object) = setting();
+    pushing.backends.set("main/u", "", "robot");
+    pushing.start().await;
+    let object = with(object, "template", json!({"data": {"user": "robot"}}));
+    pushing.apply("p", with(object, "data", entries(&["token>t", "user>u"]))).await;
+    pushing.world.pass(seconds(5 * 3600 + 600)).await;
+    assert_eq!((pushing.backends.shown().as_str(), live(&tokens)), ("main/t=6 main/u=robot", vec![5, 6]));
+}

@@ -29,6 +29,7 @@ mod push_world;
 mod refresh;
 mod remote;
 mod resolver;
+mod role;
 mod sharing;
 mod simulation;
 mod start;

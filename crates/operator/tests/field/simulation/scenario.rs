@@ -271,7 +271,7 @@ impl Run {
                 self.start().await;
             }
             self.world.pass_collecting(seconds(time)).await;
-            self.world.api.take();
+            crate::role::check(&self.world.api.take())?;
             if self.services.link.weather.lock().killed {
                 self.operator.take().unwrap().kill().await;
                 self.kills += 1;

@@ -1,0 +1,52 @@
+//! The role that the chart gives the operator. The server of these tests checks no permission by itself.
+
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+use coffer_types::codec::{json, yaml};
+use http::Method;
+use serde_json::Value as Json;
+
+use crate::api::Seen;
+
+/// Each resource, without its subresource, with each verb.
+static ALLOWED: LazyLock<BTreeSet<(String, String)>> = LazyLock::new(|| {
+    let documents =
+        yaml::documents(include_bytes!("../../../../deploy/manifests/coffer.yaml")).map(|document| {
+            let mut text = Vec::new();
+            json::encode_untyped(&document.unwrap().object, &mut text);
+            serde_json::from_slice::<Json>(&text).unwrap()
+        });
+    let mut roles = documents.filter(|object| object["kind"] == "ClusterRole");
+    let role = roles.find(|object| object["metadata"]["name"] == "coffer-controller").unwrap();
+    let mut allowed = BTreeSet::new();
+    for rule in role["rules"].as_array().unwrap() {
+        let list = |field: &str| {
+            Vec::<String>::from_iter(
+                rule[field].as_array().unwrap().iter().map(|it| it.as_str().unwrap().to_owned()),
+            )
+        };
+        for resource in list("resources").into_iter().filter(|resource| !resource.contains('/')) {
+            allowed.extend(list("verbs").into_iter().map(|verb| (resource.clone(), verb)));
+        }
+    }
+    allowed
+});
+
+/// Fails for the first request that the role would forbid. The kind Token exists only in tests.
+pub(crate) fn check(requests: &[Seen]) -> Result<(), String> {
+    for Seen { method, place: (plural, _, name), .. } in requests {
+        let verb = match *method {
+            Method::GET if name.is_empty() => "list",
+            Method::GET => "get",
+            Method::POST => "create",
+            Method::PUT => "update",
+            Method::PATCH => "patch",
+            _ => "delete",
+        };
+        if plural != "tokens" && !ALLOWED.contains(&(plural.clone(), verb.to_owned())) {
+            return Err(format!("the chart's role may not {verb} {plural}"));
+        }
+    }
+    Ok(())
+}

@@ -112,7 +112,6 @@ pub(super) fn manifest(owner: &Reference, key: &str, note: &Note, resource: &Jso
         "kind": GENERATOR_STATES.kind,
         "metadata": {
             "name": name_of_state,
-            "generateName": prefix,
             "labels": {OWNER_KEY_LABEL: owner_key(owner, key)},
             "annotations": {NOTE: json!(note).to_string(), UNCONFIRMED: "true"},
             "finalizers": [FINALIZER],

@@ -131,7 +131,7 @@ async fn each_interval_generates_once_and_old_credentials_are_revoked_after_the_
     let metadata = &world.api.all(STATES)[0]["metadata"];
     let owner_key = &metadata["labels"]["generators.external-secrets.io/owner-key"];
     assert_eq!(owner_key, "9915f96d753b27b8e9efddd3a0d8653f0950199e3e1da6e83e967b73");
-    assert_eq!(metadata["generateName"], "gen-externalsecret-my-es-");
+    assert!(metadata["name"].as_str().unwrap().starts_with("gen-externalsecret-my-es-"));
     // Each refresh comes up to a tenth of the interval early.
     world.pass(seconds(1080)).await;
     while tokens.0.lock().issued < 3 {

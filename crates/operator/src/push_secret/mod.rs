@@ -138,6 +138,12 @@ fn blocked(location: &Location) -> String {
     )
 }
 
+fn unverifiable(subject: impl std::fmt::Display) -> String {
+    format!(
+        "the store cannot tell whether {subject} exists; to write it anyway, use updatePolicy Replace and add the annotation {ADOPT}: \"true\""
+    )
+}
+
 fn parse_spec(object: &Json) -> Result<Spec, String> {
     crate::tree::check(object)?;
     let spec = Spec::deserialize(&object["spec"]).map_err(|error| format!("invalid spec: {error}"))?;

@@ -2,13 +2,14 @@
 //!
 //! A push, by the strongest record for the address and by what the store has there:
 //!
-//! | Policy | Record | Absent | Marked | Equal | Foreign |
-//! |---|---|---|---|---|---|
-//! | Replace | a receipt or legacy | write | write | write | write |
-//! | Replace | intended or uncertain | create | write | write | block |
-//! | Replace | equal | create | write | skip | write |
-//! | Replace | skipped or none | create | write | skip | block |
-//! | IfNotExists | any | create | skip | skip | skip |
+//! | Policy | Record | Absent | Marked | Equal | Foreign | Unknown |
+//! |---|---|---|---|---|---|---|
+//! | Replace | a receipt or legacy | write | write | write | write | write |
+//! | Replace | intended or uncertain | create | write | write | block | block |
+//! | Replace | equal | create | write | skip | write | block |
+//! | Replace | skipped or none | create | write | skip | block | block |
+//! | IfNotExists | a receipt | write | skip | skip | skip | skip |
+//! | IfNotExists | any other | create | skip | skip | skip | block |
 //!
 //! The first row needs no read, and the adopt annotation selects it for every record under Replace.
 //!
@@ -75,6 +76,8 @@ pub(super) enum Step {
     Write(Standing),
     Skip(Standing),
     Block,
+    /// Blocked, because the store cannot tell whether a value exists.
+    Unverifiable,
 }
 
 impl Rules {
@@ -93,6 +96,7 @@ impl Rules {
         match (self.policy, prior, found) {
             (_, Some(standing), Found::Absent) if standing.is_receipt() => write(prior),
             (_, _, Found::Absent) => Step::Create,
+            (_, _, Found::Unknown) if !prior.is_some_and(Standing::is_receipt) => Step::Unverifiable,
             (IfNotExists, Some(Intended), Found::Equal | Found::Marked { equal: true }) => {
                 Step::Skip(Created)
             }
@@ -216,5 +220,20 @@ impl Proof {
 
     pub(super) fn location(&self) -> &Location {
         &self.location
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_store_that_cannot_be_inspected_blocks_without_a_receipt() {
+        let step = |policy, prior| Rules { policy, adopt: false }.after_reading(prior, Found::Unknown);
+        for prior in [None, Some(Standing::Skipped), Some(Standing::Equal), Some(Standing::Intended)] {
+            assert_eq!(step(UpdatePolicy::Replace, prior), Step::Unverifiable);
+            assert_eq!(step(UpdatePolicy::IfNotExists, prior), Step::Unverifiable);
+        }
+        assert_eq!(step(UpdatePolicy::IfNotExists, Some(Standing::Created)), Step::Skip(Standing::Created));
     }
 }

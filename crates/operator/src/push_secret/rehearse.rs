@@ -14,7 +14,7 @@ use super::review::{self, Review, Verdict};
 use super::source::{self, Peeked};
 use super::spec::{Spec, store_id};
 use super::survey::Survey;
-use super::{ADOPT, PushSecret, interval};
+use super::{ADOPT, PushSecret, interval, unverifiable};
 use crate::generator;
 use crate::plan::{Action, Effect, PushEntry};
 use crate::shared::Shared;
@@ -137,6 +137,7 @@ impl Rehearsal<'_> {
                     format!("it was not written by this PushSecret; {ADOPT}: \"true\" overwrites it");
                 return self.add(Action::Blocked, &record, &detail);
             }
+            Step::Unverifiable => return self.add(Action::Blocked, &record, &unverifiable("it")),
             _ if matches!(found, Ok(Found::Absent)) => (Action::Create, ""),
             Step::Skip(_) if is_equal => (Action::Skip, "it has the same value"),
             Step::Skip(_) => (Action::Skip, "it exists"),

@@ -19,7 +19,7 @@ use super::remote::{Remote, STOPPING};
 use super::source::{self, Found};
 use super::spec::{Spec, UpdatePolicy, store_id};
 use super::survey::Survey;
-use super::{PUSH_SECRETS, PushSecret, blocked};
+use super::{PUSH_SECRETS, PushSecret, blocked, unverifiable};
 use crate::generator::{Holder, Run};
 use crate::store::spec::Store;
 
@@ -231,6 +231,7 @@ impl<'a> Attempt<'a> {
         remote.check().map_err(|error| remote.write_failed(write, &error))?;
         let standing = match step {
             Step::Block => return Err(blocked(location)),
+            Step::Unverifiable => return Err(unverifiable(&location.address)),
             Step::Skip(standing) => {
                 // Replace skips only a value that is equal.
                 self.skipped |= rules.policy == UpdatePolicy::IfNotExists;

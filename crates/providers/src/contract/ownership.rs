@@ -98,6 +98,8 @@ pub enum Found {
     Equal,
     /// Anything else: the marker is missing, or there is no marker and the value differs or cannot be read.
     Foreign,
+    /// The store cannot tell whether a value exists.
+    Unknown,
 }
 
 impl Found {
@@ -120,7 +122,7 @@ impl Found {
     /// Turns a classification by value into one for a store that has a marker.
     pub(crate) fn with_marker(self, marked: bool) -> Self {
         match self {
-            Self::Absent => Self::Absent,
+            Self::Absent | Self::Unknown => self,
             _ if marked => Self::Marked { equal: self == Self::Equal },
             _ => Self::Foreign,
         }

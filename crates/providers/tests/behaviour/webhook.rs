@@ -184,16 +184,20 @@ async fn the_generator_returns_the_selected_object_and_is_never_executed_twice()
 }
 
 #[tokio::test]
-async fn an_endpoint_that_may_not_read_is_never_empty() {
+async fn an_inspection_sends_a_get_whatever_the_method_and_url() {
     let service = Service::new("bearer");
-    for changes in [json!({"method": "POST"}), json!({"method": "GET"}), json!({"url": service.url("fixed")})]
-    {
-        assert_eq!(
-            Entry::new(&service.open(changes).await, "new", "").inspect(b"v").await,
-            Ok(Found::Foreign)
-        );
+    service.seed("taken", b"other");
+    for (changes, key, expected) in [
+        (json!({"method": "PUT"}), "new", Found::Absent),
+        (json!({"method": "PUT"}), "taken", Found::Foreign),
+        (json!({"url": service.url("fixed")}), "new", Found::Absent),
+        (json!({"url": service.url("{{ .remoteRef.key }}")}), "taken", Found::Foreign),
+    ] {
+        assert_eq!(Entry::new(&service.open(changes).await, key, "").inspect(b"v").await, Ok(expected));
     }
-    assert!(service.server.requests().is_empty());
+    assert_eq!(service.stored("taken").unwrap(), b"other");
+    service.server.inject(Some(Fault::Respond(Response::new(405, ""))));
+    assert_eq!(Entry::new(&service.open(json!({})).await, "new", "").inspect(b"v").await, Ok(Found::Unknown));
 }
 
 #[tokio::test]

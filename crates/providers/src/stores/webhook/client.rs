@@ -133,14 +133,16 @@ impl SecretWriter for Client {
     }
 
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
-        let variables = location(&push.destination())?;
-        if !self.endpoint.can_read_pushes() {
-            return Ok(Found::Foreign);
+        let mut variables = location(&push.destination())?;
+        // Templates that use `key` describe a read of their own, which needs the members of one.
+        if self.endpoint.is_selected_by("key") {
+            variables.extend(self.variables(&RemoteRef::default()));
+            variables.extend(strings(&[("key", &push.remote.key)]));
         }
         let body = match self.endpoint.call(Operation::Exists, variables.clone()).await {
             Err(ProviderError::NotFound) => return Ok(Found::Absent),
             // The endpoint rejects the read as such, for example with status 405.
-            Err(ProviderError::Config(_)) => return Ok(Found::Foreign),
+            Err(ProviderError::Config(_)) => return Ok(Found::Unknown),
             body => body?,
         };
         let body = Document::new(body);

@@ -108,11 +108,6 @@ impl Endpoint {
         })
     }
 
-    /// Whether a GET is known to read what a push writes. A configured method applies to both.
-    pub(super) fn can_read_pushes(&self) -> bool {
-        self.templates.spec.method.is_empty() && self.is_selected_by("remoteKey")
-    }
-
     pub(super) fn origin(&self) -> String {
         origin(&self.templates.spec)
     }

@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
 use crate::suite;
-use crate::world::{World, push, push_ref, read, remote_ref, shown, strings, text};
+use crate::world::{Entry, World, push, push_ref, read, remote_ref, shown, strings, text};
 
 struct Api {
     world: World,
@@ -211,4 +211,14 @@ async fn pushes_merge_and_only_created_items_are_deleted() {
 async fn a_throttled_push_is_retried() {
     let api = Api::new("api_key", Akeyless::ACCESS_KEY);
     crate::retries::assert_throttled_pushes_are_retried(&api.world, &api).await;
+}
+
+#[tokio::test]
+async fn another_access_id_gives_another_address_that_may_overlap() {
+    let api = Api::new("api_key", "key");
+    let first = Entry::new(&api.open().await, "item", "").address().await.unwrap();
+    api.world.secret("akeyless", "id", "p-other");
+    let second = Entry::new(&api.open().await, "item", "").address().await.unwrap();
+    assert_ne!(first, second);
+    assert!(first.overlaps(&second));
 }

@@ -16,6 +16,7 @@ use crate::credentials::oauth::{lifetime_until, text};
 pub(super) struct Api {
     http: HttpClient,
     pub(super) spec: Spec,
+    pub(super) access_id: SecretBytes,
     context: ProviderContext,
     session: TokenCache<Session>,
     /// Held during a write, so that writes of two properties do not overwrite each other.
@@ -39,10 +40,17 @@ pub(super) struct Item {
 
 impl Api {
     pub(super) async fn new(spec: Spec, context: &ProviderContext) -> Result<Self> {
-        login::resolve(&spec.auth, context).await?;
+        let access_id = login::resolve(&spec.auth, context).await?;
         let tls = Tls { authority: spec.trust.authority(context).await?, identity: None };
         let (http, session) = (context.http(LABEL, tls.into())?, TokenCache::new(context.clock().clone()));
-        Ok(Self { http, spec, context: context.clone(), session, writing: tokio::sync::Mutex::default() })
+        Ok(Self {
+            http,
+            spec,
+            access_id,
+            context: context.clone(),
+            session,
+            writing: tokio::sync::Mutex::default(),
+        })
     }
 
     /// Sends an empty command to the configured URL.

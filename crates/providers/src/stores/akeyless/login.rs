@@ -16,15 +16,15 @@ use crate::stores::cloud::or;
 
 pub(super) const ACCOUNT_TOKEN_SECONDS: i64 = 600;
 
-/// Resolves the references of `auth` without a request to a cloud.
-pub(super) async fn resolve(auth: &Auth, context: &ProviderContext) -> Result<()> {
+/// Resolves the references of `auth` without a request to a cloud. Returns the access ID.
+pub(super) async fn resolve(auth: &Auth, context: &ProviderContext) -> Result<SecretBytes> {
     if let Some(auth) = &auth.kubernetes_auth {
-        return kubernetes_token(auth, context).await.map(drop);
+        return kubernetes_token(auth, context).await.map(|_| auth.access_id.clone().into());
     }
     if let Some(account) = &auth.service_account_ref {
         context.namespace(account.namespace.as_deref())?;
     }
-    stored(auth, context).await.map(drop)
+    stored(auth, context).await.map(|[id, ..]| id)
 }
 
 /// The body of the `auth` command.

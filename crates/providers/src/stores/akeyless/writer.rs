@@ -10,7 +10,7 @@ use super::api::{Api, Item, origin};
 use super::reader::STATIC_SECRET;
 use crate::contract::{Address, Destination, Found, Push, PushRef, Result, SecretWriter, config};
 use crate::stores::cloud::utf8;
-use crate::stores::location::backend;
+use crate::stores::location::{backend, fingerprint};
 use crate::{go_json, json};
 
 /// Marks the items that a push created. Only those are deleted.
@@ -62,7 +62,10 @@ impl SecretWriter for Api {
 
     async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
         let backend = backend("akeyless", &origin(self.spec.url())?, &[]);
-        Ok(Address::new(backend, format!("/{}", remote.key.trim_start_matches('/')), &remote.property))
+        let address =
+            Address::new(backend, format!("/{}", remote.key.trim_start_matches('/')), &remote.property);
+        // All accounts share the public API. One account has many access IDs, so an ID does not name it.
+        Ok(Address { fingerprint: fingerprint(self.access_id.expose()), ..address })
     }
 
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {

@@ -86,8 +86,8 @@ struct StoreState {
     /// By namespace. The slot without a namespace is shared by all of them.
     slots: HashMap<Option<String>, SharedSlot>,
     validations: u64,
-    /// Kept here, so that `Retry-After` also holds for the next login and for other namespaces.
-    pauses: Pauses,
+    /// Keyed like `slots`, so that one tenant's `Retry-After` stops no other. They outlive a login.
+    pauses: HashMap<Option<String>, Pauses>,
 }
 
 impl StoreState {
@@ -95,6 +95,10 @@ impl StoreState {
     /// its login with the syncs that the operator's start triggers.
     fn epoch(&self) -> u64 {
         self.validations.saturating_sub(1)
+    }
+
+    fn pauses_of(&mut self, namespace: Option<&str>) -> Pauses {
+        self.pauses.entry(namespace.map(str::to_owned)).or_default().clone()
     }
 }
 
@@ -235,7 +239,8 @@ impl Manager {
             drop(slot);
             (shared, slot) = (false, self.lock(store, Some(namespace)).await);
         }
-        let (epoch, pauses) = self.with_state(&store.key, |state| (state.epoch(), state.pauses.clone()));
+        let (epoch, pauses) = self
+            .with_state(&store.key, |state| (state.epoch(), state.pauses_of((!shared).then_some(namespace))));
         if let Some(result) = slot.reusable(store, epoch, self.clock.monotonic(), fresh) {
             return result;
         }
@@ -292,7 +297,7 @@ impl Manager {
         self.sweep();
         // The generators of a namespace share their pauses, as a store without a name.
         let key = StoreKey { namespace: namespace.to_owned(), ..StoreKey::default() };
-        let pauses = self.with_state(&key, |state| state.pauses.clone());
+        let pauses = self.with_state(&key, |state| state.pauses_of(None));
         self.context(
             recording,
             Scope { cluster: false, store: key.name, namespace: key.namespace },
@@ -383,7 +388,8 @@ impl Manager {
                 abandoned.extend(made.take_if(|made| made.is_abandoned(epoch, now)));
                 made.is_some()
             });
-            0 < state.validations || !state.slots.is_empty() || !state.pauses.is_idle(now)
+            state.pauses.retain(|_, pauses| !pauses.is_idle(now));
+            0 < state.validations || !state.slots.is_empty() || !state.pauses.is_empty()
         });
         abandoned.into_iter().for_each(|old| self.retire(old));
     }

@@ -284,3 +284,21 @@ async fn an_invalid_retry_interval_is_reported() {
     );
     operator.end().await;
 }
+
+#[tokio::test]
+async fn retry_after_pauses_one_namespace_of_a_cluster_store_and_no_other() {
+    let (world, vault) = world();
+    world.namespace("other", json!({}));
+    world.api.put(SECRETS, "other", "login", json!({"data": {"token": encode("secret-id")}}));
+    world.api.put(CLUSTER_STORES, "", "all", store("busy.invalid", app_role()));
+    let operator = start(&world, VALIDATION_INTERVAL).await;
+    vault.lock().throttled = true;
+    world.api.put(ES, "other", "es", from_cluster_store("1h"));
+    world.settle().await;
+    assert!(!vault.lock().busy_requests.is_empty());
+    vault.lock().throttled = false;
+    world.api.put(ES, "ns", "es", from_cluster_store("1h"));
+    world.settle().await;
+    assert_eq!(status(&world, ES, "es"), SYNCED);
+    operator.end().await;
+}

@@ -45,7 +45,11 @@ impl Manager {
             store: store.key.name.clone(),
             namespace: namespace.to_owned(),
         };
-        let pauses = self.with_state(&store.key, |state| state.pauses.clone());
+        let pauses = self.with_state(&store.key, |state| {
+            // The login that just failed has shown whether the namespace has pauses of its own.
+            let is_own = state.pauses.contains_key(&Some(namespace.to_owned()));
+            state.pauses_of(is_own.then_some(namespace))
+        });
         let recording = Recording::for_cleanup(self.credentials.clone(), namespace);
         let (recording, context) = self.context(recording, scope, store.retry, pauses);
         let clients = provider.open(&spec, &context).await;

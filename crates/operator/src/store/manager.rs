@@ -23,6 +23,7 @@ use coffer_types::time::Clock;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
 use tokio::sync::{RwLock, RwLockReadGuard};
+use tokio_util::sync::CancellationToken;
 
 use super::StoreKey;
 use super::spec::Store;
@@ -39,12 +40,10 @@ const FRESH_AGE: Duration = Duration::from_secs(5);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// Logouts in flight at shutdown. One at a time would not fit into the grace period.
 const CLOSES_AT_ONCE: usize = 16;
-/// A replaced connection is checked at this interval, and closed when nobody uses it.
-const CLOSE_AFTER: Duration = Duration::from_secs(60);
 const BACKOFF_BASE: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
-/// The clients of one login.
+/// The clients of one login. A call needs the whole connection to be held, or the login may be closed under it.
 #[derive(Clone)]
 pub(crate) struct Connection {
     /// Identifies the store's spec and credentials. A new login with the same ones keeps the number.
@@ -52,8 +51,8 @@ pub(crate) struct Connection {
     pub(crate) client: Arc<dyn SecretsClient>,
     pub(crate) provider: Arc<dyn Provider>,
     writer: Option<Arc<dyn SecretWriter>>,
-    /// The number of this login. Its reference count shows whether anybody uses the connection.
-    login: Arc<u64>,
+    /// Its reference count shows whether anybody uses the connection.
+    login: Arc<Login>,
     /// The login that is writing, shared by all connections with the same `number`.
     writing: Arc<RwLock<u64>>,
 }
@@ -62,6 +61,24 @@ impl Connection {
     /// Whether anybody but the manager holds it.
     fn is_in_use(&self) -> bool {
         1 < Arc::strong_count(&self.login)
+    }
+}
+
+struct Login {
+    number: u64,
+    /// Cancelled when the last clone of the connection is dropped.
+    unused: CancellationToken,
+}
+
+impl Login {
+    fn new(number: u64) -> Self {
+        Self { number, unused: CancellationToken::new() }
+    }
+}
+
+impl Drop for Login {
+    fn drop(&mut self) {
+        self.unused.cancel();
     }
 }
 
@@ -76,10 +93,13 @@ pub(crate) struct Manager {
     ambient: Ambient,
     stores: Mutex<HashMap<StoreKey, StoreState>>,
     /// Replaced connections that are not closed yet, by login.
-    retired: Arc<Mutex<HashMap<u64, Connection>>>,
+    retired: Arc<Mutex<HashMap<u64, Retired>>>,
     swept: Mutex<Duration>,
     next: AtomicU64,
 }
+
+/// What closes a login, without counting as a use of it.
+struct Retired(Arc<dyn SecretsClient>);
 
 #[derive(Default)]
 struct StoreState {
@@ -260,7 +280,7 @@ impl Manager {
             client: clients.reader,
             provider,
             writer: clients.writer,
-            login: Arc::new(login),
+            login: Arc::new(Login::new(login)),
             writing: previous.map(|previous| previous.writing.clone()).unwrap_or_default(),
         });
         slot.failures = if result.is_err() { slot.failures.saturating_add(1) } else { 0 };
@@ -360,12 +380,13 @@ impl Manager {
     pub(crate) async fn close(&self) {
         let slots: Vec<_> =
             self.stores.lock().drain().flat_map(|(_, state)| state.slots.into_values()).collect();
-        let mut connections: Vec<_> = self.retired.lock().drain().map(|(_, old)| old).collect();
+        let mut clients: Vec<_> = self.retired.lock().drain().map(|(_, old)| old).collect();
         for slot in slots {
-            connections.extend(slot.lock().await.made.take().and_then(|made| made.result.ok()));
+            let connection = slot.lock().await.made.take().and_then(|made| made.result.ok());
+            clients.extend(connection.map(|connection| Retired(connection.client)));
         }
-        let close = |connection: Connection| async move { connection.client.close().await };
-        futures::stream::iter(connections).for_each_concurrent(CLOSES_AT_ONCE, close).await;
+        let close = |old: Retired| async move { old.0.close().await };
+        futures::stream::iter(clients).for_each_concurrent(CLOSES_AT_ONCE, close).await;
     }
 
     /// Drops the connections that nobody uses, such as those of deleted namespaces.
@@ -402,16 +423,14 @@ impl Manager {
 
     fn close_when_unused(&self, connection: Connection) {
         self.reads.forget(connection.number);
-        let (clock, retired, login) = (self.clock.clone(), self.retired.clone(), *connection.login);
-        retired.lock().insert(login, connection);
+        let (login, unused) = (connection.login.number, connection.login.unused.clone());
+        let retired = self.retired.clone();
+        retired.lock().insert(login, Retired(connection.client));
         tokio::spawn(async move {
-            clock.sleep(CLOSE_AFTER).await;
-            while retired.lock().get(&login).is_some_and(Connection::is_in_use) {
-                clock.sleep(CLOSE_AFTER).await;
-            }
-            let unused = retired.lock().remove(&login);
-            if let Some(connection) = unused {
-                connection.client.close().await;
+            unused.cancelled().await;
+            let old = retired.lock().remove(&login);
+            if let Some(Retired(client)) = old {
+                client.close().await;
             }
         });
     }
@@ -426,7 +445,7 @@ struct InvalidatingWriter {
 
 impl InvalidatingWriter {
     async fn write<T>(&self, write: impl Future<Output = T>) -> T {
-        let _turn = turn_to_write(&self.connection.writing, *self.connection.login).await;
+        let _turn = turn_to_write(&self.connection.writing, self.connection.login.number).await;
         let result = write.await;
         self.reads.forget(self.connection.number);
         result

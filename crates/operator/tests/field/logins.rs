@@ -162,7 +162,7 @@ async fn the_next_validation_notices_a_changed_or_deleted_role() {
     world.pass(seconds(11)).await;
     assert_eq!(status(&world, ES, "plum"), FAILED);
     operator.end().await;
-    assert!(vault.lock().tokens.is_empty(), "a token that awaited its revocation is revoked at shutdown");
+    assert!(vault.lock().tokens.is_empty(), "no token outlives the operator");
 }
 
 #[tokio::test]
@@ -300,5 +300,19 @@ async fn retry_after_pauses_one_namespace_of_a_cluster_store_and_no_other() {
     world.api.put(ES, "ns", "es", from_cluster_store("1h"));
     world.settle().await;
     assert_eq!(status(&world, ES, "es"), SYNCED);
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_replaced_login_is_closed_as_soon_as_nobody_uses_it() {
+    let (world, vault) = world();
+    let operator = start(&world, VALIDATION_INTERVAL).await;
+    for logins in 2..5 {
+        world.pass(seconds(10)).await;
+        force_sync(&world, STORES, "bao");
+        world.settle().await;
+        let state = vault.lock();
+        assert_eq!((state.logins, state.tokens.len()), (logins, 1));
+    }
     operator.end().await;
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use coffer_providers::contract::{ProviderContext, ProviderError, Scope, SecretWriter};
 use coffer_runtime::api::ObjectKey;
 
-use super::{Connection, Manager};
+use super::{Connection, Login, Manager};
 use crate::access::Recording;
 use crate::store::spec::Store;
 
@@ -60,7 +60,7 @@ impl Manager {
             client: clients.reader,
             provider,
             writer: clients.writer,
-            login: Arc::new(number),
+            login: Arc::new(Login::new(number)),
             writing: Arc::default(),
         };
         self.close_when_unused(connection.clone());

@@ -1,6 +1,6 @@
 //! Gathers the evidence about stale records: what other PushSecrets want, and what the store has. It writes nothing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use coffer_providers::budget::Budget;
@@ -51,7 +51,14 @@ pub(super) struct Review<'a> {
     sources: &'a [SourceSecret],
     /// What PushSecrets want that have not recorded it yet. Without a location, it could not be resolved.
     unrecorded: Vec<Want>,
+    /// Computed in advance, because a verdict is reached under a lock.
+    bundles: Bundles<'a>,
+    /// Accounts for the memory of `bundles`.
+    _budget: Budget,
 }
+
+/// The writes without a `secretKey`, by store and by the index of their source.
+type Bundles<'s> = HashMap<(String, usize), Vec<Write<'s>>>;
 
 impl<'a> Review<'a> {
     pub(super) async fn new(
@@ -80,7 +87,9 @@ impl<'a> Review<'a> {
             let records = records.into_iter().filter(|record| is_neighbour || record.location.is_some());
             unrecorded.extend(records.map(|record| Want { owner: owner.clone(), record }));
         }
-        Self { cache, sources, unrecorded }
+        let budget = Budget::current().for_rehearsal();
+        let bundles = budget.clone().scope(Box::pin(bundles(survey, stale, sources))).await;
+        Self { cache, sources, unrecorded, bundles, _budget: budget }
     }
 
     /// `routes` is the result of [`Survey::routes`], which matters only if the value could be deleted.
@@ -126,7 +135,7 @@ impl<'a> Review<'a> {
         }
         let mut found = Ok(None);
         for remote in routes.iter().take(if unwanted.needs_reading() { routes.len() } else { 0 }) {
-            found = self.inspect(survey, remote, record).await.map(Some);
+            found = self.inspect(remote, record).await.map(Some);
             if found.is_ok() {
                 break;
             }
@@ -153,11 +162,18 @@ impl<'a> Review<'a> {
     }
 
     /// Compares the remote value with what each source would put there.
-    async fn inspect(&self, survey: &Survey<'_>, remote: &Remote, record: &Record) -> Result<Found, String> {
-        let mut found = None;
-        for source in self.sources {
-            if let Some(write) = rebuild(survey, record, source).await
-                && found.is_none_or(|found| found == Found::Foreign)
+    async fn inspect(&self, remote: &Remote, record: &Record) -> Result<Found, String> {
+        let mut found: Option<Found> = None;
+        for (index, source) in self.sources.iter().enumerate() {
+            if found.is_some_and(|found| found != Found::Foreign) {
+                break;
+            }
+            let writes = self.bundles.get(&(record.store.clone(), index));
+            let bundle = writes.and_then(|writes| writes.iter().find(|write| write.entry == record.entry));
+            if let Some(write) = bundle {
+                found = Some(remote.inspect(source, write).await?);
+            } else if let Ok(write) = Write::new(&record.entry, &source.data)
+                && write.check_key().is_ok()
             {
                 found = Some(remote.inspect(source, &write).await?);
             }
@@ -174,7 +190,6 @@ impl<'a> Review<'a> {
 pub(super) async fn last_sources(survey: &Survey<'_>, stale: &[Record]) -> Result<Vec<SourceSecret>, String> {
     let (shared, meta) = (survey.shared, &survey.object.meta);
     let is_secret = |record: &Record| record.location.as_ref().is_some_and(|at| at.provider == KUBERNETES);
-    let needs_value = |record: &Record| Standing::Equal < record.standing && !record.standing.is_receipt();
     if !stale.iter().any(|record| is_secret(record) || needs_value(record)) {
         return Ok(Vec::new());
     }
@@ -201,6 +216,11 @@ pub(super) async fn last_sources(survey: &Survey<'_>, stale: &[Record]) -> Resul
     Ok(sources)
 }
 
+/// Whether only the remote value can prove that `record` was written.
+fn needs_value(record: &Record) -> bool {
+    Standing::Equal < record.standing && !record.standing.is_receipt()
+}
+
 fn is_rival(object: &PushSecret, other: &PushSecret) -> bool {
     other.meta.uid != object.meta.uid && !other.meta.is_deleting()
 }
@@ -209,17 +229,23 @@ fn remote_key(entry: &Entry) -> &str {
     &entry.route.remote_ref.remote_key
 }
 
-/// The write that `record` stands for, if `source` still has its key.
-async fn rebuild<'s>(survey: &Survey<'_>, record: &Record, source: &'s SourceSecret) -> Option<Write<'s>> {
-    // Only the spec knows which keys a bundle of dataTo contains.
-    if record.entry.route.secret_key.is_empty()
-        && let Some(store) = survey.shared.store(&survey.key_of(&record.store))
-        && let Ok(writes) = Budget::current().under_lock().scope(survey.writes(&store, source)).await
-        && let Some(write) = writes.into_iter().find(|write| write.entry == record.entry)
-    {
-        return Some(write);
+/// The bundles of dataTo in the stores where one may have to be compared. Only the spec knows their keys.
+async fn bundles<'s>(survey: &Survey<'_>, stale: &[Record], sources: &'s [SourceSecret]) -> Bundles<'s> {
+    let stores: BTreeSet<String> = stale
+        .iter()
+        .filter(|record| needs_value(record) && record.entry.route.secret_key.is_empty())
+        .map(|record| record.store.clone())
+        .collect();
+    let mut bundles = Bundles::new();
+    for id in stores {
+        let Some(store) = survey.shared.store(&survey.key_of(&id)) else { continue };
+        for (index, source) in sources.iter().enumerate() {
+            let mut writes = survey.writes(&store, source).await.unwrap_or_default();
+            writes.retain(|write| write.entry.route.secret_key.is_empty());
+            bundles.insert((id.clone(), index), writes);
+        }
     }
-    Write::new(&record.entry, &source.data).ok().filter(|write| write.check_key().is_ok())
+    bundles
 }
 
 /// What the next push of another PushSecret would record. Its source and template are used only for a neighbour

@@ -7,6 +7,7 @@ use coffer_runtime::random::SystemRandom;
 use coffer_types::random::{Random, RandomError};
 use serde_json::{Value as Json, json};
 
+use crate::push_world::{PUSHES, Pushing, entries as push_entries, push_secret};
 use crate::world::{ES, STORES, World, encode, external_secret, ready, seconds, shown, with};
 
 /// Takes a quarter of the budget, without the time: a range that is left early pays for its whole body.
@@ -245,4 +246,22 @@ async fn the_template_and_the_rules_of_a_push_secret_share_one_budget() {
         assert!(message.contains(expected), "{name}: {message}");
     }
     operator.end().await;
+}
+
+#[tokio::test]
+async fn bundles_without_receipts_are_compared_with_one_expansion_of_the_rules() {
+    let pushing = Pushing::new();
+    let _operator = pushing.start().await;
+    let mut object = push_secret(&[]);
+    let rule = |key: &str| json!({"storeRef": {"name": "s"}, "match": {"regexp": key}, "remoteKey": key});
+    object["spec"]["dataTo"] = json!([rule("a"), rule("b")]);
+    pushing.apply("earlier", with(object.clone(), "deletionPolicy", json!("None"))).await;
+    assert_ne!(pushing.finalize("earlier").await, "");
+    let recorded = push_entries(&[">a", ">b"]);
+    object["status"]["syncedPushSecrets"]["SecretStore/s"] = json!({"a": recorded[0], "b": recorded[1]});
+    object["metadata"]["finalizers"] = json!(["pushsecret.externalsecrets.io/finalizer"]);
+    pushing.world.api.put(PUSHES, "ns", "legacy", with(object, "updatePolicy", json!("IfNotExists")));
+    pushing.world.settle().await;
+    assert_eq!(pushing.standings("legacy"), "a:uncertain b:uncertain");
+    assert_eq!(pushing.finalize("legacy").await, "");
 }

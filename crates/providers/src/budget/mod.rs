@@ -180,13 +180,6 @@ impl Budget {
         Self::seated(self.0.seat.clone())
     }
 
-    /// A full budget that never waits for other reconciles to end, for a caller that holds a lock they may need.
-    #[must_use]
-    pub fn under_lock(&self) -> Self {
-        let Seat { pool, namespace, .. } = &*self.0.seat;
-        Self::new(pool.clone(), namespace, OnceCell::new_with(Some(Admission::default())))
-    }
-
     /// The budget of the enclosing [`Self::scope`]. Outside one, each call returns a new budget.
     pub fn current() -> Self {
         static POOL: LazyLock<Arc<Pool>> = LazyLock::new(Arc::default);

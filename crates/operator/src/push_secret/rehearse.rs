@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Found, SourceSecret};
 use coffer_runtime::informer::Informer;
 use tokio_util::sync::CancellationToken;
@@ -82,6 +83,7 @@ impl Rehearsal<'_> {
         }
         for store in &stores {
             let id = store_id(&store.key);
+            let _charge = Budget::current().temporary();
             for source in &sources {
                 match (self.survey.open(&id).await, self.survey.writes(store, source).await) {
                     (Ok(remote), Ok(writes)) => {

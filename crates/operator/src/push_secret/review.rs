@@ -268,10 +268,18 @@ async fn intentions(mut survey: Survey<'_>, is_neighbour: bool) -> Vec<Record> {
         for store in survey.stores(spec).0 {
             let id = store_id(&store.key);
             for source in &sources {
-                let writes = survey.writes(&store, source).await.unwrap_or_default();
-                records.extend(
-                    writes.iter().map(|write| Record::new(&id, &write.entry, None, Standing::Intended)),
-                );
+                let intended: Vec<Record> = {
+                    let _charge = Budget::current().temporary();
+                    let writes = survey.writes(&store, source).await.unwrap_or_default();
+                    writes
+                        .iter()
+                        .map(|write| Record::new(&id, &write.entry, None, Standing::Intended))
+                        .collect()
+                };
+                let size: usize = intended.iter().map(Record::size).sum();
+                if Budget::current().keep(size).await.is_ok() {
+                    records.extend(intended);
+                }
             }
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use coffer_providers::budget::Budget;
 use coffer_providers::contract::SourceSecret;
 use coffer_runtime::api::ApiError;
 use serde_json::{Value as Json, json};
@@ -148,6 +149,7 @@ impl<'a> Attempt<'a> {
         for store in stores.iter().take(if secrets.is_empty() { 0 } else { stores.len() }) {
             match self.survey.open(&store_id(&store.key)).await {
                 Ok(remote) => {
+                    let _charge = Budget::current().temporary();
                     let items = self.items(store, &remote, secrets, &mut errors).await;
                     self.push_to(&remote, &items, rules, &mut errors).await;
                 }

@@ -265,3 +265,19 @@ async fn bundles_without_receipts_are_compared_with_one_expansion_of_the_rules()
     assert_eq!(pushing.standings("legacy"), "a:uncertain b:uncertain");
     assert_eq!(pushing.finalize("legacy").await, "");
 }
+
+#[tokio::test]
+async fn a_bundle_counts_only_while_its_store_is_written() {
+    let pushing = Pushing::new();
+    pushing.source(&"x".repeat(1_000_000));
+    let names: Vec<_> = (0..10).map(|index| format!("s{index}")).collect();
+    names.iter().for_each(|name| pushing.store(name, json!({})));
+    let _operator = pushing.start().await;
+    let mut object = push_secret(&[]);
+    object["spec"]["secretStoreRefs"] = names.iter().map(|name| json!({"name": name})).collect();
+    object["spec"]["dataTo"] =
+        names.iter().map(|name| json!({"storeRef": {"name": name}, "remoteKey": name})).collect();
+    pushing.apply("bundle", object).await;
+    let message = message(&pushing.world, PUSHES, "bundle").await;
+    assert!(message.contains("synced successfully"), "{message}");
+}

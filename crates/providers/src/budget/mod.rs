@@ -209,6 +209,12 @@ impl Budget {
         self.run(move |meter| meter.keep(bytes)).await?
     }
 
+    /// Until the result is dropped, data is counted only temporarily. The caller must drop that data by then.
+    #[must_use]
+    pub fn temporary(&self) -> impl Send + Sync + use<> {
+        Temporary { account: self.0.clone(), before: self.0.data.load(Relaxed) }
+    }
+
     /// Runs `work`, possibly several times. If it exceeds a limit, its result is discarded, whatever it is.
     pub async fn run<T: Send + 'static>(
         &self,
@@ -305,6 +311,17 @@ impl Budget {
     fn charge(&self, steps: usize, data: usize) {
         self.0.steps.fetch_add(steps, Relaxed);
         self.0.data.fetch_add(data, Relaxed);
+    }
+}
+
+struct Temporary {
+    account: Arc<Account>,
+    before: usize,
+}
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        self.account.data.fetch_min(self.before, Relaxed);
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Scope, SecretMap};
 use coffer_runtime::api::SECRETS;
 use coffer_template::Meter;
@@ -12,6 +13,7 @@ use tokio::sync::OnceCell;
 
 use super::{Entry, Verdict, difference};
 use crate::external_secret::assemble::{assemble, resolve_generators};
+use crate::external_secret::budgeted;
 use crate::external_secret::generic::{self, Kinds, render::Inputs};
 use crate::external_secret::machine::{self, Ending, Snapshot, Step, Why};
 use crate::external_secret::sources::TemplateSources;
@@ -65,7 +67,7 @@ impl<'a> Rehearsal<'a> {
     }
 
     pub(super) async fn entry(&self, object: &ExternalSecret) -> Entry {
-        let found = async { self.gather(object).await?.judge() };
+        let found = async { self.gather(object).await?.judge().await };
         let found = self.shared.pool.budget(&object.key.namespace).scope(found).await;
         let Finding { verdict, keys, detail } = found.unwrap_or_else(|finding| finding);
         let (namespace, name) = (object.key.namespace.clone(), object.key.name.clone());
@@ -161,7 +163,7 @@ struct Case<'a> {
 }
 
 impl Case<'_> {
-    fn judge(&self) -> Result<Finding, Finding> {
+    async fn judge(&self) -> Result<Finding, Finding> {
         let (target, exists) = (&self.spec.target, self.existing.is_some());
         if let Some(template) = &target.template {
             template
@@ -191,8 +193,10 @@ impl Case<'_> {
             Step::Write { .. } if target.immutable && self.secret.is_some() => {
                 Ok(finding(Verdict::Unchanged, "immutable"))
             }
-            Step::Write { .. } if self.spec.has_generators() => self.judge_generated(out_of_date || !exists),
-            Step::Write { .. } => self.compare(),
+            Step::Write { .. } if self.spec.has_generators() => {
+                self.judge_generated(out_of_date || !exists).await
+            }
+            Step::Write { .. } => self.compare().await,
         }
     }
 
@@ -208,7 +212,7 @@ impl Case<'_> {
             || (self.spec.target.creation.repairs_drift() && !intact)
     }
 
-    fn judge_generated(&self, out_of_date: bool) -> Result<Finding, Finding> {
+    async fn judge_generated(&self, out_of_date: bool) -> Result<Finding, Finding> {
         let Some(existing) = self.existing.as_ref().filter(|_| !out_of_date) else {
             return Ok(finding(
                 Verdict::WouldChange,
@@ -221,13 +225,13 @@ impl Case<'_> {
                 "not compared: it is rendered from a generator at each refresh",
             ));
         }
-        let mut keys = difference::between(existing, &self.wanted()?);
+        let mut keys = difference::between(existing, &self.wanted().await?);
         keys.retain(|key| self.data.contains_key(key));
         Ok(compared(keys, "generated keys are not compared: they change at each refresh"))
     }
 
-    fn compare(&self) -> Result<Finding, Finding> {
-        let wanted = self.wanted()?;
+    async fn compare(&self) -> Result<Finding, Finding> {
+        let wanted = self.wanted().await?;
         let Some(existing) = &self.existing else {
             let keys = difference::between(&Json::Null, &wanted);
             return Ok(Finding { keys, ..finding(Verdict::WouldChange, "it would be created") });
@@ -237,21 +241,23 @@ impl Case<'_> {
             return Ok(compared(keys, ""));
         }
         // Functions such as htpasswd give another result every time, under any operator.
-        let random = difference::between(&wanted, &self.wanted()?);
+        // The operator renders only once, so the second render has a budget of its own.
+        let again = Budget::current().for_rehearsal().scope(Box::pin(self.wanted())).await?;
+        let random = difference::between(&wanted, &again);
         let names: Vec<&str> = random.iter().map(String::as_str).collect();
         let note = format!("the template renders a new value at each refresh: {}", names.join(", "));
         Ok(compared(keys, if random.is_empty() { "" } else { &note }))
     }
 
-    fn wanted(&self) -> Result<Json, Finding> {
+    async fn wanted(&self) -> Result<Json, Finding> {
         let Self { object, spec, data, sources, .. } = self;
-        let engine = &self.shared.engine.with_meter(&Meter::default());
+        let engine = &self.shared.engine;
         if let Some(kind) = &spec.target.manifest {
-            return Inputs { owner: object, spec, kind, data, sources, engine }
-                .build(self.existing.as_ref())
-                .map_err(unknown);
+            let inputs = Inputs { owner: object, spec, kind, data, sources, engine };
+            return budgeted::generic(&inputs, self.existing.as_ref()).await.map_err(unknown);
         }
-        let content = target::content(object, spec, data.clone(), sources, engine).map_err(unknown)?;
+        let content =
+            budgeted::content(object, spec, data.clone(), sources, engine).await.map_err(unknown)?;
         let wanted = target::build(object, spec, content, self.secret.as_ref());
         let wanted = wanted.map_err(|refusal| unknown(refusal.into_text()))?;
         if self.shared.settings.refuse_foreign_keys && !wanted.dropped.is_empty() {

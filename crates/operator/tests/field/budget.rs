@@ -281,3 +281,17 @@ async fn a_bundle_counts_only_while_its_store_is_written() {
     let message = message(&pushing.world, PUSHES, "bundle").await;
     assert!(message.contains("synced successfully"), "{message}");
 }
+
+#[tokio::test]
+async fn a_plan_fetches_and_renders_with_one_budget() {
+    let world = World::new();
+    fake_store(&world, "s", ["k1", "k2"].map(|key| (key.to_owned(), "v".to_owned())));
+    let transform = json!([{"transform": {"template": expensive() + "{{ .value }}"}}]);
+    world.api.put(ES, "ns", "both", templated(find(transform), 2, &expensive()));
+    let mut config = world.config("plan");
+    config.providers = vec![fake()];
+    let report = coffer_operator::plan::run(config, world.options.clone()).await.unwrap();
+    let text = json!(report).to_string();
+    assert_eq!(report.items[0].verdict.to_string(), "unknown", "{text}");
+    assert!(text.contains("exceeded the limit of 5000000 steps"), "{text}");
+}

@@ -71,7 +71,7 @@ const IGNORED: &[(&[&str], &str)] = &[
             "experimental-doppler-oidc-cache-size",
             "doppler-etag-cache-size",
         ],
-        "each store always keeps its client and token",
+        "each store keeps its client and token until its next validation",
     ),
     (
         &["pulumi-oidc-cache-size", "mysterybox-tokens-cache-size", "mysterybox-connections-cache-size"],

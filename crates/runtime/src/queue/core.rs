@@ -16,6 +16,7 @@ use std::fmt::Debug;
 use std::hash::Hash;
 use std::time::Duration;
 
+use super::lane::{Head, Lane};
 use super::slots::{Claim, Pool, Slot, Slots};
 
 /// A run that takes this long marks its lane as slow. A healthy store responds much sooner, and a dead one takes
@@ -138,40 +139,8 @@ struct Ticket {
     sequence: u64,
 }
 
-/// A place in a line: since when, then in which order it was asked for.
-type Line<K> = BTreeSet<(Duration, u64, K)>;
-
 /// The lowest runs first: urgency, the slots that the tenant holds, and the place in the line.
 type Rank = (Reverse<Urgency>, usize, Duration, u64);
-
-/// One line for each urgency, and how many keys run.
-#[derive(Debug)]
-struct Lane<K> {
-    periodic: Line<K>,
-    fresh: Line<K>,
-    deletion: Line<K>,
-    running: usize,
-}
-
-impl<K> Default for Lane<K> {
-    fn default() -> Self {
-        Self { periodic: Line::new(), fresh: Line::new(), deletion: Line::new(), running: 0 }
-    }
-}
-
-impl<K: Ord> Lane<K> {
-    fn line(&mut self, urgency: Urgency) -> &mut Line<K> {
-        match urgency {
-            Urgency::Periodic => &mut self.periodic,
-            Urgency::Fresh => &mut self.fresh,
-            Urgency::Deletion => &mut self.deletion,
-        }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.running == 0 && self.periodic.is_empty() && self.fresh.is_empty() && self.deletion.is_empty()
-    }
-}
 
 impl<K, L> Queue<K, L>
 where
@@ -197,7 +166,8 @@ where
     /// Limits the keys that run beyond [`QueueConfig::total`] to two reserves of `reserve` slots each.
     ///
     /// Both are for the first key of a lane that is not slow, and a tenant gets only one slot of the second.
-    /// Among equally urgent keys, the tenant with the fewest running goes first.
+    /// Among equally urgent keys, the tenant with the fewest running goes first. Within a lane, only the runs in
+    /// that lane count, and tenants with equally many take turns.
     #[must_use]
     pub fn with_reserves(mut self, reserve: usize, tenant: fn(&K) -> u64) -> Self {
         (self.slots.reserve, self.tenant) = (Some(reserve), tenant);
@@ -264,7 +234,7 @@ where
         self.slots.acquire(slot);
         // A deletion takes no place in a lane: it waits for no store.
         if slot.pool != Pool::Deletion {
-            self.lanes.entry(lane).or_default().running += 1;
+            self.lanes.entry(lane).or_default().start_run(slot.tenant);
         }
         Some(Taken { key, urgency: ticket.urgency, waited: now.saturating_sub(ticket.since) })
     }
@@ -278,7 +248,7 @@ where
         self.slots.release(slot);
         if slot.pool != Pool::Deletion {
             if let Some(state) = self.lanes.get_mut(&lane) {
-                state.running -= 1;
+                state.end_run(slot.tenant);
             }
             self.record_speed(&lane, now.saturating_sub(since), next, now);
         }
@@ -381,43 +351,57 @@ where
     /// The most urgent of the lanes' firsts that can get a slot; among equals, that of the tenant with the fewest
     /// running, and then the oldest. Linear in the lanes, of which there are as many as stores in use.
     fn best(&self, now: Duration) -> Option<(K, Slot)> {
-        let mut best: Option<(Rank, &K, Slot)> = None;
+        // If a tenant that holds no slot is refused one, so are all after it.
+        let limit = self.slots.holders() + 1;
+        let mut best: Option<(Rank, Head, Slot)> = None;
+        let mut best_lane = None;
         for (name, lane) in &self.lanes {
-            let deletion = lane.deletion.first().map(|first| (Urgency::Deletion, first));
-            for (urgency, (since, sequence, key)) in deletion.into_iter().chain(self.first_of(lane, now)) {
-                let rank = |held: usize| (Reverse(urgency), held, *since, *sequence);
-                let wins = |held: usize| best.is_none_or(|(other, _, _)| rank(held) < other);
-                // This spares most lanes the lookups below.
-                if !wins(0) {
-                    continue;
-                }
-                let claim = match urgency {
-                    Urgency::Deletion => Claim::Deletion,
-                    _ if lane.running == 0 && !self.is_slow(name) => Claim::FirstOfLane,
-                    _ => Claim::Ordinary,
-                };
-                if let Some((slot, held)) = self.slots.offer(claim, || (self.tenant)(key))
-                    && wins(held)
-                {
-                    best = Some((rank(held), key, slot));
-                }
+            let deletions = lane.heads(Urgency::Deletion, limit);
+            let mut found = self.first_of(name, lane, deletions, best.map(|(rank, ..)| rank), now);
+            if found.is_none() && lane.running() < self.config.per_lane {
+                let heads = lane
+                    .overdue(self.config.ageing, now)
+                    .into_iter()
+                    .chain(lane.heads(Urgency::Fresh, limit))
+                    .chain(lane.heads(Urgency::Periodic, limit));
+                found = self.first_of(name, lane, heads, best.map(|(rank, ..)| rank), now);
+            }
+            if found.is_some() {
+                (best, best_lane) = (found, Some(lane));
             }
         }
-        best.map(|(_, key, slot)| (key.clone(), slot))
+        let (_, head, slot) = best?;
+        Some((best_lane?.key(&head)?.clone(), slot))
     }
 
-    /// The next key of `lane` other than a deletion, if the lane has room.
-    fn first_of<'a>(&self, lane: &'a Lane<K>, now: Duration) -> Option<(Urgency, &'a (Duration, u64, K))> {
-        if self.config.per_lane <= lane.running {
-            return None;
+    /// The first of `heads` that can get a slot, if it ranks before `rival`.
+    fn first_of(
+        &self,
+        name: &L,
+        lane: &Lane<K>,
+        heads: impl Iterator<Item = Head>,
+        rival: Option<Rank>,
+        now: Duration,
+    ) -> Option<(Rank, Head, Slot)> {
+        for head in heads {
+            let is_aged = self.config.ageing <= now.saturating_sub(head.since);
+            let urgency = if is_aged { head.line.max(Urgency::Fresh) } else { head.line };
+            let rank = |held: usize| (Reverse(urgency), held, head.since, head.sequence);
+            let wins = |held: usize| rival.is_none_or(|other| rank(held) < other);
+            // This spares most lanes the lookups below.
+            if lane.tenants() == 1 && !wins(0) {
+                return None;
+            }
+            let claim = match urgency {
+                Urgency::Deletion => Claim::Deletion,
+                _ if lane.running() == 0 && !self.is_slow(name) => Claim::FirstOfLane,
+                _ => Claim::Ordinary,
+            };
+            if let Some((slot, held)) = self.slots.offer(claim, head.tenant) {
+                return wins(held).then_some((rank(held), head, slot));
+            }
         }
-        let aged =
-            lane.periodic.first().filter(|(since, ..)| self.config.ageing <= now.saturating_sub(*since));
-        match (lane.fresh.first(), aged) {
-            (Some(fresh), Some(aged)) => Some((Urgency::Fresh, if aged.0 < fresh.0 { aged } else { fresh })),
-            (Some(first), None) | (None, Some(first)) => Some((Urgency::Fresh, first)),
-            (None, None) => lane.periodic.first().map(|first| (Urgency::Periodic, first)),
-        }
+        None
     }
 
     fn is_slow(&self, lane: &L) -> bool {
@@ -469,19 +453,20 @@ where
     }
 
     fn make_ready(&mut self, key: K, ticket: Ticket) {
+        let tenant = (self.tenant)(&key);
         let Some(entry) = self.entries.get_mut(&key) else { return };
         entry.place = Place::Ready(ticket);
         let lane = self.lanes.entry(entry.lane.clone()).or_default();
-        if lane.line(ticket.urgency).insert((ticket.since, ticket.sequence, key)) {
+        if lane.insert(tenant, ticket.urgency, (ticket.since, ticket.sequence, key)) {
             self.ready += 1;
         }
     }
 
     fn unready(&mut self, key: &K, ticket: Ticket) {
         let Some(entry) = self.entries.get(key) else { return };
-        let name = entry.lane.clone();
+        let (name, tenant) = (entry.lane.clone(), (self.tenant)(key));
         if let Some(lane) = self.lanes.get_mut(&name)
-            && lane.line(ticket.urgency).remove(&(ticket.since, ticket.sequence, key.clone()))
+            && lane.remove(tenant, ticket.urgency, &(ticket.since, ticket.sequence, key.clone()))
         {
             self.ready -= 1;
         }
@@ -489,7 +474,7 @@ where
     }
 
     fn drop_empty_lane(&mut self, name: &L) {
-        if self.lanes.get(name).is_some_and(Lane::is_empty) {
+        if self.lanes.get(name).is_some_and(|lane| lane.tenants() == 0) {
             self.lanes.remove(name);
         }
     }

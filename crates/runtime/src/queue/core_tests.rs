@@ -273,6 +273,75 @@ fn slow_lanes_get_no_reserved_slot_until_they_recover() {
     assert_eq!(start(&mut queue, slow, Urgency::Fresh), [100, 200, 300, 400, 600]);
 }
 
+/// Like [`with_reserves`], with `per_lane` places in each lane.
+fn with_places(per_lane: usize) -> Queue<u64, u64> {
+    Queue::new(QueueConfig { per_lane, total: 4, ..QueueConfig::default() }).with_reserves(2, |key| key / 100)
+}
+
+/// Adds `keys` to one lane that all tenants use, and returns all that start.
+fn start_shared(
+    queue: &mut Queue<u64, u64>,
+    keys: impl IntoIterator<Item = u64>,
+    urgency: Urgency,
+) -> Vec<u64> {
+    keys.into_iter().for_each(|key| queue.add(key, u64::MAX, urgency, seconds(100)));
+    start(queue, [], urgency)
+}
+
+/// Ends the run of `key` at second `now`, and returns the key that takes its place.
+fn replace(queue: &mut Queue<u64, u64>, key: u64, now: u64) -> u64 {
+    queue.done(&key, Next::Forget, seconds(now));
+    let next = queue.take(seconds(now)).unwrap().key;
+    assert_eq!(queue.take(seconds(now)), None, "the lane is full");
+    next
+}
+
+#[test]
+fn a_free_place_in_a_lane_goes_to_the_tenant_that_runs_the_fewest() {
+    let mut queue = with_places(4);
+    assert_eq!(start_shared(&mut queue, 0..99, Urgency::Fresh), [0, 1, 2, 3]);
+    assert!(start_shared(&mut queue, 100..199, Urgency::Fresh).is_empty());
+    assert_eq!([0, 1, 2, 100].map(|key| replace(&mut queue, key, 100)), [100, 101, 4, 102]);
+}
+
+#[test]
+fn tenants_take_turns_in_a_lane_with_one_place() {
+    let mut queue = with_places(1);
+    assert_eq!(start_shared(&mut queue, 0..99, Urgency::Fresh), [0]);
+    assert!(start_shared(&mut queue, [100, 101, 200], Urgency::Fresh).is_empty());
+    assert_eq!([0, 100, 200, 1, 101].map(|key| replace(&mut queue, key, 100)), [100, 200, 1, 101, 2]);
+}
+
+#[test]
+fn a_periodic_key_waits_for_another_tenants_fresh_keys_only_until_it_has_aged() {
+    let mut queue = with_places(1);
+    assert_eq!(start_shared(&mut queue, 0..99, Urgency::Fresh), [0]);
+    assert!(start_shared(&mut queue, [100], Urgency::Periodic).is_empty());
+    assert_eq!([replace(&mut queue, 0, 129), replace(&mut queue, 1, 130)], [1, 100]);
+}
+
+#[test]
+fn a_tenant_that_gets_no_slot_does_not_block_a_lane_for_others() {
+    for urgency in [Urgency::Fresh, Urgency::Deletion] {
+        let mut queue = with_places(4);
+        start(&mut queue, 0..50, urgency);
+        assert_eq!(start_shared(&mut queue, 50..101, urgency), [100], "{urgency:?}");
+    }
+}
+
+#[test]
+fn thousands_of_tenants_in_a_lane_are_served_in_rounds_and_leave_nothing() {
+    let mut queue = with_places(1);
+    let round = |index: u64| (0..3000_u64).map(move |tenant| tenant * 100 + index);
+    let mut order = start_shared(&mut queue, round(0).flat_map(|key| [key, key + 1]), Urgency::Fresh);
+    for index in 1..6000 {
+        order.push(replace(&mut queue, order[index - 1], 100));
+    }
+    queue.done(&order[5999], Next::Forget, seconds(100));
+    assert!(order.into_iter().eq(round(0).chain(round(1))));
+    assert!(queue.is_empty() && queue.lanes.is_empty());
+}
+
 #[test]
 fn nothing_is_left_of_a_key_that_has_ended() {
     let mut queue = queue(1, 1);

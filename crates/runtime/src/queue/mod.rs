@@ -6,6 +6,7 @@
 //! order that lets a slow lane hold up another one.
 
 pub mod core;
+mod lane;
 mod shell;
 mod slots;
 

@@ -29,7 +29,7 @@ pub(super) enum Claim {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Slot {
     pub(super) pool: Pool,
-    tenant: u64,
+    pub(super) tenant: u64,
 }
 
 /// Slots in use, by [`Pool`].
@@ -50,7 +50,7 @@ impl Slots {
     }
 
     /// A free slot for `claim`, with the number of slots that `tenant` already holds.
-    pub(super) fn offer(&self, claim: Claim, tenant: impl FnOnce() -> u64) -> Option<(Slot, usize)> {
+    pub(super) fn offer(&self, claim: Claim, tenant: u64) -> Option<(Slot, usize)> {
         let has_room = |pool: Pool, size: usize| self.used[pool as usize] < size;
         let reserve = self.reserve.unwrap_or(usize::MAX);
         let (pool, only_one) = match claim {
@@ -63,7 +63,6 @@ impl Slots {
             Claim::FirstOfLane if has_room(Pool::TenantReserve, reserve) => (Pool::TenantReserve, true),
             Claim::FirstOfLane | Claim::Ordinary => return None,
         };
-        let tenant = tenant();
         let held = self.tenants.get(&tenant).copied().unwrap_or_default();
         (!only_one || held[pool as usize] == 0).then(|| (Slot { pool, tenant }, held.iter().sum()))
     }
@@ -81,6 +80,11 @@ impl Slots {
                 self.tenants.remove(&slot.tenant);
             }
         }
+    }
+
+    /// How many tenants hold a slot. [`Self::offer`] treats all others alike.
+    pub(super) fn holders(&self) -> usize {
+        self.tenants.len()
     }
 
     pub(super) fn in_use(&self) -> usize {

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::Resolved;
 use super::record::{self, GENERATOR_STATES, Holder, LEFT, Note, State, UNCONFIRMED};
 use crate::shared::{FIELD_MANAGER, Shared};
-use crate::wire;
+use crate::{schedule, wire};
 
 /// What became of the values of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,8 +91,11 @@ impl Run {
     /// Takes over the values of a failed attempt, unless the owner was edited or they are due to be replaced.
     pub(crate) async fn resume(&mut self, earlier: Undelivered, version: &str, interval: Option<Duration>) {
         let now = self.shared.clock.now();
+        let owner = ObjectKey::new(&self.owner.namespace, &self.owner.name);
+        // The owner's own schedule decides, or a value could be delivered and then replaced at once.
         let is_due = |issued: &Issued| {
-            interval.is_some_and(|interval| issued.at.checked_add(interval).is_ok_and(|due| due <= now))
+            let period = interval.map(|interval| schedule::period(&owner, interval, issued.at));
+            period.is_some_and(|period| issued.at.checked_add(period).is_ok_and(|due| due <= now))
         };
         let version = format!("{} {version}", self.owner.uid);
         self.undelivered = earlier;

@@ -73,6 +73,19 @@ async fn a_failing_write_issues_one_token_and_revokes_none_in_use() {
 }
 
 #[tokio::test]
+async fn a_token_whose_early_refresh_is_due_is_not_delivered() {
+    let (world, tokens) = setting();
+    // The backoff puts a retry at 3,451 seconds: after the spread refresh, but within the interval.
+    world.api.put(ES, "ns", "es", generated("Token", "t", "3452s"));
+    let (operator, failing) = start_with(&world, SECRETS, Fault::Reject(422), true).await;
+    world.pass(seconds(3050)).await;
+    failing.store(false, Ordering::SeqCst);
+    world.pass(seconds(600)).await;
+    assert_eq!((shown(world.secret("es")).as_str(), live(&tokens)), ("token=2", vec![2]));
+    operator.end().await;
+}
+
+#[tokio::test]
 async fn a_target_that_takes_no_new_value_keeps_its_token() {
     for target in [json!({"immutable": true}), json!({"creationPolicy": "None"})] {
         let (world, tokens) = setting();

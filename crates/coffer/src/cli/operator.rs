@@ -144,8 +144,8 @@ pub(crate) struct NotificationFlags {
 pub(crate) enum OperatorCommand {
     /// Report what the operator would change, without writing anything
     ///
-    /// Reads each ExternalSecret, its stores and its target. Runs no generator and prints no value. Exits with 1
-    /// unless every target is unchanged. Operator flags go before `plan`.
+    /// Reads each ExternalSecret and PushSecret, its stores and its target. Runs no generator and prints no value.
+    /// Exits with 1 unless the target of every ExternalSecret is unchanged. Operator flags go before `plan`.
     Plan,
 }
 

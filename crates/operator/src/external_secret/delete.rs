@@ -32,6 +32,10 @@ impl Controlled {
     }
 }
 
+pub(crate) fn may_delete(owner: &ExternalSecret, secret: &Secret) -> bool {
+    Controlled::check(owner, secret).is_some()
+}
+
 #[derive(PartialEq, Eq)]
 pub(super) enum Deletion {
     Done,

@@ -3,7 +3,7 @@
 pub(crate) mod assemble;
 pub(crate) mod budgeted;
 pub(crate) mod controller;
-mod delete;
+pub(crate) mod delete;
 pub(crate) mod generic;
 pub(crate) mod machine;
 pub(crate) mod offline;

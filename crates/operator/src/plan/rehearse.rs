@@ -14,6 +14,7 @@ use tokio::sync::OnceCell;
 use super::{Entry, Verdict, difference};
 use crate::external_secret::assemble::{assemble, resolve_generators};
 use crate::external_secret::budgeted;
+use crate::external_secret::delete;
 use crate::external_secret::generic::{self, Kinds, render::Inputs};
 use crate::external_secret::machine::{self, Ending, Snapshot, Step, Why};
 use crate::external_secret::sources::TemplateSources;
@@ -94,8 +95,9 @@ impl<'a> Rehearsal<'a> {
             return Err(finding(verdict, "the ExternalSecret is being deleted"));
         }
         self.check_support(object, spec).await?;
-        let data =
-            assemble(shared, object, spec, WINDOW, None).await.map_err(|failure| unknown(failure.text))?.data;
+        let fetched =
+            assemble(shared, object, spec, WINDOW, None).await.map_err(|failure| unknown(failure.text))?;
+        let (data, is_partial) = (fetched.data, !fetched.skipped.is_empty());
         let sources = match &spec.target.template {
             Some(template) => {
                 TemplateSources::load(&shared.api, &object.key.namespace, template).await.map_err(unknown)?
@@ -112,7 +114,7 @@ impl<'a> Rehearsal<'a> {
                 (secret.as_ref().map(|secret| json!(secret)), secret)
             }
         };
-        Ok(Case { shared, object, spec, data, sources, existing, secret })
+        Ok(Case { shared, object, spec, data, is_partial, sources, existing, secret })
     }
 
     async fn check_support(&self, object: &ExternalSecret, spec: &Spec) -> Result<(), Finding> {
@@ -156,6 +158,8 @@ struct Case<'a> {
     spec: &'a Spec,
     /// Without generated values.
     data: SecretMap,
+    /// Whether the store lacks an entry.
+    is_partial: bool,
     sources: TemplateSources,
     existing: Option<Json>,
     /// `existing`, unless the target is generic.
@@ -188,6 +192,9 @@ impl Case<'_> {
             Step::Leave(Ending::Retained) if exists => {
                 Ok(finding(Verdict::Unchanged, "retained: the store returned no values"))
             }
+            Step::Delete if exists && !self.is_deletable() => {
+                Err(unknown("the store returned no values, and this ExternalSecret did not write the target"))
+            }
             Step::Delete if exists => Ok(finding(Verdict::WouldBeDeleted, "the store returned no values")),
             Step::Leave(_) | Step::Delete => Ok(finding(Verdict::Unchanged, "")),
             Step::Write { .. } if target.immutable && self.secret.is_some() => {
@@ -197,6 +204,13 @@ impl Case<'_> {
                 self.judge_generated(out_of_date || !exists).await
             }
             Step::Write { .. } => self.compare().await,
+        }
+    }
+
+    fn is_deletable(&self) -> bool {
+        match &self.secret {
+            Some(secret) => delete::may_delete(self.object, secret),
+            None => self.existing.as_ref().is_some_and(|existing| generic::controls(self.object, existing)),
         }
     }
 
@@ -216,7 +230,7 @@ impl Case<'_> {
         let Some(existing) = self.existing.as_ref().filter(|_| !out_of_date) else {
             return Ok(finding(
                 Verdict::WouldChange,
-                "its generator would run, because the target is missing or out of date",
+                "its generator may run, because the target is missing or out of date",
             ));
         };
         if self.spec.target.template.is_some() || self.secret.is_none() {
@@ -262,6 +276,11 @@ impl Case<'_> {
         let wanted = wanted.map_err(|refusal| unknown(refusal.into_text()))?;
         if self.shared.settings.refuse_foreign_keys && !wanted.dropped.is_empty() {
             return Err(unsupported("--refuse-foreign-keys rejects the existing Secret"));
+        }
+        if (self.is_partial || data.is_empty() && !spec.has_generators()) && !wanted.dropped.is_empty() {
+            return Err(unknown(
+                "the store lacks some entries, so the existing Secret would not be taken over",
+            ));
         }
         Ok(json!(wanted.secret))
     }

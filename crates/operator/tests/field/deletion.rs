@@ -76,3 +76,15 @@ async fn an_orphaning_deletion_keeps_the_secret() {
         operator.end().await;
     }
 }
+
+#[tokio::test]
+async fn a_plan_does_not_predict_a_deletion_that_the_operator_would_reject() {
+    for policy in ["Delete", "Merge"] {
+        let world = tracked_world();
+        world.api.put(SECRETS, "ns", "es", json!({"data": {"password": encode("by hand")}}));
+        let object = external_secret("s", "1h", &["password=typo"]);
+        world.api.put(ES, "ns", "es", with(object, "target", json!({"deletionPolicy": policy})));
+        let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+        assert_eq!(report.items[0].verdict.to_string(), "unknown", "{policy}");
+    }
+}

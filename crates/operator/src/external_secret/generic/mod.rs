@@ -10,7 +10,7 @@ use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource};
 use parking_lot::Mutex;
 use serde_json::Value as Json;
 
-use super::spec::Manifest;
+use super::spec::{ExternalSecret, Manifest};
 use super::target::{HASH_ANNOTATION, MANAGED_LABEL};
 use crate::tree::Tree;
 
@@ -76,4 +76,10 @@ pub(crate) fn is_intact(object: &Json, stored: Option<&str>) -> bool {
     let metadata = &object["metadata"];
     let matches = |hash: String| metadata["annotations"][HASH_ANNOTATION] == hash || stored == Some(&hash);
     metadata["labels"][MANAGED_LABEL] == "true" && matches(render::content_hash(object).unwrap_or_default())
+}
+
+/// Whether `object` is the controller owner of a generic target.
+pub(crate) fn controls(object: &ExternalSecret, target: &Json) -> bool {
+    let mut owners = target["metadata"]["ownerReferences"].as_array().into_iter().flatten();
+    owners.any(|owner| owner["controller"] == true && owner["uid"] == object.uid)
 }

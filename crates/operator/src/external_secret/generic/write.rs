@@ -4,6 +4,7 @@ use coffer_runtime::api::{ApiError, Preconditions, Resource};
 use coffer_runtime::events::Severity;
 use serde_json::Value as Json;
 
+use super::controls;
 use super::render::{Inputs, content_hash};
 use crate::external_secret::budgeted;
 use crate::external_secret::controller::Controller;
@@ -156,9 +157,4 @@ impl Controller {
         }
         Ok(Deletion::Done)
     }
-}
-
-fn controls(object: &ExternalSecret, target: &Json) -> bool {
-    let mut owners = target["metadata"]["ownerReferences"].as_array().into_iter().flatten();
-    owners.any(|owner| owner["controller"] == true && owner["uid"] == object.uid)
 }

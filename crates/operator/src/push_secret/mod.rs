@@ -42,6 +42,8 @@ pub(crate) const PUSH_SECRETS: Resource =
 const ADOPT: &str = "coffer.dev/adopt";
 /// Upstream's message of success under IfNotExists.
 const SYNCED_IF_NOT_EXISTS: &str = "PushSecret synced successfully. Existing secrets in providers unchanged.";
+const UNPUSHED_SOURCE: &str = "could not get source secret: it does not exist, and the current spec was never \
+    pushed in full, so nothing is deleted; correct spec.selector, or delete the PushSecret to remove its values";
 
 pub(crate) struct PushSecret {
     meta: Meta,
@@ -87,6 +89,11 @@ impl PushSecret {
     fn is_recorded(&self) -> bool {
         self.status.synced_resource_version == self.version()
             && self.ledger.records().all(|record| record.location.is_some())
+    }
+
+    /// Whether the current spec was pushed. Otherwise an absent source may be a mistyped name.
+    fn has_pushed_source(&self) -> bool {
+        self.status.synced_resource_version.starts_with(&format!("{}-", self.meta.generation))
     }
 
     pub(crate) fn uses_cluster_stores(&self) -> bool {

@@ -15,7 +15,7 @@ use super::review::{self, Review, Verdict};
 use super::source::{self, Peeked};
 use super::spec::{Spec, store_id};
 use super::survey::Survey;
-use super::{ADOPT, PushSecret, interval, unverifiable};
+use super::{ADOPT, PushSecret, UNPUSHED_SOURCE, interval, unverifiable};
 use crate::generator;
 use crate::plan::{Action, Effect, PushEntry};
 use crate::shared::Shared;
@@ -72,6 +72,9 @@ impl Rehearsal<'_> {
             }
             Peeked::Generated => (vec![SourceSecret::default()], true),
             Peeked::Absent if object.deletes() && !object.ledger.is_empty() => {
+                if !object.has_pushed_source() {
+                    return Err(UNPUSHED_SOURCE.to_owned());
+                }
                 let stale = self.survey.retire_except(&self.wanted);
                 self.retract(&stale, &[]).await;
                 return Ok(());

@@ -20,7 +20,7 @@ use super::remote::{Remote, STOPPING};
 use super::source::{self, Found};
 use super::spec::{Spec, UpdatePolicy, store_id};
 use super::survey::Survey;
-use super::{PUSH_SECRETS, PushSecret, blocked, unverifiable};
+use super::{PUSH_SECRETS, PushSecret, UNPUSHED_SOURCE, blocked, unverifiable};
 use crate::generator::{Holder, Run};
 use crate::store::spec::Store;
 
@@ -285,6 +285,9 @@ impl<'a> Attempt<'a> {
         }
         if object.ledger.is_empty() {
             return Ok(Finished::Skipped);
+        }
+        if !object.has_pushed_source() {
+            return Err(UNPUSHED_SOURCE.to_owned());
         }
         self.survey.locate_legacy().await;
         let stale = self.survey.retire_except(&self.wanted);

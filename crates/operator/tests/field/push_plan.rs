@@ -15,6 +15,13 @@ fn shown(effects: &[Effect]) -> String {
     effects.iter().map(show).collect::<Vec<_>>().join(", ")
 }
 
+/// The first effect of the next push of the PushSecret `name`.
+async fn planned(test: &Pushing, name: &str) -> String {
+    let report = plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
+    let effect = &report.push_secrets.iter().find(|entry| entry.name == name).unwrap().push[0];
+    format!("{}: {}", effect.action, effect.detail)
+}
+
 #[tokio::test]
 async fn a_plan_predicts_each_push_and_deletion_without_writing() {
     let mut test = Pushing::new();
@@ -93,4 +100,17 @@ async fn a_missing_crd_is_no_error_and_a_forbidden_list_is_unknown() {
     let report = plan::run(config, test.world.options.clone()).await.unwrap();
     let unknown = report.push_secrets_unknown.unwrap();
     assert!(unknown.starts_with("cannot list pushsecrets: "), "{unknown}");
+}
+
+#[tokio::test]
+async fn a_mistyped_source_deletes_nothing() {
+    let test = Pushing::new();
+    test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    test.edit("p", "selector", json!({"secret": {"name": "typo"}})).await;
+    test.expect_message("p", "so nothing is deleted");
+    assert_eq!(test.backends.shown(), "main/k=1");
+    let effect = planned(&test, "p").await;
+    assert!(effect.starts_with("unknown") && effect.contains("so nothing is deleted"), "{effect}");
+    assert_eq!(test.finalize("p").await, "");
 }

@@ -1,6 +1,6 @@
 //! Schedules pushes, and maintains the status and the finalizers of PushSecrets and their stores.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,6 +64,8 @@ pub(crate) struct Controller {
     pub(super) claims: Claims,
     /// The generated values of failed pushes, for their retries.
     undelivered: Mutex<HashMap<ObjectKey, (Reference, Undelivered)>>,
+    /// The UIDs of PushSecrets that were seen with the `orphan` finalizer, which the garbage collector soon removes.
+    orphaning: Mutex<HashSet<String>>,
 }
 
 impl Controller {
@@ -80,6 +82,7 @@ impl Controller {
             locks: Locks::default(),
             claims: Claims::default(),
             undelivered: Mutex::default(),
+            orphaning: Mutex::default(),
         })
     }
 
@@ -91,7 +94,12 @@ impl Controller {
     }
 
     fn changed(&self, old: Option<&PushSecret>, new: Option<&PushSecret>) {
-        let edited = old.zip(new).is_none_or(|(old, new)| old.meta.differs(&new.meta));
+        if let Some(gone) = old.filter(|old| new.is_none_or(|new| new.meta.uid != old.meta.uid)) {
+            self.orphaning.lock().remove(&gone.meta.uid);
+        }
+        let orphaned =
+            new.is_some_and(|new| new.is_orphaning() && self.orphaning.lock().insert(new.meta.uid.clone()));
+        let edited = orphaned || old.zip(new).is_none_or(|(old, new)| old.meta.differs(&new.meta));
         if edited && let Some(object) = new.or(old) {
             self.enqueue(object);
         }
@@ -217,7 +225,8 @@ impl Controller {
 
     async fn finalize(&self, mut attempt: Attempt<'_>) -> Result<Outcome, ApiError> {
         let (object, stop) = (attempt.survey.object, attempt.survey.stop);
-        if object.deletes() && object.meta.has_finalizer(FINALIZER) {
+        let orphans = object.is_orphaning() || self.orphaning.lock().contains(&object.meta.uid);
+        if object.deletes() && object.meta.has_finalizer(FINALIZER) && !orphans {
             if let Err(message) = self.bounded(stop, attempt.clean_up()).await {
                 let abandoned = self.bounded(stop, attempt.abandon_unreachable()).await;
                 return self.fail(&mut attempt, &abandoned.err().unwrap_or(message)).await;

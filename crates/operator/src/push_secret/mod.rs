@@ -109,6 +109,11 @@ impl PushSecret {
         self.deletion_policy == DeletionPolicy::Delete
     }
 
+    /// Whether this version shows a deletion with `--cascade=orphan`.
+    fn is_orphaning(&self) -> bool {
+        self.meta.is_deleting() && self.meta.has_finalizer("orphan")
+    }
+
     /// Whether it pushes, or has pushed, to `store`.
     fn uses(&self, store: &Store) -> bool {
         let mut references = self.spec.iter().flat_map(|spec| &spec.secret_store_refs);

@@ -166,9 +166,15 @@ impl Rehearsal<'_> {
             .filter(|it| self.survey.is_other_class(&it.store))
             .cloned()
             .collect();
-        if !self.survey.object.deletes() {
+        let object = self.survey.object;
+        if !object.deletes() || object.is_orphaning() {
+            let why = if object.deletes() {
+                "it is deleted with --cascade=orphan"
+            } else {
+                "deletionPolicy is None"
+            };
             for record in stale.iter().chain(&others) {
-                self.add(Action::Leave, record, "deletionPolicy is None");
+                self.add(Action::Leave, record, why);
             }
             return;
         }

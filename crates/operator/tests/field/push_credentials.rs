@@ -128,3 +128,18 @@ async fn an_entry_that_is_already_equal_does_not_keep_old_tokens_alive() {
     pushing.world.pass(seconds(5 * 3600 + 600)).await;
     assert_eq!((pushing.backends.shown().as_str(), live(&tokens)), ("main/t=6 main/u=robot", vec![5, 6]));
 }
+
+#[tokio::test]
+async fn an_orphaning_deletion_leaves_the_value_and_its_token() {
+    let (pushing, tokens, object) = setting();
+    let (api, ours) = (&pushing.world.api, "pushsecret.externalsecrets.io/finalizer");
+    pushing.start().await;
+    pushing.apply("p", object).await;
+    api.edit(PUSHES, "ns", "p", |p| p["metadata"]["finalizers"] = json!([ours, "orphan"]));
+    api.delete_object(PUSHES, "ns", "p");
+    // The garbage collector is faster than the reconcile.
+    api.edit(PUSHES, "ns", "p", |p| p["metadata"]["finalizers"] = json!([ours]));
+    pushing.world.pass(seconds(600)).await;
+    assert_eq!(pushing.get("p"), Json::Null);
+    assert_eq!((pushing.backends.shown().as_str(), live(&tokens)), ("main/t=1", vec![1]));
+}

@@ -1,6 +1,7 @@
 //! PushSecret: writes the values of a Secret or a generator to stores.
 
 mod cleanup;
+mod conflict;
 pub(crate) mod controller;
 mod entries;
 mod journal;

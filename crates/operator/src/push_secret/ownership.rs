@@ -13,6 +13,9 @@
 //!
 //! The first row needs no read, and the adopt annotation selects it for every record under Replace.
 //!
+//! Without a receipt, a legacy record or the annotation, Replace also blocks at a different value that overlaps a
+//! receipt of another PushSecret, even if it is marked.
+//!
 //! A stale record, by the first row that applies:
 //!
 //! | Case | Result |
@@ -88,6 +91,13 @@ impl Rules {
             Some(standing) if Standing::Legacy <= standing => Some(write(prior)),
             _ => self.adopt.then(|| write(prior)),
         }
+    }
+
+    /// Whether a receipt of another PushSecret blocks the write. All PushSecrets use the same marker.
+    pub(super) fn yields(self, prior: Option<Standing>, found: Found) -> bool {
+        self.policy == UpdatePolicy::Replace
+            && self.without_reading(prior).is_none()
+            && matches!(found, Found::Foreign | Found::Marked { equal: false })
     }
 
     pub(super) fn after_reading(self, prior: Option<Standing>, found: Found) -> Step {

@@ -7,6 +7,7 @@ use coffer_providers::contract::{Found, SourceSecret};
 use coffer_runtime::informer::Informer;
 use tokio_util::sync::CancellationToken;
 
+use super::conflict;
 use super::entries::Write;
 use super::ledger::{Key, Record};
 use super::ownership::{Rules, Standing, Step};
@@ -127,9 +128,14 @@ impl Rehearsal<'_> {
             Err(error) => return self.add(Action::Unknown, &record, &error),
         };
         let prior = self.survey.ledger.best(&location).map(|prior| prior.standing);
-        record.location = Some(location);
+        record.location = Some(location.clone());
         // Unlike the controller, the plan reads even where it has a receipt, to report whether the value changes.
         let found = remote.inspect(source, write).await;
+        if found.as_ref().is_ok_and(|found| rules.yields(prior, *found))
+            && let Some(detail) = conflict::held(self.cache, self.survey.object, &location)
+        {
+            return self.add(Action::Blocked, &record, &detail);
+        }
         let step = match (rules.without_reading(prior), &found) {
             (Some(step), _) => step,
             (None, Ok(found)) => rules.after_reading(prior, *found),

@@ -221,7 +221,7 @@ fn needs_value(record: &Record) -> bool {
     Standing::Equal < record.standing && !record.standing.is_receipt()
 }
 
-fn is_rival(object: &PushSecret, other: &PushSecret) -> bool {
+pub(super) fn is_rival(object: &PushSecret, other: &PushSecret) -> bool {
     other.meta.uid != object.meta.uid && !other.meta.is_deleting()
 }
 

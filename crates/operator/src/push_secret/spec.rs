@@ -79,7 +79,7 @@ pub(super) struct Source {
 }
 
 /// One Secret by name, or several by label, in this namespace.
-#[derive(Deserialize)]
+#[derive(PartialEq, Deserialize)]
 #[cfg_attr(test, derive(JsonSchema))]
 pub(super) struct SecretSource {
     pub(super) name: Option<Name>,

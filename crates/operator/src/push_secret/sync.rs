@@ -1,15 +1,17 @@
 //! One push of a PushSecret.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::SourceSecret;
 use coffer_runtime::api::ApiError;
+use coffer_runtime::events::Severity;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
 use super::cleanup::{Cleared, deletion_failed};
+use super::conflict;
 use super::controller::Controller;
 use super::entries::Write;
 use super::journal::Journal;
@@ -25,6 +27,7 @@ use crate::generator::{Holder, Run};
 use crate::store::spec::Store;
 
 pub(super) const SOURCE_DELETED: &str = "SourceDeleted";
+const CONFLICT: &str = "Conflict";
 /// Keeps the condition readable, and small when thousands of entries fail.
 const LISTED_ERRORS: usize = 3;
 
@@ -151,6 +154,7 @@ impl<'a> Attempt<'a> {
                 Ok(remote) => {
                     let _charge = Budget::current().temporary();
                     let items = self.items(store, &remote, secrets, &mut errors).await;
+                    self.warn(colliding_sources(&items));
                     self.push_to(&remote, &items, rules, &mut errors).await;
                 }
                 Err(error) => errors.push(error),
@@ -226,9 +230,20 @@ impl<'a> Attempt<'a> {
         let prior = self.survey.ledger.best(location);
         record.replica = prior.is_some_and(|prior| prior.replica);
         let prior = prior.map(|prior| prior.standing);
+        let (controller, object) = (self.controller, self.survey.object);
         let step = match rules.without_reading(prior) {
             Some(step) => step,
-            None => rules.after_reading(prior, remote.inspect(source, write).await?),
+            None => {
+                let found = remote.inspect(source, write).await?;
+                if rules.yields(prior, found)
+                    && let Some(message) = conflict::held(&controller.cache, object, location)
+                {
+                    // The record shows that the address is wanted, so the other PushSecret hands it over.
+                    self.survey.ledger.put(Record { standing: prior.unwrap_or(Standing::Skipped), ..record });
+                    return Err(message);
+                }
+                rules.after_reading(prior, found)
+            }
         };
         remote.check().map_err(|error| remote.write_failed(write, &error))?;
         let standing = match step {
@@ -250,12 +265,19 @@ impl<'a> Attempt<'a> {
             }
             Step::Write(standing) => standing,
         };
+        self.warn(conflict::contested(&controller.cache, object, location, &write.entry));
         self.wrote = true;
         let location = Some(remote.deliver(source, write).await?);
         let receipt = Record { location, standing, ..record };
         self.wanted.insert(receipt.key());
         self.survey.ledger.put(receipt);
         Ok(None)
+    }
+
+    fn warn(&self, conflict: Option<String>) {
+        if let Some(message) = conflict {
+            self.controller.event(&self.survey.object.meta, Severity::Warning, CONFLICT, &message);
+        }
     }
 
     /// Notes that the address of `record` is wanted, and reserves room for a record that is new.
@@ -303,6 +325,25 @@ impl<'a> Attempt<'a> {
         tracing::warn!(push_secret = %key, error, "could not read the source of a PushSecret");
         "could not get source secret".to_owned()
     }
+}
+
+/// A warning about the first address to which two sources lead.
+fn colliding_sources(items: &[Item<'_>]) -> Option<String> {
+    let mut by_object = HashMap::<&str, Vec<&Item<'_>>>::new();
+    for item in items {
+        let earlier = by_object.entry(item.location.address.object.as_str()).or_default();
+        let other = earlier
+            .iter()
+            .find(|other| other.source.name != item.source.name && other.location.overlaps(&item.location));
+        if let Some(other) = other {
+            return Some(format!(
+                "the Secrets {} and {} both lead to {}, so only one of their values is kept",
+                other.source.name, item.source.name, item.location.address
+            ));
+        }
+        earlier.push(item);
+    }
+    None
 }
 
 /// One message for all `errors`, or `Ok` if there are none.

@@ -4,7 +4,7 @@ use serde_json::{Value as Json, json};
 
 use crate::generators::Tokens;
 use crate::push_world::{PUSHES, Pushing, entries, legacy, push_secret};
-use crate::world::{STORES, seconds, with};
+use crate::world::{SECRETS, STORES, encode, seconds, with};
 use crate::writable::{Fault, Verb};
 
 const SYNCED: &str = "synced successfully";
@@ -291,4 +291,32 @@ async fn a_deleted_source_removes_what_was_written_and_reports_the_rest() {
     test.world.pass(seconds(8000)).await;
     test.expect_message("p", "source secret deleted; some provider secrets were not deleted");
     assert_eq!(test.backends.shown(), "main/theirs=x");
+}
+
+#[tokio::test]
+async fn two_writers_of_one_address_get_a_warning_if_their_values_can_differ() {
+    for (entry, expected, warns) in [("a>k", "main/k=1", false), ("b>k", "main/k=2", true)] {
+        let test = Pushing::new();
+        test.start().await;
+        test.apply("old", push_secret(&["a>k"])).await;
+        test.apply("new", legacy(push_secret(&[entry]))).await;
+        test.expect_message("new", SYNCED);
+        assert_eq!(test.backends.shown(), expected);
+        assert_eq!(test.world.events("new").contains("PushSecret old also writes to k at main"), warns);
+    }
+}
+
+#[tokio::test]
+async fn two_sources_with_one_address_get_a_warning() {
+    let test = Pushing::new();
+    // The test's API server ignores label selectors.
+    test.world.api.delete_object(SECRETS, "ns", "source");
+    for name in ["one", "two"] {
+        let secret = json!({"metadata": {"labels": {"push": "yes"}}, "data": {"a": encode(name)}});
+        test.world.api.put(SECRETS, "ns", name, secret);
+    }
+    test.start().await;
+    let selector = json!({"secret": {"selector": {"matchLabels": {"push": "yes"}}}});
+    test.apply("p", with(push_secret(&["a>k"]), "selector", selector)).await;
+    test.expect_event("p", "the Secrets one and two both lead to k at main");
 }

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::generators::Tokens;
 use crate::push_world::{PUSHES, Pushing, entries, legacy, push_secret};
-use crate::world::with;
+use crate::world::{seconds, with};
 use crate::writable::{Fault, Verb};
 
 fn shown(effects: &[Effect]) -> String {
@@ -113,4 +113,28 @@ async fn a_mistyped_source_deletes_nothing() {
     let effect = planned(&test, "p").await;
     assert!(effect.starts_with("unknown") && effect.contains("so nothing is deleted"), "{effect}");
     assert_eq!(test.finalize("p").await, "");
+}
+
+#[tokio::test]
+async fn the_value_of_another_push_secret_is_blocked_until_it_is_handed_over() {
+    for (marker, first, second, before, after) in [
+        (true, "a>k", "b>k", "main/k=1", "main/k=2"),
+        (false, "a>k", "b>k", "main/k=1", "main/k=2"),
+        (true, "a>k#p", "b>k#p", "main/k#p=1", "main/k#p=2"),
+        (true, "a>k#p", ">k", "main/k#p=1", "main/k#a=1 main/k#b=2"),
+    ] {
+        let test = Pushing::new();
+        test.store("s", json!({"marker": marker}));
+        test.start().await;
+        test.apply("old", push_secret(&[first])).await;
+        test.apply("new", push_secret(&[second])).await;
+        test.expect_message("new", "holds a different value from PushSecret old");
+        assert_eq!(test.backends.shown(), before);
+        let effect = planned(&test, "new").await;
+        assert!(effect.starts_with("blocked") && effect.contains("PushSecret old"), "{effect}");
+        test.delete("old").await;
+        test.world.pass(seconds(60)).await;
+        assert_eq!(test.backends.shown(), after);
+        assert!(!test.backends.take().contains(&Verb::Delete));
+    }
 }

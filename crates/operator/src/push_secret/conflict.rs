@@ -1,0 +1,63 @@
+//! Finds other PushSecrets that write to an address. It reads only the cache.
+
+use coffer_runtime::informer::Informer;
+
+use super::ledger::{Location, Record};
+use super::ownership::Standing;
+use super::review::is_rival;
+use super::spec::Entry;
+use super::{ADOPT, PushSecret};
+
+/// Why `object` may not overwrite `location`, if another PushSecret has a receipt there.
+pub(super) fn held(cache: &Informer<PushSecret>, object: &PushSecret, location: &Location) -> Option<String> {
+    let other = find(cache, object, location, |_, record| record.standing.is_receipt())?;
+    Some(format!(
+        "{} holds a different value from {other}; use another remote key or property, remove the entry from one of the two, or overwrite it with the annotation {ADOPT}: \"true\"",
+        location.address
+    ))
+}
+
+/// A warning if another PushSecret writes to `location` what may differ from the value of `entry`.
+pub(super) fn contested(
+    cache: &Informer<PushSecret>,
+    object: &PushSecret,
+    location: &Location,
+    entry: &Entry,
+) -> Option<String> {
+    let other = find(cache, object, location, |other, record| {
+        let is_same = record.entry.route.secret_key == entry.route.secret_key && same_source(object, other);
+        Standing::Legacy <= record.standing && !is_same
+    })?;
+    Some(format!("{other} also writes to {}, so the two may overwrite each other", location.address))
+}
+
+/// A generator gives each PushSecret values of its own.
+fn same_source(one: &PushSecret, other: &PushSecret) -> bool {
+    let (Ok(ours), Ok(theirs)) = (&one.spec, &other.spec) else { return false };
+    one.meta.namespace == other.meta.namespace
+        && ours.selector.secret.is_some()
+        && ours.selector.secret == theirs.selector.secret
+        && ours.template == theirs.template
+}
+
+/// Describes a PushSecret with a wanted record that overlaps `location` and passes `test`. Does not reveal names
+/// from other namespaces.
+fn find(
+    cache: &Informer<PushSecret>,
+    object: &PushSecret,
+    location: &Location,
+    test: impl Fn(&PushSecret, &Record) -> bool,
+) -> Option<String> {
+    let found = cache.select("", |_, other| {
+        let applies = |record: &Record| {
+            !record.stale
+                && record.location.as_ref().is_some_and(|at| at.overlaps(location))
+                && test(other, record)
+        };
+        (is_rival(object, other) && other.ledger.near(location).any(applies)).then(|| other.clone())
+    });
+    match found.iter().find(|other| other.meta.namespace == object.meta.namespace) {
+        Some(other) => Some(format!("PushSecret {}", other.meta.name)),
+        None => (!found.is_empty()).then(|| "a PushSecret in another namespace".to_owned()),
+    }
+}

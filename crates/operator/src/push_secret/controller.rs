@@ -36,6 +36,7 @@ pub(super) const FINALIZER: &str = "pushsecret.externalsecrets.io/finalizer";
 /// Keeps a store until the PushSecrets that must delete from it are gone.
 const STORE_FINALIZER: &str = "secretstore.externalsecrets.io/finalizer";
 const ERRORED: &str = "Errored";
+const NO_SOURCE: &str = "No Secret matches spec.selector, so nothing was pushed.";
 /// At shutdown, a remote call gets the grace period except for the time to record the calls before it.
 const CALL_GRACE: Duration = shutdown::GRACE.saturating_sub(Duration::from_secs(2));
 
@@ -308,12 +309,18 @@ impl Controller {
                 };
                 self.report(object, (false, SOURCE_DELETED, message))
             }
-            Ok(Finished::Pushed) => {
+            Ok(finished @ (Finished::Pushed | Finished::NoSource)) => {
                 let message = match spec.update_policy {
                     UpdatePolicy::Replace => "PushSecret synced successfully",
                     UpdatePolicy::IfNotExists => SYNCED_IF_NOT_EXISTS,
                 };
-                let mut status = self.report(object, (true, "Synced", message));
+                let message = if matches!(finished, Finished::NoSource) {
+                    self.event(&object.meta, Severity::Warning, "NoSource", NO_SOURCE);
+                    format!("{}. {NO_SOURCE}", message.trim_end_matches('.'))
+                } else {
+                    message.to_owned()
+                };
+                let mut status = self.report(object, (true, "Synced", &message));
                 status["refreshTime"] = rfc3339(since).into();
                 status["syncedResourceVersion"] = object.version().into();
                 status

@@ -75,7 +75,7 @@ impl PushSecret {
         let status = Status::deserialize(&object["status"]).unwrap_or_default();
         // Under IfNotExists upstream also records what it skipped. The message shows that policy after an edit.
         let may_have_skipped = object["spec"]["updatePolicy"] == json!(UpdatePolicy::IfNotExists)
-            || status.conditions.iter().any(|condition| condition.message == SYNCED_IF_NOT_EXISTS);
+            || status.conditions.iter().any(|condition| condition.message.starts_with(SYNCED_IF_NOT_EXISTS));
         let legacy = if may_have_skipped { Standing::Uncertain } else { Standing::Legacy };
         let ledger = Ledger::decode(&status.synced_push_secrets, legacy);
         Self { meta, spec, deletion_policy, status, ledger }

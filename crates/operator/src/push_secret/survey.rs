@@ -41,6 +41,9 @@ impl<'a> Survey<'a> {
                 Err(error) => errors.push(error),
             }
         }
+        if stores.is_empty() && errors.is_empty() && !spec.secret_store_refs.is_empty() {
+            errors.push("no store matches the labelSelector in secretStoreRefs".to_owned());
+        }
         let is_active = |store: &Arc<Store>| !store.deleting && self.shared.is_ours(store);
         for (index, rule) in spec.data_to.iter().enumerate() {
             if let Some(target @ StoreRef { name: None, .. }) = &rule.store_ref

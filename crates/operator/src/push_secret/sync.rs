@@ -33,6 +33,8 @@ const LISTED_ERRORS: usize = 3;
 
 pub(super) enum Finished {
     Pushed,
+    /// The label selector matches no Secret.
+    NoSource,
     SourceDeleted(Cleared),
     /// Nothing is left to do, or no store or generator of this operator's class is involved.
     Skipped,
@@ -123,7 +125,7 @@ impl<'a> Attempt<'a> {
         summary(unresolved.into_iter().chain(pushed.err()).collect())?;
         // As upstream, a selector that matches no Secret deletes nothing.
         if secrets.is_empty() {
-            return Ok(Finished::Pushed);
+            return Ok(Finished::NoSource);
         }
         let stale = self.survey.retire_except(&self.wanted);
         if !object.deletes() {

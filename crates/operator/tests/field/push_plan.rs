@@ -138,3 +138,19 @@ async fn the_value_of_another_push_secret_is_blocked_until_it_is_handed_over() {
         assert!(!test.backends.take().contains(&Verb::Delete));
     }
 }
+
+#[tokio::test]
+async fn a_selector_that_matches_nothing_is_reported_and_deletes_nothing() {
+    let (test, nothing) = (Pushing::new(), json!({"matchLabels": {"no": "match"}}));
+    test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    // The test's API server ignores label selectors.
+    test.remove("/api/v1/namespaces/ns/secrets/source").await;
+    test.edit("p", "selector", json!({"secret": {"selector": nothing}})).await;
+    test.expect_message("p", "synced successfully. No Secret matches");
+    assert!(test.world.events("p").lines().any(|event| event.starts_with("No Secret matches")));
+    test.edit("p", "secretStoreRefs", json!([{"labelSelector": nothing}])).await;
+    test.expect_message("p", "no store matches");
+    assert_eq!(planned(&test, "p").await, "unknown: no store matches the labelSelector in secretStoreRefs");
+    assert_eq!(test.backends.shown(), "main/k=1");
+}

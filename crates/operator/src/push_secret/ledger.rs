@@ -27,6 +27,15 @@ impl Location {
         self.provider == other.provider && self.address.overlaps(&other.address)
     }
 
+    /// Whether the provider rejects a write to an unmarked secret here, whatever the PushSecret permits.
+    pub(super) fn requires_marker(&self) -> bool {
+        match self.provider.as_str() {
+            "aws" | "azurekv" | "vault" => true,
+            "gcpsm" => self.address.part.is_empty(),
+            _ => false,
+        }
+    }
+
     /// Whether deleting this certainly removes all of `other`. An overlap is only a possibility.
     pub(super) fn encloses(&self, other: &Self) -> bool {
         let mut whole = other.clone();

@@ -145,10 +145,16 @@ impl PushSecret {
 }
 
 fn blocked(location: &Location) -> String {
-    format!(
-        "{} exists and was not written by this PushSecret; to overwrite it, add the annotation {ADOPT}: \"true\"",
-        location.address
-    )
+    format!("{} exists and was not written by this PushSecret; {}", location.address, remedy(location))
+}
+
+/// How to overwrite a foreign value.
+fn remedy(location: &Location) -> String {
+    if location.requires_marker() {
+        "to overwrite it, add the marker managed-by=external-secrets to the remote secret".to_owned()
+    } else {
+        format!("to overwrite it, add the annotation {ADOPT}: \"true\"")
+    }
 }
 
 fn unverifiable(subject: impl std::fmt::Display) -> String {

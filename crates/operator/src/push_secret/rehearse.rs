@@ -16,7 +16,7 @@ use super::review::{self, Review, Verdict};
 use super::source::{self, Peeked};
 use super::spec::{Spec, store_id};
 use super::survey::Survey;
-use super::{ADOPT, PushSecret, UNPUSHED_SOURCE, interval, unverifiable};
+use super::{PushSecret, UNPUSHED_SOURCE, interval, remedy, unverifiable};
 use crate::generator;
 use crate::plan::{Action, Effect, PushEntry};
 use crate::shared::Shared;
@@ -144,8 +144,11 @@ impl Rehearsal<'_> {
         let is_equal = matches!(found, Ok(Found::Equal | Found::Marked { equal: true }));
         let (action, detail) = match step {
             Step::Block => {
-                let detail =
-                    format!("it was not written by this PushSecret; {ADOPT}: \"true\" overwrites it");
+                let detail = format!("it was not written by this PushSecret; {}", remedy(&location));
+                return self.add(Action::Blocked, &record, &detail);
+            }
+            Step::Write(_) if location.requires_marker() && matches!(found, Ok(Found::Foreign)) => {
+                let detail = format!("the provider requires its marker; {}", remedy(&location));
                 return self.add(Action::Blocked, &record, &detail);
             }
             Step::Unverifiable => return self.add(Action::Blocked, &record, &unverifiable("it")),

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::generators::Tokens;
 use crate::push_world::{PUSHES, Pushing, entries, legacy, push_secret};
-use crate::world::{seconds, with};
+use crate::world::{STORES, seconds, with};
 use crate::writable::{Fault, Verb};
 
 fn shown(effects: &[Effect]) -> String {
@@ -153,4 +153,21 @@ async fn a_selector_that_matches_nothing_is_reported_and_deletes_nothing() {
     test.expect_message("p", "no store matches");
     assert_eq!(planned(&test, "p").await, "unknown: no store matches the labelSelector in secretStoreRefs");
     assert_eq!(test.backends.shown(), "main/k=1");
+}
+
+#[tokio::test]
+async fn a_store_that_requires_its_marker_is_not_promised_to_the_annotation() {
+    let (test, advice) = (Pushing::new(), "add the marker managed-by=external-secrets");
+    test.world.api.put(STORES, "ns", "s", json!({"spec": {"provider": {"vault": {"marker": true}}}}));
+    test.backends.set("main/k", "", "x");
+    let (stop, operator) = test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    test.expect_message("p", advice);
+    stop.cancel();
+    operator.await.unwrap();
+    test.world
+        .api
+        .edit(PUSHES, "ns", "p", |p| p["metadata"]["annotations"] = json!({"coffer.dev/adopt": "true"}));
+    let effect = planned(&test, "p").await;
+    assert!(effect.starts_with("blocked") && effect.contains(advice), "{effect}");
 }

@@ -51,6 +51,9 @@ impl Holder {
 #[serde(rename_all = "camelCase")]
 pub(super) struct Note {
     pub(super) holder: Holder,
+    /// The UID of the state that this was written on. A copy or a restored state has another.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) uid: String,
     /// Orders credentials more finely than `creationTimestamp`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) issued: String,

@@ -262,7 +262,7 @@ impl Run {
         let generated = resolved.generator.generate(&resolved.resource["spec"], &context).await;
         let generated = generated.map_err(|error| error.to_string())?;
         let logins = recording.secrets().into_iter().map(|secret| secret.name).collect();
-        let note = Note { holder: self.holder.clone(), issued: at.to_string(), logins };
+        let note = Note { holder: self.holder.clone(), uid: String::new(), issued: at.to_string(), logins };
         let state = generated
             .state
             .map(|state| record::manifest(&self.owner, key, &note, &resolved.resource, &state));

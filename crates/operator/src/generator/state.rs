@@ -7,6 +7,7 @@
 //! | none or ahead | being deleted | gone | revoked |
 //! | none or ahead | being deleted | there or unknown | kept, with a condition |
 //!
+//! A copy of a state revokes nothing, because its original may still be in use in another namespace or cluster.
 //! A namespace that is being deleted is not held up by a credential that can never be revoked.
 
 use std::sync::Arc;
@@ -71,14 +72,22 @@ impl Case<'_> {
                 .await?;
             return Ok(Outcome::Done);
         }
-        let Some(note) = Note::of(self.object) else {
-            // Once the owner is gone, nothing else says where it delivered the credential.
-            if let (None, Some(holder)) = (left, self.holder_by_owner()) {
-                let note = Note { holder, issued: String::new(), logins: Vec::new() };
-                self.patch(json!({"metadata": {"annotations": {NOTE: json!(note).to_string()}}})).await?;
-            }
+        // Once the owner is gone, nothing else says where it delivered the credential.
+        let derived = || {
+            Some(Note {
+                holder: self.holder_by_owner()?,
+                uid: String::new(),
+                issued: String::new(),
+                logins: Vec::new(),
+            })
+        };
+        let Some(mut note) = Note::of(self.object).or_else(derived) else {
             return Ok(left.map_or(Outcome::Done, Outcome::After));
         };
+        if note.uid.is_empty() {
+            note.uid = self.object.metadata.uid.clone().unwrap_or_default();
+            self.patch(json!({"metadata": {"annotations": {NOTE: json!(note).to_string()}}})).await?;
+        }
         self.remember_logins(&note).await;
         let refresh = (!note.logins.is_empty()).then_some(LOGIN_REFRESH);
         Ok(left.into_iter().chain(refresh).min().map_or(Outcome::Done, Outcome::After))
@@ -96,6 +105,9 @@ impl Case<'_> {
         }
         let note = Note::of(self.object);
         if let Some(note) = &note {
+            if !note.uid.is_empty() && Some(&note.uid) != self.object.metadata.uid.as_ref() {
+                return self.abandon("this state is a copy, and its original may still need it").await;
+            }
             self.remember_logins(note).await;
         }
         let holder = note.map(|note| note.holder).or_else(|| self.holder_by_owner());
@@ -202,7 +214,7 @@ impl Case<'_> {
         // Removing the finalizer fails if a deadline was set since the state was read.
         let outcome = self.set_finalizer(false).await?;
         let (kind, id) = (&self.object.spec["resource"]["kind"], &self.object.spec["state"]);
-        tracing::error!(state = %self.key, %kind, %id, why, "a generated credential stays valid; revoke it by hand");
+        tracing::error!(state = %self.key, %kind, %id, why, "a generated credential stays valid; revoke it by hand once nothing uses it");
         Ok(outcome)
     }
 

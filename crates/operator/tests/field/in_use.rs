@@ -328,3 +328,16 @@ async fn a_force_sync_before_the_first_success_reads_the_store() {
     assert_eq!(shown(world.secret("es")), "k=v");
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_copy_of_a_generator_state_revokes_nothing() {
+    let (world, tokens) = setting();
+    world.api.put(ES, "ns", "es", generated("Token", "t", "1h"));
+    let operator = world.start("operator", |_| {}).await;
+    world.api.put(STATES, "drill", "copy", world.api.all(STATES).remove(0));
+    world.settle().await;
+    world.api.delete_namespace("drill");
+    world.pass(seconds(60)).await;
+    assert_eq!((live(&tokens), world.api.count(STATES, "drill")), (vec![1], 0));
+    operator.end().await;
+}

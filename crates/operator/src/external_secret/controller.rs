@@ -150,7 +150,9 @@ impl Controller {
         if deleting_spec(object).is_some() {
             self.patch_metadata(object, None).await?;
         }
+        let released = Box::pin(self.release(object)).await;
         let outcome = self.refresh(object, &work.cancelled).await?;
+        released?;
         if !work.cancelled.is_cancelled() {
             self.patch_metadata(object, None).await?;
         }
@@ -230,6 +232,7 @@ impl Controller {
         if left.len() == object.finalizers.len() {
             return Ok(Outcome::Done);
         }
+        self.release(object).await?;
         // `kubectl delete --cascade=orphan` asks for the target to stay.
         let orphans = left.iter().any(|finalizer| *finalizer == "orphan");
         match deleting_spec(object).filter(|_| !orphans).map(|spec| &spec.target.manifest) {

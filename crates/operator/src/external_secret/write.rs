@@ -7,7 +7,7 @@ use super::controller::Controller;
 use super::machine::{self, Ending, Step};
 use super::provenance::{self, Provenance, Refresh};
 use super::refresh::{End, failed};
-use super::spec::{ExternalSecret, Spec};
+use super::spec::{CreationPolicy, ExternalSecret, Spec};
 use super::target::{self, Refusal, Wanted};
 use super::template::Rendered;
 use crate::generator::Delivery;
@@ -108,6 +108,27 @@ impl Controller {
             }
         })?;
         self.put(object, &object.target(), Some(current), &wanted).await.map(drop)
+    }
+
+    /// Removes the owner reference once the policy is no longer Owner. That must not wait for a refresh, which may
+    /// fail or never come, because deleting the ExternalSecret would delete the Secret.
+    pub(super) async fn release(&self, object: &ExternalSecret) -> Result<(), ApiError> {
+        let keeps_target =
+            |spec: &Spec| spec.target.creation != CreationPolicy::Owner && spec.target.manifest.is_none();
+        if !object.spec.as_deref().is_ok_and(keeps_target) {
+            return Ok(());
+        }
+        let (api, key) = (&self.shared.api, object.target());
+        if self.shared.caches.secrets.get(&key).is_some_and(|meta| meta.controller == object.uid)
+            && let Some(mut secret) = api.get::<Secret>(&SECRETS, &key).await?
+            && target::is_controlled_by(&secret, object)
+        {
+            secret.metadata.owner_references.get_or_insert_default().retain(|owner| owner.uid != object.uid);
+            secret.metadata.labels.get_or_insert_default().remove(target::OWNER_LABEL);
+            let manager = target::field_manager(object, Some(&secret));
+            api.update::<wire::Object>(&SECRETS, &key, &secret, &manager).await?;
+        }
+        Ok(())
     }
 
     async fn write(

@@ -143,7 +143,7 @@ impl Server {
         let orphans = state.objects.iter().filter(|(_, object)| {
             let owners = object["metadata"]["ownerReferences"].as_array();
             object["metadata"]["deletionTimestamp"].is_null()
-                && owners.is_some_and(|owners| !owners.iter().any(exists))
+                && owners.is_some_and(|owners| !owners.is_empty() && !owners.iter().any(exists))
         });
         let orphans: Vec<Place> = orphans.map(|(place, _)| place.clone()).collect();
         orphans.iter().for_each(|place| drop(self.remove(&mut state, place)));

@@ -341,3 +341,27 @@ async fn a_copy_of_a_generator_state_revokes_nothing() {
     assert_eq!((live(&tokens), world.api.count(STATES, "drill")), (vec![1], 0));
     operator.end().await;
 }
+
+#[tokio::test]
+async fn leaving_the_owner_policy_protects_the_secret_without_a_refresh() {
+    for (creation, waits) in [("Orphan", true), ("None", true), ("CreateOrMerge", true), ("Orphan", false)] {
+        let (world, _) = setting();
+        world.api.put(ES, "ns", "es", password("CreatedOnce", json!({})));
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("es");
+        world
+            .api
+            .edit(ES, "ns", "es", |object| object["spec"]["target"] = json!({"creationPolicy": creation}));
+        if waits {
+            world.settle().await;
+            assert!(world.api.get(SECRETS, "ns", "es").unwrap()["metadata"]["ownerReferences"][0].is_null());
+        }
+        world.api.delete_object(ES, "ns", "es");
+        world.pass_collecting(seconds(5)).await;
+        assert!(
+            world.api.get(ES, "ns", "es").is_none() && world.secret("es") == before,
+            "{creation} {waits}"
+        );
+        operator.end().await;
+    }
+}

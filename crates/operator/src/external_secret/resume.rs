@@ -1,7 +1,7 @@
 //! Refreshes that already happened. A target can be ahead of the status after a crash, a failed status write or
 //! a restore, and repeating the refresh would replace values that cannot be read again.
 
-use coffer_runtime::api::{ApiError, SECRETS};
+use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_types::time::Timestamp;
 
 use super::controller::Controller;
@@ -21,6 +21,8 @@ pub(super) struct Evidence {
     pub(super) completed: Option<Timestamp>,
     /// Whether generated values that are still there must stay.
     keeps_values: bool,
+    /// Whether `secret` is the target under its previous name.
+    renamed: bool,
 }
 
 impl Controller {
@@ -45,17 +47,24 @@ impl Controller {
             return Ok(Evidence::default());
         }
         let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &key).await? else {
-            return Ok(Evidence::default());
+            let previous = ObjectKey::new(&key.namespace, &object.status.binding);
+            if why != Why::Drifted || previous.name.is_empty() || previous == key {
+                return Ok(Evidence::default());
+            }
+            let secret = self.shared.api.get(&SECRETS, &previous).await?;
+            return Ok(Evidence { secret, completed: None, keeps_values: true, renamed: true });
         };
         let Some(record) = Provenance::of(&secret, object) else {
             let written = is_once
                 && target::is_controlled_by(&secret, object)
                 && target::is_intact(object, spec, &secret, None);
-            return Ok(Evidence {
-                secret: Some(secret),
-                completed: written.then_some(now),
-                keeps_values: false,
-            });
+            // Without its annotations, as after `kubectl replace`, nothing shows that a value was lost.
+            let stripped = why == Why::Drifted
+                && spec.has_generators()
+                && secret.annotation(target::HASH_ANNOTATION).is_none()
+                && target::written_hash(object, &secret).is_some();
+            let completed = written.then_some(now).or(object.status.refresh_time.filter(|_| stripped));
+            return Ok(Evidence { secret: Some(secret), completed, ..Evidence::default() });
         };
         let current = object.current();
         // A re-created ExternalSecret continues where its predecessor stopped.
@@ -79,7 +88,8 @@ impl Controller {
             && why != Why::Drifted
             && record.is_in(&secret)
             && (record.is_by(object) || needs_whole());
-        Ok(Evidence { completed: record.time().filter(|_| is_complete), secret: Some(secret), keeps_values })
+        let completed = record.time().filter(|_| is_complete);
+        Ok(Evidence { completed, secret: Some(secret), keeps_values, renamed: false })
     }
 
     /// Does what a completed refresh may have left undone. No value changes.
@@ -105,9 +115,10 @@ impl Evidence {
             && let Some(time) = record.time()
         {
             for (key, values) in record.recover(spec, secret) {
-                // A Secret from a backup can hold a credential that was revoked with the earlier ExternalSecret.
+                // A Secret from a backup can hold a credential that was revoked with the earlier ExternalSecret,
+                // and the record of a credential names the Secret that it was delivered to.
                 let revocable = record.revocable.contains(&key);
-                if !revocable || record.is_by(object) {
+                if !revocable || (record.is_by(object) && !self.renamed) {
                     run.keep(key, time, values, revocable);
                 }
             }

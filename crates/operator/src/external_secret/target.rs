@@ -76,27 +76,31 @@ pub(crate) fn is_intact(
     if secret.label(MANAGED_LABEL) != Some("true") {
         return false;
     }
-    let has_hash = |data: &SecretMap| secret.annotation(HASH_ANNOTATION) == Some(&hash::data_hash(data));
-    let written = Owned::of(secret, &field_manager(owner, Some(secret))).data;
-    let own_data = || {
-        let own = secret.data.iter().filter(|(key, _)| written.contains(*key));
-        own.map(|(key, value)| (key.clone(), value.clone())).collect()
-    };
+    let stored = secret.annotation(HASH_ANNOTATION);
     if remembered.is_some_and(|own| own.is_in(secret)) {
         return true;
     }
     match Provenance::of(secret, owner) {
         Some(record) if record.is_in(secret) => true,
-        _ if has_hash(&secret.data) || has_hash(&own_data()) => true,
+        _ if stored == Some(&hash::data_hash(&secret.data)) => true,
+        _ if stored.is_some() && stored == written_hash(owner, secret).as_deref() => true,
         Some(_) => false,
         // The hash covers keys of others, so a mismatch does not show that a value was lost.
         None => {
             provenance::is_needed(spec)
                 && spec.target.creation.keeps_foreign_keys()
                 && remembered.is_none()
-                && !written.is_empty()
+                && written_hash(owner, secret).is_some()
         }
     }
+}
+
+/// The hash of the values that nobody has changed since `owner` wrote them, if there are any.
+pub(crate) fn written_hash(owner: &ExternalSecret, secret: &Secret) -> Option<String> {
+    let written = Owned::of(secret, &field_manager(owner, Some(secret))).data;
+    let own = secret.data.iter().filter(|(key, _)| written.contains(*key));
+    let own: SecretMap = own.map(|(key, value)| (key.clone(), value.clone())).collect();
+    (!own.is_empty()).then(|| hash::data_hash(&own))
 }
 
 pub(crate) fn is_controlled_by(secret: &Secret, owner: &ExternalSecret) -> bool {

@@ -98,9 +98,10 @@ impl Controller {
         current: &Secret,
     ) -> Result<(), End> {
         let mut wanted = current.clone();
-        let hash = current
-            .annotation(target::HASH_ANNOTATION)
-            .map_or_else(|| hash::data_hash(&current.data), str::to_owned);
+        let hash = current.annotation(target::HASH_ANNOTATION).map(str::to_owned);
+        let hash = hash
+            .or_else(|| target::written_hash(object, current))
+            .unwrap_or_else(|| hash::data_hash(&current.data));
         target::mark(&mut wanted.metadata, object, spec.target.creation, hash).map_err(|refusal| {
             match refusal {
                 Refusal::OwnedByExternalSecret(why) => failed(Ending::OwnedByExternalSecret, why),

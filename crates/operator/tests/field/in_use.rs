@@ -365,3 +365,26 @@ async fn leaving_the_owner_policy_protects_the_secret_without_a_refresh() {
         operator.end().await;
     }
 }
+
+#[tokio::test]
+async fn a_password_survives_a_rename_and_the_loss_of_its_annotations() {
+    let (world, _) = setting();
+    world.api.put(ES, "ns", "es", password("CreatedOnce", json!({})));
+    let operator = world.start("operator", |_| {}).await;
+    let before = world.secret("es").unwrap();
+    world.api.edit(ES, "ns", "es", |object| object["spec"]["target"] = json!({"name": "renamed"}));
+    world.pass(seconds(5)).await;
+    assert!(world.secret("es").is_none() && world.secret("renamed").unwrap() == before);
+    for value in ["1", "2"] {
+        world.api.edit(SECRETS, "ns", "renamed", |secret| {
+            secret["data"]["mine"] = encode(value).into();
+            if value == "1" {
+                secret["metadata"] = json!({});
+            }
+        });
+        world.pass(seconds(5)).await;
+        assert!(world.secret("renamed").unwrap()["password"] == before["password"], "{value}");
+    }
+    assert!(world.api.get(SECRETS, "ns", "renamed").unwrap()["metadata"]["ownerReferences"].is_array());
+    operator.end().await;
+}

@@ -4,6 +4,7 @@ use coffer_sim::peers::Coffer;
 use serde_json::{Value, json};
 
 const GUIDE: &str = include_str!("../../../../docs/operator.md");
+const GENERATOR_GUIDE: &str = include_str!("../../../../docs/generators.md");
 const PUSH_GUIDE: &str = include_str!("../../../../docs/push-secrets.md");
 
 /// The code blocks of `guide` that begin with `opening`.
@@ -15,7 +16,10 @@ fn blocks(guide: &'static str, opening: &'static str) -> impl Iterator<Item = &'
 fn the_guides_examples_sync_and_the_plan_reports_a_rotation_by_key_name() {
     let coffer = Coffer::up(crate::loud, &[]);
     let kubectl = coffer.kubectl();
-    let manifests = blocks(GUIDE, "yaml\n").collect::<Vec<_>>().join("---\n");
+    let manifests = [GUIDE, GENERATOR_GUIDE]
+        .map(|guide| blocks(guide, "yaml\n").collect::<Vec<_>>())
+        .concat()
+        .join("---\n");
     kubectl.apply(&manifests);
     kubectl.ok(&["wait", "--for=condition=Ready", "externalsecrets", "--all"]);
     let plan = coffer.ask(&["operator", "plan"]);

@@ -12,6 +12,10 @@ use super::world::*;
 
 pub(crate) async fn consistent_list(world: World) {
     let created = world.create(&pod("first", "bar")).await;
+    // A request for progress before the watch exists is repeated only when the clock moves, which it does not here.
+    while world.store.statistics().received == 0 {
+        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+    }
     // A write of another resource: the cache has to learn that nothing has happened here.
     let current = world.increase_revision().await;
     let list = world.list("").await;

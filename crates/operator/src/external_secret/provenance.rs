@@ -87,9 +87,12 @@ impl Provenance {
         serde_json::from_str(secret.annotation(&annotation(owner))?).ok()
     }
 
-    /// Puts this record on `wanted`. While the values stay the same, so does the record of `current`.
+    /// Puts this record on `wanted`. While the values stay the same, so does the record of `current`, or its absence.
     pub(crate) fn write(self, owner: &ExternalSecret, current: Option<&Secret>, wanted: &mut Secret) {
         let earlier = current.and_then(|current| Self::of(current, owner));
+        if earlier.is_none() && current.is_some_and(|current| self.is_in(current)) {
+            return;
+        }
         let earlier = earlier.filter(|earlier| (&earlier.hash, &earlier.uid) == (&self.hash, &self.uid));
         let text = serde_json::to_string(&earlier.unwrap_or(self)).unwrap_or_default();
         if text.len() <= MAX_BYTES {

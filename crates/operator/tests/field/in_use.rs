@@ -388,3 +388,22 @@ async fn a_password_survives_a_rename_and_the_loss_of_its_annotations() {
     assert!(world.api.get(SECRETS, "ns", "renamed").unwrap()["metadata"]["ownerReferences"].is_array());
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_refresh_with_equal_values_adds_no_record() {
+    let (world, _) = setting();
+    world.api.put("fakes", "ns", "f", json!({"spec": {"data": {"k": "v"}}}));
+    world.api.put(ES, "ns", "es", generated("Fake", "f", "1m"));
+    world.start("operator", |_| {}).await.end().await;
+    world.api.edit(SECRETS, "ns", "es", |secret| {
+        secret["metadata"]["annotations"]
+            .as_object_mut()
+            .unwrap()
+            .retain(|key, _| !key.starts_with("coffer.dev/"));
+    });
+    let before = world.api.get(SECRETS, "ns", "es");
+    let operator = world.start("operator", |_| {}).await;
+    world.pass(seconds(200)).await;
+    assert_eq!(world.api.get(SECRETS, "ns", "es"), before);
+    operator.end().await;
+}

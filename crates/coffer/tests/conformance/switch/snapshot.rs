@@ -89,6 +89,10 @@ impl Snapshot {
         if let Some(annotations) = secret.pointer_mut("/metadata/annotations").and_then(Json::as_object_mut) {
             annotations.retain(|key, _| !key.starts_with("coffer.dev/provenance-"));
         }
+        // ESO removes that record at its first refresh of a Secret that Coffer generated.
+        if id.ends_with("/several-sources") {
+            secret["metadata"]["resourceVersion"].take();
+        }
         let owners = items(&secret["metadata"]["ownerReferences"]).iter();
         secret["owners"] = owners
             .map(|owner| json!([owner["apiVersion"], owner["kind"], owner["name"], owner["controller"]]))

@@ -31,6 +31,10 @@ pub(crate) fn scenario() -> Scenario {
         json!({"note": "hello"});
     scenario.push("whole", "", json!({"remoteKey": "whole"}));
     scenario.push("kept", "user", json!({"remoteKey": "token"}))["updatePolicy"] = json!("IfNotExists");
+    scenario.differs(
+        r#"^eso: request DELETE .*3c469e9d6c58|^coffer: deleted state .*"key":"token""#,
+        "ESO deletes a secret that IfNotExists skipped",
+    );
     scenario
 }
 

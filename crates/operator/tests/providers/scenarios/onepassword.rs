@@ -51,6 +51,10 @@ pub(crate) fn scenario() -> Scenario {
         &format!("^eso: deleted state .*no-property|request (PUT|DELETE) .*{unlabelled}"),
         "without a property, upstream does not delete the field that it pushed",
     );
+    scenario.differs(
+        r#"^coffer: request GET .*title eq "whole""#,
+        "Coffer resolves an address before it rejects a push",
+    );
     scenario.differs_in_validation_reason();
     scenario
 }

@@ -186,7 +186,12 @@ impl Cluster {
         let path = format!("{}:/usr/bin:/bin", program("kubectl").parent().expect("a directory").display());
         let mut script =
             self.command(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/remove-finalizers.sh"));
-        script.env("PATH", path).output().expect("the script starts").into()
+        script
+            .env("PATH", path)
+            .env("KUBECONFIG", self.server.kubeconfig())
+            .output()
+            .expect("the script starts")
+            .into()
     }
 
     pub(super) fn list(&self, path: &str) -> Vec<Json> {

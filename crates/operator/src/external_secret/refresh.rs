@@ -18,7 +18,7 @@ use super::machine::{self, Ending, Next, Snapshot, Why};
 use super::provenance::Refresh;
 use super::resume::Evidence;
 use super::sources::TemplateSources;
-use super::spec::{DEFAULT_INTERVAL, ExternalSecret, Spec};
+use super::spec::{CreationPolicy, DEFAULT_INTERVAL, ExternalSecret, Spec};
 use super::write::Fetched;
 use super::{budgeted, status};
 use crate::generator::{Delivery, Holder, Run};
@@ -122,6 +122,9 @@ impl Controller {
             Some(why) => return Ok(Decision::Refresh(why)),
         };
         let intact = match &spec.target.manifest {
+            None if spec.target.creation != CreationPolicy::None && object.previous_target().is_some() => {
+                false
+            }
             _ if !spec.target.creation.repairs_drift() => true,
             Some(kind) => self.is_generic_intact(object, spec, kind).await?,
             None => self.is_secret_intact(object, spec).await?,

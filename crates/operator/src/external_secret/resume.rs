@@ -1,7 +1,7 @@
 //! Refreshes that already happened. A target can be ahead of the status after a crash, a failed status write or
 //! a restore, and repeating the refresh would replace values that cannot be read again.
 
-use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
+use coffer_runtime::api::{ApiError, SECRETS};
 use coffer_types::time::Timestamp;
 
 use super::controller::Controller;
@@ -46,13 +46,13 @@ impl Controller {
         {
             return Ok(Evidence::default());
         }
+        if let Some(previous) = object.previous_target().filter(|_| why == Why::Drifted)
+            && let Some(secret) = self.shared.api.get(&SECRETS, &previous).await?
+        {
+            return Ok(Evidence { secret: Some(secret), completed: None, keeps_values: true, renamed: true });
+        }
         let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &key).await? else {
-            let previous = ObjectKey::new(&key.namespace, &object.status.binding);
-            if why != Why::Drifted || previous.name.is_empty() || previous == key {
-                return Ok(Evidence::default());
-            }
-            let secret = self.shared.api.get(&SECRETS, &previous).await?;
-            return Ok(Evidence { secret, completed: None, keeps_values: true, renamed: true });
+            return Ok(Evidence::default());
         };
         let Some(record) = Provenance::of(&secret, object) else {
             let written = is_once

@@ -309,6 +309,12 @@ impl ExternalSecret {
         ObjectKey::new(self.key.namespace.clone(), name)
     }
 
+    /// The Secret that was last written, if the target has another name now.
+    pub(crate) fn previous_target(&self) -> Option<ObjectKey> {
+        let name = &self.status.binding;
+        (!name.is_empty() && *name != self.target().name).then(|| ObjectKey::new(&self.key.namespace, name))
+    }
+
     /// What `status.syncedResourceVersion` must be for this state to count as synced. Earlier releases left the
     /// source versions out of the hash; that form still counts.
     pub(crate) fn current(&self) -> String {

@@ -407,3 +407,24 @@ async fn a_refresh_with_equal_values_adds_no_record() {
     assert_eq!(world.api.get(SECRETS, "ns", "es"), before);
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_renamed_target_gets_the_password_or_reports_its_owner() {
+    for (creation, name, ready) in [
+        ("Orphan", "free", "True SecretSynced"),
+        ("Owner", "hand-made", "True SecretSynced"),
+        ("Owner", "other", "False SecretSyncedError"),
+    ] {
+        let (world, _) = setting();
+        world.api.put(SECRETS, "ns", "hand-made", json!({"data": {"password": encode("by hand")}}));
+        world.api.put(ES, "ns", "other", password("CreatedOnce", json!({})));
+        world.api.put(ES, "ns", "es", password("CreatedOnce", json!({"creationPolicy": creation})));
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("es");
+        world.api.edit(ES, "ns", "es", |object| object["spec"]["target"]["name"] = name.into());
+        world.pass(seconds(5)).await;
+        assert_eq!(status(&world), ready, "{name}");
+        assert!(world.secret(if name == "other" { "es" } else { name }) == before, "{name}");
+        operator.end().await;
+    }
+}

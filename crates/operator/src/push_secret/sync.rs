@@ -27,6 +27,8 @@ use crate::generator::{Holder, Run};
 use crate::store::spec::Store;
 
 pub(super) const SOURCE_DELETED: &str = "SourceDeleted";
+const NO_KEY: &str =
+    "dataTo matches no key, so nothing is deleted; correct it, or delete the PushSecret to remove its values";
 const CONFLICT: &str = "Conflict";
 /// Keeps the condition readable, and small when thousands of entries fail.
 const LISTED_ERRORS: usize = 3;
@@ -126,6 +128,10 @@ impl<'a> Attempt<'a> {
         // As upstream, a selector that matches no Secret deletes nothing.
         if secrets.is_empty() {
             return Ok(Finished::NoSource);
+        }
+        if object.deletes() && self.wanted.is_empty() && !spec.data_to.is_empty() && !object.ledger.is_empty()
+        {
+            return Err(NO_KEY.to_owned());
         }
         let stale = self.survey.retire_except(&self.wanted);
         if !object.deletes() {

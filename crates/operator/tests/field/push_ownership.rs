@@ -320,3 +320,15 @@ async fn two_sources_with_one_address_get_a_warning() {
     test.apply("p", with(push_secret(&["a>k"]), "selector", selector)).await;
     test.expect_event("p", "the Secrets one and two both lead to k at main");
 }
+
+#[tokio::test]
+async fn a_mistyped_data_to_pattern_deletes_nothing() {
+    let rules = |pattern: &str| json!([{"storeRef": {"name": "s"}, "match": {"regexp": pattern}}]);
+    let pushing = Pushing::new();
+    pushing.start().await;
+    pushing.apply("p", crate::world::with(push_secret(&[]), "dataTo", rules("^a"))).await;
+    pushing.edit("p", "dataTo", rules("^z")).await;
+    assert_eq!(pushing.backends.shown(), "main/a=1");
+    pushing.expect_message("p", "dataTo matches no key");
+    assert_eq!(pushing.finalize("p").await, "");
+}

@@ -129,8 +129,8 @@ impl<'a> Attempt<'a> {
         if secrets.is_empty() {
             return Ok(Finished::NoSource);
         }
-        if object.deletes() && self.wanted.is_empty() && !spec.data_to.is_empty() && !object.ledger.is_empty()
-        {
+        let has_pushed = object.ledger.records().any(|record| !self.survey.is_other_class(&record.store));
+        if object.deletes() && has_pushed && self.wanted.is_empty() && !spec.data_to.is_empty() {
             return Err(NO_KEY.to_owned());
         }
         let stale = self.survey.retire_except(&self.wanted);

@@ -41,6 +41,10 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         r"request GET \S+/secrets\?order_by=name_asc&page=1&page_size=[01]&project_id",
         "validation lists one secret; upstream asks for a page size of 0",
     );
+    scenario.differs(
+        r"^coffer: request GET \S+/secrets\?name=whole&",
+        "Coffer resolves an address before it rejects a push",
+    );
     vec![scenario]
 }
 

@@ -60,6 +60,18 @@ async fn an_equal_value_may_be_overwritten_later_but_not_deleted_before() {
 }
 
 #[tokio::test]
+async fn a_marked_value_that_another_push_secret_left_is_not_deleted() {
+    let test = Pushing::new();
+    test.store("s", json!({"marker": true}));
+    test.start().await;
+    test.apply("keeps", with(push_secret(&["a>k"]), "deletionPolicy", json!("None"))).await;
+    test.finalize("keeps").await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    test.world.pass(seconds(4000)).await;
+    assert_eq!(test.finalize("p").await, "main/k=1");
+}
+
+#[tokio::test]
 async fn a_receipt_is_in_upstreams_entry_and_saves_the_read() {
     let test = Pushing::new();
     test.start().await;
@@ -81,8 +93,8 @@ async fn swapping_the_store_deletes_only_in_another_backend() {
     for (second, expected, finally) in [
         (json!({}), "main/k=1", ""),
         (json!({"backend": "other"}), "other/k=1", ""),
-        (json!({"alias": "second-name", "marker": true}), "main/k=1", ""),
-        // Equal, and therefore never written under its new name.
+        // Equal, and therefore without a receipt under its new name.
+        (json!({"alias": "second-name", "marker": true}), "main/k=1", "main/k=1"),
         (json!({"alias": "second-name"}), "main/k=1", "main/k=1"),
     ] {
         let test = Pushing::new();
@@ -329,6 +341,6 @@ async fn a_mistyped_data_to_pattern_deletes_nothing() {
     pushing.apply("p", crate::world::with(push_secret(&[]), "dataTo", rules("^a"))).await;
     pushing.edit("p", "dataTo", rules("^z")).await;
     assert_eq!(pushing.backends.shown(), "main/a=1");
-    pushing.expect_message("p", "dataTo matches no key");
+    pushing.expect_message("p", "dataTo[0] matches no key");
     assert_eq!(pushing.finalize("p").await, "");
 }

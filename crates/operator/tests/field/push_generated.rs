@@ -1,0 +1,120 @@
+//! The values that a PushSecret generates are replaced only on request, and only together.
+
+use serde_json::{Value as Json, json};
+
+use crate::generators::Tokens;
+use crate::push_world::{PUSHES, Pushing, entries, legacy, push_secret};
+use crate::world::{seconds, with};
+use crate::writable::{Fault, Verb};
+
+fn setting() -> Pushing {
+    let mut test = Pushing::new();
+    Tokens::install(&mut test.world);
+    test.store("s", json!({"marker": true}));
+    test
+}
+
+/// Pushes one token without an interval.
+fn once(data: &[&str]) -> Json {
+    let generator = json!({"generatorRef": {"kind": "Token", "name": "t"}});
+    with(with(push_secret(data), "selector", generator), "refreshInterval", json!("0s"))
+}
+
+async fn annotate(test: &Pushing, annotations: Json) {
+    test.world.api.edit(PUSHES, "ns", "p", |p| p["metadata"]["annotations"] = annotations);
+    test.world.settle().await;
+}
+
+#[tokio::test]
+async fn only_a_request_replaces_a_value_that_is_generated_once() {
+    for from_upstream in [false, true] {
+        let test = setting();
+        let (_, operator) = test.start().await;
+        test.apply("p", once(&["token>t"])).await;
+        if from_upstream {
+            operator.abort();
+            let entries = legacy(once(&["token>t"]))["status"]["syncedPushSecrets"].take();
+            test.world.api.edit(PUSHES, "ns", "p", |p| p["status"]["syncedPushSecrets"] = entries);
+            test.start().await;
+        }
+        annotate(&test, json!({"chart": "2"})).await;
+        test.edit("p", "deletionPolicy", json!("None")).await;
+        test.expect_message("p", "Existing secrets in providers unchanged");
+        assert_eq!(test.backends.shown(), "main/t=1");
+
+        annotate(&test, json!({"force-sync": "now"})).await;
+        let forced = test.backends.shown();
+        assert_ne!(forced, "main/t=1");
+        annotate(&test, json!({})).await;
+        assert_eq!(test.backends.shown(), forced);
+        test.edit("p", "template", json!({"data": {"token": "x{{ .token }}"}})).await;
+        assert!(test.backends.shown().starts_with("main/t=x"));
+    }
+}
+
+#[tokio::test]
+async fn a_value_that_is_generated_once_survives_a_restore_and_a_rename() {
+    let test = setting();
+    test.start().await;
+    test.apply("old", once(&["token>t", "token>u"])).await;
+    test.apply("p", once(&["token>t", "token>u"])).await;
+    test.finalize("old").await;
+    test.world.api.edit(PUSHES, "ns", "p", |p| p["status"] = json!({}));
+    annotate(&test, json!({"restored": "yes"})).await;
+    test.expect_message("p", "synced successfully");
+    assert_eq!(test.backends.shown(), "main/t=1 main/u=1");
+}
+
+#[tokio::test]
+async fn a_kill_replaces_generated_values_only_if_some_are_missing() {
+    for (hangs, expected) in [("main/u", "main/t=1 main/u=1"), ("main/t", "main/t=2 main/u=2")] {
+        let test = setting();
+        test.backends.fail(move |call| {
+            if call.verb == Verb::Write && call.path == hangs {
+                Fault::Slow(seconds(999))
+            } else {
+                Fault::None
+            }
+        });
+        let (_, operator) = test.start().await;
+        test.apply("p", once(&["token>t", "token>u"])).await;
+        operator.abort();
+        test.backends.fail(|_| Fault::None);
+        test.start().await;
+        test.expect_message("p", "synced successfully");
+        assert_eq!(test.backends.shown(), expected);
+        assert_eq!(test.finalize("p").await, "");
+    }
+}
+
+#[tokio::test]
+async fn values_of_two_generator_runs_are_never_mixed() {
+    for policy in ["Replace", "IfNotExists"] {
+        let test = setting();
+        test.start().await;
+        test.apply("p", with(once(&["token>t"]), "updatePolicy", json!(policy))).await;
+        test.edit("p", "data", entries(&["token>t", "token>u"])).await;
+        test.expect_message("p", "t at main keeps its value, so a new one at u at main would not match");
+        assert_eq!(test.backends.shown(), "main/t=1");
+
+        test.edit("p", "updatePolicy", json!("Replace")).await;
+        annotate(&test, json!({"force-sync": "now"})).await;
+        let objects = test.backends.objects.lock();
+        assert_eq!(objects["main/t"].fields, objects["main/u"].fields);
+    }
+}
+
+#[tokio::test]
+async fn a_retry_completes_the_values_of_its_own_run() {
+    let test = setting();
+    test.backends.fail(|call| {
+        if call.verb == Verb::Write && call.path == "main/u" { Fault::Rejected } else { Fault::None }
+    });
+    test.start().await;
+    test.apply("p", once(&["token>t", "token>u"])).await;
+    // Some stores cannot compare values, so the record has to show which run wrote this one.
+    test.backends.set("main/t", "", "unreadable");
+    test.backends.fail(|_| Fault::None);
+    test.world.pass(seconds(60)).await;
+    assert_eq!(test.backends.shown(), "main/t=unreadable main/u=1");
+}

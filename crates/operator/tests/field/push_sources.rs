@@ -1,0 +1,94 @@
+//! A PushSecret follows its source, and takes a selector without matches for a mistake.
+
+use coffer_operator::plan;
+use serde_json::json;
+
+use crate::push_world::{Pushing, push_secret};
+use crate::world::{SECRETS, STORES, encode, seconds, with};
+use crate::writable::{Fault, Verb};
+
+#[tokio::test]
+async fn a_changed_source_is_pushed_ahead_of_the_interval() {
+    let by_label = json!({"secret": {"selector": {"matchLabels": {}}}});
+    for (field, value, expected) in [
+        ("refreshInterval", json!("1h"), "main/k=new"),
+        ("selector", by_label, "main/k=new"),
+        ("refreshInterval", json!("0s"), "main/k=1"),
+    ] {
+        let test = Pushing::new();
+        let (_, operator) = test.start().await;
+        test.apply("p", with(push_secret(&["a>k"]), field, value)).await;
+        operator.abort();
+        test.backends.take();
+        test.start().await;
+        test.world.pass(seconds(60)).await;
+        assert_eq!(test.backends.take(), [], "a restart pushes nothing");
+
+        test.backends.fail(|_| Fault::Unavailable);
+        test.source("new");
+        test.world.pass(seconds(30)).await;
+        test.backends.fail(|_| Fault::None);
+        test.world.pass(seconds(120)).await;
+        assert_eq!(test.backends.shown(), expected, "{field}");
+
+        test.backends.take();
+        test.world.api.put(SECRETS, "ns", "other", json!({"data": {"a": encode("x")}}));
+        test.world.api.delete_object(SECRETS, "ns", "source");
+        test.world.pass(seconds(60)).await;
+        assert_eq!(test.backends.take(), [], "{field}");
+    }
+}
+
+#[tokio::test]
+async fn a_busy_source_is_pushed_once_in_ten_seconds() {
+    let test = Pushing::new();
+    test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    test.backends.take();
+    for value in 0..25 {
+        test.source(&value.to_string());
+        test.world.pass(seconds(1)).await;
+    }
+    test.world.pass(seconds(60)).await;
+    assert_eq!((test.backends.take(), test.backends.shown().as_str()), (vec![Verb::Write; 3], "main/k=24"));
+}
+
+#[tokio::test]
+async fn one_mistyped_selector_among_several_deletes_nothing() {
+    let stores = |label: &str| json!([{"name": "s"}, {"labelSelector": {"matchLabels": {"site": label}}}]);
+    let rules = |pattern: &str| {
+        json!(["^a", pattern].map(|regexp| json!({"storeRef": {"name": "s"}, "match": {"regexp": regexp}})))
+    };
+    for (data, field, right, typo, message) in [
+        (
+            &["a>a"][..],
+            "secretStoreRefs",
+            stores("east"),
+            stores("eats"),
+            "secretStoreRefs[1] matches no store",
+        ),
+        (&[], "dataTo", rules("^b"), rules("^z"), "dataTo[1] matches no key"),
+    ] {
+        let test = Pushing::new();
+        let spec = json!({"provider": {"memory": {"backend": "east"}}});
+        test.world.api.put(
+            STORES,
+            "ns",
+            "t",
+            json!({"metadata": {"labels": {"site": "east"}}, "spec": spec}),
+        );
+        test.start().await;
+        test.apply("p", with(push_secret(data), field, right)).await;
+        let before = test.backends.shown();
+        test.edit("p", field, typo.clone()).await;
+        assert_eq!((test.backends.shown(), before.split(' ').count()), (before.clone(), 2));
+        test.expect_message("p", message);
+
+        let report = plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
+        let last = report.push_secrets[0].push.last().unwrap();
+        assert!(last.action.to_string() == "blocked" && last.detail.contains(message), "{}", last.detail);
+
+        test.edit("p", field, json!([typo[0]])).await;
+        assert_eq!(test.backends.shown(), "main/a=1");
+    }
+}

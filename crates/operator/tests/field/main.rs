@@ -18,6 +18,7 @@ mod logins;
 mod memory;
 mod notifications;
 mod outage;
+mod parents;
 mod plan;
 mod probes;
 mod push_credentials;

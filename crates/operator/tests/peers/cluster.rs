@@ -91,7 +91,10 @@ async fn a_terminating_namespace_is_released_and_long_names_work() {
     let spec = json!({"externalSecretSpec": external_secret("none", "1h", &[("k", "k")])["spec"], "namespaces": [world.namespace]});
     for name in ["short".to_owned(), "n".repeat(60)] {
         world.create(&PARENTS, &name, json!({"spec": spec})).await;
-        world.field(&PARENTS, &name, "/status/conditions/0/status", json!("True")).await;
+        // The store does not exist, so the child fails.
+        let reason = json!("external secret is not ready; see its status and events");
+        world.field(&PARENTS, &name, "/status/failedNamespaces/0/reason", reason).await;
+        world.field(&PARENTS, &name, "/status/provisionedNamespaces", json!([world.namespace])).await;
     }
     world
         .field(

@@ -66,7 +66,14 @@ impl Snapshot {
             self.pending.push(format!("{id}: {ready}, refreshed at {}", status["refreshTime"]));
         }
         self.objects += 1;
-        self.record(&id, &object["metadata"], &["uid", "generation", "labels", "annotations"]);
+        let mut metadata = object["metadata"].clone();
+        // Only Coffer records the selectors of a parent.
+        if kind.starts_with("Cluster")
+            && let Some(annotations) = metadata["annotations"].as_object_mut()
+        {
+            annotations.remove("coffer.dev/selectors");
+        }
+        self.record(&id, &metadata, &["uid", "generation", "labels", "annotations"]);
         self.record(&id, ready, &["status", "reason"]);
         // Coffer appends the number of absent entries to ESO's message.
         self.facts.insert(format!("{id} message"), text(&ready["message"]).split("; ").next().into());

@@ -22,6 +22,7 @@ async fn a_takeover_regenerates_no_password() {
         world.api.put("passwords", "ns", "p", json!({"spec": {}}));
         let mut object = with(generated("Password", "p", interval), "refreshPolicy", json!(policy));
         object["status"] = json!({
+            "binding": {"name": "es"},
             "refreshTime": "2026-01-02T03:00:00Z",
             "syncedResourceVersion": "1-f47fe3c0b255b6dd8047cdffa772587bb829efe7a1cb70febeda2eb2",
         });

@@ -152,7 +152,9 @@ async fn a_kill_before_the_status_is_written_changes_no_password() {
 async fn a_secret_of_an_earlier_operator_is_recognized_without_a_record() {
     for (creation, loses_status) in [("Owner", true), ("Owner", false), ("CreateOrMerge", false)] {
         let (world, _) = setting();
-        world.api.put(SECRETS, "ns", "es", json!({"data": {"theirs": encode("0")}}));
+        if creation != "Owner" {
+            world.api.put(SECRETS, "ns", "es", json!({"data": {"theirs": encode("0")}}));
+        }
         world.api.put(ES, "ns", "es", password("CreatedOnce", json!({"creationPolicy": creation})));
         world.start("operator", |_| {}).await.end().await;
         let before = world.secret("es").unwrap()["password"].clone();
@@ -412,7 +414,7 @@ async fn a_refresh_with_equal_values_adds_no_record() {
 async fn a_renamed_target_gets_the_password_or_reports_its_owner() {
     for (creation, name, ready) in [
         ("Orphan", "free", "True SecretSynced"),
-        ("Owner", "hand-made", "True SecretSynced"),
+        ("Owner", "hand-made", "False SecretSyncedError"),
         ("Owner", "other", "False SecretSyncedError"),
     ] {
         let (world, _) = setting();
@@ -424,7 +426,7 @@ async fn a_renamed_target_gets_the_password_or_reports_its_owner() {
         world.api.edit(ES, "ns", "es", |object| object["spec"]["target"]["name"] = name.into());
         world.pass(seconds(5)).await;
         assert_eq!(status(&world), ready, "{name}");
-        assert!(world.secret(if name == "other" { "es" } else { name }) == before, "{name}");
+        assert!(world.secret(if name == "free" { name } else { "es" }) == before, "{name}");
         operator.end().await;
     }
 }

@@ -36,6 +36,7 @@ mod role;
 mod sharing;
 mod simulation;
 mod start;
+mod takeover;
 mod templates;
 mod validation;
 mod world;

@@ -128,7 +128,9 @@ async fn o21_keys_of_others_are_named_or_guarded() {
     for name in ["taken", "guarded"] {
         world.create(&SECRETS, name, json!({"stringData": {"a": "1", "b": "2"}})).await;
     }
-    world.create(&EXTERNAL_SECRETS, "taken", external_secret("store", "1h", &[("c", "c")])).await;
+    let mut adopting = external_secret("store", "1h", &[("c", "c")]);
+    adopting["metadata"]["annotations"] = json!({"coffer.dev/adopt": "true"});
+    world.create(&EXTERNAL_SECRETS, "taken", adopting.clone()).await;
     world.secret("taken", &[("c", "v")]).await;
     world
         .until("the event", || async {
@@ -139,8 +141,10 @@ async fn o21_keys_of_others_are_named_or_guarded() {
         .await;
     world.stop().await;
     world.start(|config| config.refuse_foreign_keys = true);
-    world.create(&EXTERNAL_SECRETS, "guarded", external_secret("store", "1h", &[("c", "c")])).await;
-    world.ready("guarded", "False SecretSyncedError target secret has keys of others").await;
+    world.create(&EXTERNAL_SECRETS, "guarded", adopting).await;
+    let refused = "False SecretSyncedError target secret has keys of others: a, b would be dropped, which \
+                   --refuse-foreign-keys forbids. Remove those keys, or use creationPolicy Merge or CreateOrMerge";
+    world.ready("guarded", refused).await;
     world.secret("guarded", &[("a", "1"), ("b", "2")]).await;
     world.stop().await;
 }

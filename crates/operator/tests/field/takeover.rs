@@ -1,0 +1,353 @@
+//! An ExternalSecret destroys nothing in a Secret that it did not write, and its condition tells the truth.
+
+use serde_json::{Value as Json, json};
+
+use crate::generators::Tokens;
+use crate::world::{ES, SECRETS, World, encode, external_secret, generated, ready, seconds, shown, with};
+
+const SYNCED: &str = "True SecretSynced";
+const FAILED: &str = "False SecretSyncedError";
+const MISSING: &str = "False SecretMissing";
+
+fn setting() -> World {
+    let world = World::new();
+    world.api.track_fields();
+    world.api.put("passwords", "ns", "p", json!({"spec": {"length": 24}}));
+    world.store("s", json!({}));
+    world.remote.set("k", "v");
+    world
+}
+
+fn reading(target: Json) -> Json {
+    with(external_secret("s", "1h", &["k=k"]), "target", target)
+}
+
+fn once(object: Json) -> Json {
+    with(object, "refreshPolicy", json!("CreatedOnce"))
+}
+
+fn password(target: Json) -> Json {
+    once(with(generated("Password", "p", "1h"), "target", target))
+}
+
+fn object(world: &World, name: &str) -> Json {
+    world.api.get(ES, "ns", name).unwrap()
+}
+
+fn state(world: &World, name: &str) -> String {
+    ready(&object(world, name))
+}
+
+fn message(world: &World, name: &str) -> String {
+    object(world, name)["status"]["conditions"][0]["message"].as_str().unwrap().to_owned()
+}
+
+fn refresh_time(world: &World) -> Json {
+    object(world, "es")["status"]["refreshTime"].clone()
+}
+
+fn hand_made(world: &World, name: &str, keys: &[&str]) -> Option<Json> {
+    let data: Json = keys.iter().map(|key| (*key, encode("by hand"))).collect();
+    world.api.put(SECRETS, "ns", name, json!({"data": data}));
+    world.api.get(SECRETS, "ns", name)
+}
+
+fn records(world: &World, name: &str) -> usize {
+    let secret = world.api.get(SECRETS, "ns", name).unwrap();
+    let annotations = secret["metadata"]["annotations"].as_object().unwrap();
+    annotations.keys().filter(|key| key.starts_with("coffer.dev/provenance-")).count()
+}
+
+async fn adopt(world: &World) {
+    world.api.edit(ES, "ns", "es", |es| es["metadata"]["annotations"] = json!({"coffer.dev/adopt": "true"}));
+    world.settle().await;
+}
+
+/// What `kubectl delete --cascade=orphan` does.
+async fn delete_orphaning(world: &World, name: &str, target: &str) {
+    world.api.delete_object(ES, "ns", name);
+    world.settle().await;
+    world.api.edit(SECRETS, "ns", target, |secret| secret["metadata"]["ownerReferences"] = Json::Null);
+    world.settle().await;
+}
+
+#[tokio::test]
+async fn a_takeover_drops_keys_only_with_the_annotation() {
+    for (creation, is_managed) in [("Owner", false), ("Orphan", false), ("Owner", true)] {
+        let world = setting();
+        hand_made(&world, "es", &["a", "b", "k"]);
+        if is_managed {
+            world.api.edit(SECRETS, "ns", "es", |secret| {
+                secret["metadata"]["labels"] = json!({"reconcile.external-secrets.io/managed": "true"});
+            });
+        }
+        let before = world.api.get(SECRETS, "ns", "es");
+        world.api.put(ES, "ns", "es", reading(json!({"creationPolicy": creation})));
+        let operator = world.start("operator", |_| {}).await;
+        assert_eq!((state(&world, "es").as_str(), world.api.get(SECRETS, "ns", "es")), (FAILED, before));
+        let text = message(&world, "es");
+        for part in ["a, b would be dropped", "CreateOrMerge", r#"coffer.dev/adopt: "true""#] {
+            assert!(text.contains(part), "{text}");
+        }
+        adopt(&world).await;
+        assert_eq!((state(&world, "es").as_str(), shown(world.secret("es")).as_str()), (SYNCED, "k=v"));
+        assert!(world.events("es").contains("keys of others were dropped from secret es: a, b"));
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_blocked_takeover_names_some_keys_and_resumes_when_they_are_gone() {
+    let world = setting();
+    let keys: Vec<String> = (100..400).map(|index| format!("key-{index}")).collect();
+    hand_made(&world, "es", &keys.iter().map(String::as_str).collect::<Vec<_>>());
+    world.api.put(ES, "ns", "es", reading(json!({})));
+    let operator = world.start("operator", |_| {}).await;
+    let text = message(&world, "es");
+    assert!(text.contains("key-109 and 290 more") && text.len() < 500, "{text}");
+    hand_made(&world, "es", &["k"]);
+    world.settle().await;
+    assert_eq!((state(&world, "es").as_str(), shown(world.secret("es")).as_str()), (SYNCED, "k=v"));
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn the_annotation_overrides_neither_the_flag_nor_a_missing_entry() {
+    for (refuses, entries, cause) in
+        [(true, &["k=k"][..], "--refuse-foreign-keys"), (false, &["k=k", "a=typo"], "lacks some entries")]
+    {
+        let world = setting();
+        let before = hand_made(&world, "es", &["a"]);
+        let target = json!({"deletionPolicy": "Merge"});
+        world.api.put(ES, "ns", "es", with(external_secret("s", "1h", entries), "target", target));
+        let operator = world.start("operator", |config| config.refuse_foreign_keys = refuses).await;
+        adopt(&world).await;
+        assert_eq!(world.api.get(SECRETS, "ns", "es"), before);
+        assert!(message(&world, "es").contains(cause), "{}", message(&world, "es"));
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_takeover_replaces_a_password_only_with_the_annotation() {
+    for creation in ["Owner", "Orphan", "Merge", "CreateOrMerge"] {
+        let world = setting();
+        let before = hand_made(&world, "es", &["k", "password"]);
+        let mut es = password(json!({"creationPolicy": creation}));
+        for field in ["secretStoreRef", "data"] {
+            es["spec"][field] = reading(json!({}))["spec"][field].clone();
+        }
+        world.api.put(ES, "ns", "es", es);
+        let operator = world.start("operator", |_| {}).await;
+        assert_eq!(world.api.get(SECRETS, "ns", "es"), before, "{creation}");
+        // The value of `k` comes from a store, so it may be overwritten.
+        assert!(message(&world, "es").contains(": password would be replaced"), "{}", message(&world, "es"));
+        adopt(&world).await;
+        assert_eq!(world.secret("es").unwrap()["password"].len(), 24, "{creation}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn an_empty_or_rotating_password_may_be_replaced() {
+    for (value, es) in [("", password(json!({}))), ("by hand", generated("Password", "p", "1h"))] {
+        let world = setting();
+        world.api.put(SECRETS, "ns", "es", json!({"data": {"password": encode(value)}}));
+        world.api.put(ES, "ns", "es", es);
+        world.start("operator", |_| {}).await.end().await;
+        assert_eq!(world.secret("es").unwrap()["password"].len(), 24, "{value}");
+    }
+}
+
+#[tokio::test]
+async fn a_renamed_target_does_not_replace_a_hand_made_password() {
+    let world = setting();
+    let theirs = hand_made(&world, "theirs", &["password"]);
+    world.api.put(ES, "ns", "es", password(json!({})));
+    let operator = world.start("operator", |_| {}).await;
+    let ours = world.secret("es");
+    world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "theirs".into());
+    world.settle().await;
+    assert_eq!((state(&world, "es").as_str(), world.api.get(SECRETS, "ns", "theirs")), (FAILED, theirs));
+    assert!(world.secret("es") == ours);
+    adopt(&world).await;
+    assert!(world.secret("theirs") == ours);
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn labels_from_a_backup_do_not_allow_a_new_password() {
+    let (lost, world) = (setting(), setting());
+    lost.api.put(ES, "ns", "es", password(json!({})));
+    lost.start("operator", |_| {}).await.end().await;
+    let backup = lost.api.get(SECRETS, "ns", "es").unwrap();
+    let restored = json!({"metadata": {"labels": backup["metadata"]["labels"]}, "data": backup["data"]});
+    world.api.put(SECRETS, "ns", "es", restored);
+    world.api.put(ES, "ns", "es", password(json!({})));
+    world.start("operator", |_| {}).await.end().await;
+    assert!(world.secret("es") == lost.secret("es"));
+    assert_eq!(state(&world, "es"), FAILED);
+}
+
+#[tokio::test]
+async fn a_plan_reports_a_blocked_takeover() {
+    for (es, adopts, verdict) in [
+        (reading(json!({})), false, "unknown"),
+        (reading(json!({})), true, "would change"),
+        (password(json!({})), false, "unknown"),
+        (password(json!({})), true, "would change"),
+    ] {
+        let world = setting();
+        hand_made(&world, "es", &["password"]);
+        world.api.put(ES, "ns", "es", es);
+        if adopts {
+            adopt(&world).await;
+        }
+        let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+        let entry = &report.items[0];
+        assert_eq!(entry.verdict.to_string(), verdict, "{}", entry.detail);
+        assert_eq!(entry.detail.contains("coffer.dev/adopt"), !adopts, "{}", entry.detail);
+    }
+}
+
+#[tokio::test]
+async fn a_renamed_external_secret_keeps_its_password() {
+    for creation in ["Owner", "Orphan", "CreateOrMerge"] {
+        for template in [Json::Null, json!({"data": {"encoded": "{{ b64enc .password }}"}})] {
+            let world = setting();
+            let es = password(json!({"name": "db", "creationPolicy": creation, "template": template}));
+            world.api.put(ES, "ns", "first", es.clone());
+            let operator = world.start("operator", |_| {}).await;
+            let before = world.secret("db");
+            for (old, new) in [("first", "second"), ("second", "third")] {
+                delete_orphaning(&world, old, "db").await;
+                world.api.put(ES, "ns", new, es.clone());
+                world.pass_collecting(seconds(5)).await;
+                assert!(world.secret("db") == before, "{creation} {template} {new}");
+                assert_eq!((state(&world, new).as_str(), records(&world, "db")), (SYNCED, 1), "{creation}");
+            }
+            operator.end().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_renamed_external_secret_does_not_keep_a_revocable_token() {
+    let mut world = setting();
+    Tokens::install(&mut world);
+    let es = with(generated("Token", "t", "1h"), "target", json!({"name": "db", "creationPolicy": "Orphan"}));
+    world.api.put(ES, "ns", "old", es.clone());
+    let operator = world.start("operator", |_| {}).await;
+    delete_orphaning(&world, "old", "db").await;
+    world.api.put(ES, "ns", "es", es);
+    world.settle().await;
+    assert_eq!((shown(world.secret("db")).as_str(), records(&world, "db")), ("token=2", 1));
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn two_that_merge_do_not_share_a_password() {
+    for (interval, after_deletion) in [("1h", SYNCED), ("2h", FAILED)] {
+        let world = setting();
+        let es = password(json!({"name": "db", "creationPolicy": "CreateOrMerge"}));
+        world.api.put(ES, "ns", "old", es.clone());
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("db");
+        world.api.put(ES, "ns", "es", with(es, "refreshInterval", json!(interval)));
+        world.settle().await;
+        assert_eq!(state(&world, "es"), FAILED, "{interval}");
+        world.api.delete_object(ES, "ns", "old");
+        world.settle().await;
+        assert_eq!(state(&world, "es"), after_deletion, "{interval}");
+        assert!(world.secret("db") == before, "{interval}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_deleted_orphan_target_is_reported_until_the_next_refresh() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", reading(json!({"creationPolicy": "Orphan"})));
+    let operator = world.start("operator", |_| {}).await;
+    let (time, calls) = (refresh_time(&world), world.remote.calls());
+    world.pass(seconds(1800)).await;
+    world.api.delete_object(SECRETS, "ns", "es");
+    world.settle().await;
+    assert_eq!(state(&world, "es"), MISSING);
+    assert!(message(&world, "es").contains("force-sync"), "{}", message(&world, "es"));
+    world.api.take();
+    world.pass(seconds(1200)).await;
+    assert!(world.api.take().iter().all(|seen| seen.place.2 != "es"));
+    assert_eq!((refresh_time(&world), world.remote.calls()), (time, calls));
+    world.pass(seconds(601)).await;
+    assert_eq!((state(&world, "es").as_str(), shown(world.secret("es")).as_str()), (SYNCED, "k=v"));
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_restored_orphan_target_is_ready_without_a_refresh() {
+    let target = json!({"creationPolicy": "Orphan"});
+    for es in [reading(target.clone()), password(target)] {
+        let world = setting();
+        world.api.put(ES, "ns", "es", es);
+        let operator = world.start("operator", |_| {}).await;
+        let (time, backup) = (refresh_time(&world), world.api.get(SECRETS, "ns", "es").unwrap());
+        world.api.delete_object(SECRETS, "ns", "es");
+        world.pass(seconds(60)).await;
+        assert_eq!(state(&world, "es"), MISSING);
+        world.api.put(SECRETS, "ns", "es", backup);
+        world.settle().await;
+        assert_eq!((state(&world, "es").as_str(), refresh_time(&world)), (SYNCED, time));
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_condition_recovers_when_no_refresh_is_due() {
+    for (field, mistake) in [
+        ("target", json!({"name": "absent", "creationPolicy": "Merge"})),
+        ("target", json!({"name": "other"})),
+        ("refreshInterval", json!("soon")),
+    ] {
+        let world = setting();
+        let es = once(reading(json!({"creationPolicy": "CreateOrMerge"})));
+        world.api.put(ES, "ns", "other", reading(json!({})));
+        world.api.put(ES, "ns", "es", es.clone());
+        let operator = world.start("operator", |_| {}).await;
+        world.api.edit(ES, "ns", "es", |object| object["spec"][field] = mistake.clone());
+        world.pass(seconds(60)).await;
+        assert_ne!(state(&world, "es"), SYNCED, "{mistake}");
+        let (time, calls) = (refresh_time(&world), world.remote.calls());
+        world.api.edit(ES, "ns", "es", |object| object["spec"] = es["spec"].clone());
+        world.settle().await;
+        assert_eq!(state(&world, "es"), SYNCED, "{mistake}");
+        assert_eq!((refresh_time(&world), world.remote.calls()), (time, calls), "{mistake}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn an_immutable_secret_with_other_values_says_so() {
+    let world = setting();
+    let es = |entry: &str| with(external_secret("s", "1m", &[entry]), "target", json!({"immutable": true}));
+    let versions = || object(&world, "es")["metadata"]["annotations"]["coffer.dev/source-versions"].clone();
+    world.api.put(ES, "ns", "es", es("k=k@1"));
+    let operator = world.start("operator", |_| {}).await;
+    world.pass(seconds(130)).await;
+    assert_eq!(message(&world, "es"), "secret synced");
+    world.remote.set("k", "new");
+    world.api.edit(ES, "ns", "es", |object| object["spec"] = es("k=k@2")["spec"].clone());
+    for _ in 0..3 {
+        world.pass(seconds(61)).await;
+        assert_eq!((state(&world, "es").as_str(), versions()), (SYNCED, json!(r#"{"k":"1"}"#)));
+        assert!(message(&world, "es").contains("keeps other values"), "{}", message(&world, "es"));
+    }
+    let mut warnings = world.api.all("events");
+    warnings.retain(|event| event["type"] == "Warning" && event["reason"] == "ImmutableSecretKept");
+    assert_eq!((warnings.len(), warnings[0]["count"].as_u64().unwrap_or(1)), (1, 1));
+    world.api.delete_object(SECRETS, "ns", "es");
+    world.settle().await;
+    assert_eq!((shown(world.secret("es")).as_str(), versions()), ("k=new", json!(r#"{"k":"2"}"#)));
+    assert_eq!(message(&world, "es"), "secret synced");
+    operator.end().await;
+}

@@ -49,7 +49,7 @@ pub struct QueueConfig {
     pub backoff_base: Duration,
     /// The longest wait after a failure.
     pub backoff_max: Duration,
-    /// Retries a second that the keys of one lane share.
+    /// Retries a second that the keys of one lane share. A tenant within its equal share does not wait for others.
     pub retry_rate: f64,
     /// Retries of one lane that may come at once.
     pub retry_burst: f64,
@@ -113,8 +113,28 @@ pub struct Queue<K, L> {
 #[derive(Debug)]
 struct History {
     retries: Bucket,
+    /// Of the tenants that have retried since `retries` was last full.
+    shares: HashMap<u64, Bucket>,
     slow: bool,
     updated: Duration,
+}
+
+impl History {
+    /// The wait for a retry. A tenant that stays within an equal share of the rate does not pay the others' debt.
+    fn reserve(&mut self, tenant: u64, config: &QueueConfig, now: Duration) -> Duration {
+        let wait = self.retries.reserve(config, now);
+        if config.retry_burst - 1.0 <= self.retries.tokens {
+            self.shares.clear();
+        }
+        let tenants = (self.shares.len() + usize::from(!self.shares.contains_key(&tenant))) as f64;
+        let share = QueueConfig {
+            retry_rate: config.retry_rate / tenants,
+            retry_burst: config.retry_burst / tenants,
+            ..*config
+        };
+        let own = self.shares.entry(tenant).or_insert(Bucket { tokens: share.retry_burst, at: now });
+        wait.min(own.reserve(&share, now))
+    }
 }
 
 #[derive(Debug)]
@@ -424,11 +444,18 @@ where
         let lifetime = self.config.backoff_max.saturating_mul(2);
         if lifetime <= now.saturating_sub(self.swept) {
             self.histories.retain(|_, history| now.saturating_sub(history.updated) < lifetime);
+            for history in self.histories.values_mut() {
+                history.shares.retain(|_, share| now.saturating_sub(share.at) < lifetime);
+            }
             self.swept = now;
         }
         let retries = Bucket { tokens: self.config.retry_burst, at: now };
-        let history =
-            self.histories.entry(lane.clone()).or_insert(History { retries, slow: false, updated: now });
+        let history = self.histories.entry(lane.clone()).or_insert(History {
+            retries,
+            shares: HashMap::new(),
+            slow: false,
+            updated: now,
+        });
         history.updated = now;
         history
     }
@@ -441,7 +468,8 @@ where
             before
         });
         let own = backoff(config.backoff_base, config.backoff_max, failures);
-        own.max(self.history(lane, now).retries.reserve(&config, now))
+        let tenant = (self.tenant)(key);
+        own.max(self.history(lane, now).reserve(tenant, &config, now))
     }
 
     fn entry(&mut self, key: &K, lane: &L) -> &mut Entry<L> {

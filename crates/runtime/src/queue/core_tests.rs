@@ -233,6 +233,19 @@ fn failures_in_one_lane_delay_no_retry_in_another() {
     assert_eq!(queue.histories.len(), 1, "lanes that no longer fail are evicted");
 }
 
+#[test]
+fn one_tenants_failures_delay_no_retry_of_another_in_the_same_lane() {
+    let new = || Queue::<u64, u64>::new(QueueConfig::default()).with_reserves(2, |key| key / 1000);
+    let mut queue = new();
+    let waits: Vec<_> = (0..=1000).map(|key| run_once(&mut queue, key, 0, (0, 0), Next::Retry)).collect();
+    assert_eq!(waits[999..], [seconds(90), seconds(1)]);
+
+    let mut queue = new();
+    let waits: Vec<_> =
+        (0..1000).map(|tenant| run_once(&mut queue, tenant * 1000, 0, (0, 0), Next::Retry)).collect();
+    assert!(seconds(89) < waits[999], "many tenants together are still limited");
+}
+
 /// Four shared slots and two in each reserve. The tenant is the key's hundreds digit.
 fn with_reserves() -> Queue<u64, u64> {
     Queue::new(QueueConfig { total: 4, ..QueueConfig::default() }).with_reserves(2, |key| key / 100)

@@ -15,11 +15,15 @@ mod watched_file;
 
 use std::io::Write;
 use std::process::ExitCode;
+use std::time::Duration;
 
+use cli::Command;
 use exit::Failure;
 
 /// Room of each thread's stack: rules in CEL may nest 250 deep, and each depth takes several calls.
 const THREAD_STACK: usize = 16 * 1024 * 1024;
+/// How long the operator's exit waits for blocking tasks, such as a DNS lookup or a store's key derivation.
+const BLOCKING_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
     // clap ends the process itself: with 0 after --help, with 2 on wrong usage.
@@ -32,11 +36,27 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return report(&Failure::problem(format!("cannot start: {error}"))),
     };
+    let timeout = blocking_timeout(&cli.command);
     let result = runtime.block_on(cmd::run(cli));
     runtime.block_on(control_plane::store::close_embedded());
-    match result {
+    let code = match result {
         Ok(exit) => exit.into(),
         Err(failure) => report(&failure),
+    };
+    end(runtime, timeout);
+    code
+}
+
+/// `None` for the commands whose blocking tasks may be writing files.
+fn blocking_timeout(command: &Command) -> Option<Duration> {
+    matches!(command, Command::Operator(_) | Command::Webhook(_) | Command::Certcontroller(_))
+        .then_some(BLOCKING_TIMEOUT)
+}
+
+fn end(runtime: tokio::runtime::Runtime, timeout: Option<Duration>) {
+    match timeout {
+        Some(timeout) => runtime.shutdown_timeout(timeout),
+        None => drop(runtime),
     }
 }
 
@@ -69,4 +89,28 @@ fn put_bytes(bytes: &[u8]) -> Result<(), Failure> {
 /// Tells the user something that is not the command's output.
 pub(crate) fn say(text: &str) {
     let _ = writeln!(std::io::stderr(), "{text}");
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use clap::Parser as _;
+
+    use super::*;
+
+    #[test]
+    fn the_operator_exits_while_a_blocking_task_runs() {
+        let timeout = |name| blocking_timeout(&cli::Cli::try_parse_from(["coffer", name]).unwrap().command);
+        assert_eq!(timeout("up"), None);
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let ((start, started), (release, released)) = (mpsc::channel::<()>(), mpsc::channel::<()>());
+        runtime.spawn_blocking(move || {
+            start.send(()).unwrap();
+            released.recv_timeout(Duration::from_secs(120))
+        });
+        started.recv().unwrap();
+        end(runtime, timeout("operator"));
+        assert!(release.send(()).is_ok(), "the exit waited for the task");
+    }
 }

@@ -41,6 +41,7 @@ mod wire;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_providers::budget::Pool;
 use coffer_providers::contract::Provider;
 use coffer_runtime::api::{Api, ObjectKey};
 use coffer_runtime::events;
@@ -298,7 +299,7 @@ fn share(config: &OperatorConfig, options: Options, api: Api, recorder: events::
         caches,
         manager,
         reads,
-        pool: Arc::default(),
+        pool: Arc::new(Pool::new(config.clock.clone())),
         metrics,
         probes: Probes { health, registry: config.metrics.clone(), clock: config.clock.clone() },
         recorder,

@@ -31,6 +31,11 @@ pub enum Limit {
     /// [`limits::TARGET`].
     #[error("exceeded the limit of {} MiB for the target", limits::TARGET >> 20)]
     Target,
+    /// Other computations held the memory that this one needs for too long. A later attempt can succeed.
+    #[error(
+        "timed out waiting for memory that other large objects hold; look for one whose store does not respond"
+    )]
+    Wait,
 }
 
 impl From<Limit> for String {

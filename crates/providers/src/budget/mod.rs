@@ -15,9 +15,12 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError, Weak};
 use std::task::Poll;
+use std::time::Duration;
 
 use coffer_template::{Limit, Meter, limits};
 use coffer_types::SecretBytes;
+use coffer_types::time::Clock;
+use futures::future::{Either, select};
 use tokio::sync::{Mutex as Turn, OnceCell, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 
 use self::thread::Thread;
@@ -38,6 +41,9 @@ const RESERVE: usize = 12 << 20;
 const SHARE: usize = 2 << 20;
 /// How many reconciles may hold data for which the reserve has no room.
 const LARGE_RECONCILES: usize = 3;
+/// How long a reconcile waits to become one of them. Meanwhile it occupies a slot of its store, which other
+/// namespaces may need.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Estimated bytes of a map entry, apart from its key and value.
 const ENTRY: usize = 96;
 
@@ -56,6 +62,8 @@ pub struct Pool {
     turns: Mutex<HashMap<String, Weak<Turn<()>>>>,
     /// The bytes of [`RESERVE`] that each namespace holds.
     lent: Mutex<HashMap<String, usize>>,
+    /// Without one, no wait times out.
+    clock: Option<Arc<dyn Clock>>,
 }
 
 impl Default for Pool {
@@ -67,11 +75,17 @@ impl Default for Pool {
             large: Arc::new(Semaphore::new(LARGE_RECONCILES)),
             turns: Mutex::default(),
             lent: Mutex::default(),
+            clock: None,
         }
     }
 }
 
 impl Pool {
+    /// A pool in which a reconcile that waits too long for memory fails with [`Limit::Wait`].
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
+        Self { clock: Some(clock), ..Self::default() }
+    }
+
     /// A full budget for one reconcile of an object in `namespace`.
     pub fn budget(self: &Arc<Self>, namespace: &str) -> Budget {
         Budget::new(self.clone(), namespace, OnceCell::new())
@@ -108,6 +122,8 @@ struct Account {
     /// The part of `data` that counts against [`RESERVE`].
     borrowed: AtomicUsize,
     exceeded: OnceLock<Limit>,
+    /// When all waits for an [`Admission`] end, set by the first. `None` if they never do.
+    deadline: Option<OnceLock<Duration>>,
 }
 
 impl Account {
@@ -126,6 +142,19 @@ impl Account {
             self.borrowed.fetch_add(needed, Relaxed);
         }
         fits
+    }
+
+    /// Waits for an [`Admission`], and returns whether it came in time.
+    async fn admit(&self) -> bool {
+        let Seat { pool, namespace, admission, .. } = &*self.seat;
+        let admitted = pin!(admission.get_or_init(|| pool.admit(namespace)));
+        let (Some(clock), Some(deadline)) = (&pool.clock, &self.deadline) else {
+            admitted.await;
+            return true;
+        };
+        let now = clock.monotonic();
+        let left = deadline.get_or_init(|| now.saturating_add(ADMISSION_TIMEOUT)).saturating_sub(now);
+        matches!(select(admitted, clock.sleep(left)).await, Either::Left(_))
     }
 
     fn repay(&self) {
@@ -161,23 +190,26 @@ struct Seat {
 impl Budget {
     fn new(pool: Arc<Pool>, namespace: &str, admission: OnceCell<Admission>) -> Self {
         let namespace = namespace.to_owned();
-        Self::seated(Arc::new(Seat { pool, namespace, inline: 0.into(), waiting: 0.into(), admission }))
+        let seat = Seat { pool, namespace, inline: 0.into(), waiting: 0.into(), admission };
+        Self::seated(Arc::new(seat), Some(OnceLock::new()))
     }
 
-    fn seated(seat: Arc<Seat>) -> Self {
+    fn seated(seat: Arc<Seat>, deadline: Option<OnceLock<Duration>>) -> Self {
         Self(Arc::new(Account {
             seat,
             steps: 0.into(),
             data: 0.into(),
             borrowed: 0.into(),
             exceeded: OnceLock::new(),
+            deadline,
         }))
     }
 
     /// A full budget for predicting what another reconcile would compute, which must not fail because of this one.
+    /// Its waits do not time out, because a failure would predict that the other reconcile fails too.
     #[must_use]
     pub fn for_rehearsal(&self) -> Self {
-        Self::seated(self.0.seat.clone())
+        Self::seated(self.0.seat.clone(), None)
     }
 
     /// The budget of the enclosing [`Self::scope`]. Outside one, each call returns a new budget.
@@ -263,7 +295,10 @@ impl Budget {
                 Some(Limit::Memory) if memory < limits::MEMORY => stage += 1,
                 Some(Limit::Data) if !admitted => {
                     drop(result);
-                    self.wait(admission.get_or_init(|| pool.admit(namespace))).await;
+                    if !self.wait(self.0.admit()).await {
+                        self.charge(steps - meter.steps_left(), 0);
+                        return Err(self.exceed(Limit::Wait));
+                    }
                     self.0.repay();
                 }
                 Some(limit) => {
@@ -382,7 +417,10 @@ impl Found {
 
 impl From<Limit> for ProviderError {
     fn from(limit: Limit) -> Self {
-        Self::Config(limit.to_string())
+        match limit {
+            Limit::Wait => Self::Retryable(limit.to_string()),
+            _ => Self::Config(limit.to_string()),
+        }
     }
 }
 

@@ -113,6 +113,27 @@ async fn a_full_secret_does_not_wait_for_large_reconciles_until_the_reserve_is_u
 }
 
 #[tokio::test]
+async fn a_wait_for_memory_times_out_once_for_a_reconcile_and_never_for_a_rehearsal() {
+    let clock = coffer_sim::clock::SimClock::default();
+    let pool = Arc::new(Pool::new(Arc::new(clock.clone())));
+    let (hanging, budget) = (pool.budget("a"), pool.budget("a"));
+    assert_eq!(hanging.keep(LARGE).await, Ok(()));
+    let mut waiting = budget.keep(LARGE).boxed();
+    assert!(futures::poll!(&mut waiting).is_pending());
+    clock.advance(ADMISSION_TIMEOUT);
+    assert_eq!(waiting.now_or_never(), Some(Err(Limit::Wait)));
+    assert_eq!(budget.keep(LARGE).now_or_never(), Some(Err(Limit::Wait)));
+
+    let rehearsal = budget.for_rehearsal();
+    let mut waiting = rehearsal.keep(LARGE).boxed();
+    assert!(futures::poll!(&mut waiting).is_pending());
+    clock.advance(ADMISSION_TIMEOUT);
+    assert!(futures::poll!(&mut waiting).is_pending());
+    drop(hanging);
+    assert_eq!(waiting.await, Ok(()));
+}
+
+#[tokio::test]
 async fn a_signal_interrupts_a_wait_for_the_pool_and_nothing_else() {
     let pool = pool();
     let (first, second) = (pool.budget("a"), pool.budget("a"));

@@ -122,8 +122,8 @@ struct Account {
     /// The part of `data` that counts against [`RESERVE`].
     borrowed: AtomicUsize,
     exceeded: OnceLock<Limit>,
-    /// When all waits for an [`Admission`] end, set by the first. `None` if they never do.
-    deadline: Option<OnceLock<Duration>>,
+    /// When all waits for an [`Admission`] end, set by the first.
+    deadline: OnceLock<Duration>,
 }
 
 impl Account {
@@ -148,12 +148,12 @@ impl Account {
     async fn admit(&self) -> bool {
         let Seat { pool, namespace, admission, .. } = &*self.seat;
         let admitted = pin!(admission.get_or_init(|| pool.admit(namespace)));
-        let (Some(clock), Some(deadline)) = (&pool.clock, &self.deadline) else {
+        let Some(clock) = &pool.clock else {
             admitted.await;
             return true;
         };
         let now = clock.monotonic();
-        let left = deadline.get_or_init(|| now.saturating_add(ADMISSION_TIMEOUT)).saturating_sub(now);
+        let left = self.deadline.get_or_init(|| now.saturating_add(ADMISSION_TIMEOUT)).saturating_sub(now);
         matches!(select(admitted, clock.sleep(left)).await, Either::Left(_))
     }
 
@@ -191,25 +191,24 @@ impl Budget {
     fn new(pool: Arc<Pool>, namespace: &str, admission: OnceCell<Admission>) -> Self {
         let namespace = namespace.to_owned();
         let seat = Seat { pool, namespace, inline: 0.into(), waiting: 0.into(), admission };
-        Self::seated(Arc::new(seat), Some(OnceLock::new()))
+        Self::seated(Arc::new(seat))
     }
 
-    fn seated(seat: Arc<Seat>, deadline: Option<OnceLock<Duration>>) -> Self {
+    fn seated(seat: Arc<Seat>) -> Self {
         Self(Arc::new(Account {
             seat,
             steps: 0.into(),
             data: 0.into(),
             borrowed: 0.into(),
             exceeded: OnceLock::new(),
-            deadline,
+            deadline: OnceLock::new(),
         }))
     }
 
     /// A full budget for predicting what another reconcile would compute, which must not fail because of this one.
-    /// Its waits do not time out, because a failure would predict that the other reconcile fails too.
     #[must_use]
     pub fn for_rehearsal(&self) -> Self {
-        Self::seated(self.0.seat.clone(), None)
+        Self::seated(self.0.seat.clone())
     }
 
     /// The budget of the enclosing [`Self::scope`]. Outside one, each call returns a new budget.

@@ -86,8 +86,11 @@ impl Watches {
             });
         }
 
-        let (secrets, stores) = (secrets.clone(), stores.clone());
+        let (secrets, stores, pushes) = (secrets.clone(), stores.clone(), pushes.cloned());
         let changed = move |change: Change<'_, SecretMeta>| {
+            if let Some(pushes) = &pushes {
+                pushes.secret_changed(&change);
+            }
             stores.secret_changed(&change);
             secrets.secret_changed(&change);
         };

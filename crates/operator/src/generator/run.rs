@@ -230,9 +230,7 @@ impl Run {
         let request = request.map_err(|error| ApiError::unreachable(error.to_string()))?;
         let states = match self.shared.api.request::<List>(request).await {
             // The CRD is optional.
-            Err(error)
-                if matches!(error.code, 403 | 404) && self.shared.caches.generator_states.is_empty() =>
-            {
+            Err(error) if error.is_not_found() && self.shared.caches.generator_states.is_empty() => {
                 return Ok(());
             }
             result => result?.items,

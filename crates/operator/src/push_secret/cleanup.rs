@@ -78,6 +78,7 @@ impl Attempt<'_> {
             self.confirm().await?;
         }
         let review = Review::new(&self.survey, &controller.cache, sources, stale).await;
+        let review = review.map_err(|error| with_override(&error))?;
         let (mut errors, mut left) = (Vec::new(), Vec::new());
         for record in stale {
             match self.retract_one(&review, record).await {

@@ -16,12 +16,14 @@ use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
 use super::cleanup::Cleared;
+use super::follow::Followed;
 use super::locks::{Claims, Locks};
 use super::remote::STOPPING;
 use super::source::GENERATOR_STATE_KEY;
 use super::spec::{Spec, UpdatePolicy};
 use super::sync::{Attempt, Finished, SOURCE_DELETED};
 use super::{PUSH_SECRETS, PushSecret, SYNCED_IF_NOT_EXISTS, interval};
+use crate::access::SecretMeta;
 use crate::external_secret::status::{conditions_json, set_condition};
 use crate::generator::{Delivery, Holder, Run, Undelivered};
 use crate::metrics::KindMetrics;
@@ -63,6 +65,7 @@ pub(crate) struct Controller {
     metrics: KindMetrics,
     pub(super) locks: Locks,
     pub(super) claims: Claims,
+    pub(super) followed: Followed,
     /// The generated values of failed pushes, for their retries.
     undelivered: Mutex<HashMap<ObjectKey, (Reference, Undelivered)>>,
     /// The UIDs of PushSecrets that were seen with the `orphan` finalizer, which the garbage collector soon removes.
@@ -82,6 +85,7 @@ impl Controller {
             ),
             locks: Locks::default(),
             claims: Claims::default(),
+            followed: Followed::default(),
             undelivered: Mutex::default(),
             orphaning: Mutex::default(),
         })
@@ -124,6 +128,16 @@ impl Controller {
         };
         if !change.old.as_ref().is_some_and(is_same) {
             self.users_of(store).iter().for_each(|object| self.enqueue(object));
+        }
+    }
+
+    /// The first list changes nothing. A deleted source waits for the interval, because it may be created again.
+    pub(crate) fn secret_changed(&self, change: &Change<'_, SecretMeta>) {
+        if change.new.is_some() && self.shared.caches.secrets.has_synced() {
+            let follows = |_: &ObjectKey, object: &Arc<PushSecret>| {
+                self.followed.notice(object, &change.key.name).then(|| object.clone())
+            };
+            self.cache.select(&change.key.namespace, follows).iter().for_each(|object| self.enqueue(object));
         }
     }
 
@@ -207,6 +221,7 @@ impl Controller {
     ) -> Result<Outcome, ApiError> {
         let Some(object) = self.cache.get(key) else {
             self.discard_undelivered(key).await;
+            self.followed.forget(key);
             self.metrics.forget(&key.name, &key.namespace);
             return Ok(Outcome::Done);
         };
@@ -260,15 +275,25 @@ impl Controller {
             Ok(valid) => valid,
             Err(message) => return self.fail(&mut attempt, &message).await.map(|_| Outcome::Done),
         };
-        match object.next_push(interval, now) {
-            Some(Duration::ZERO) => {}
-            wait => return Ok(wait.map_or(Outcome::Done, Outcome::After)),
+        let (key, started) = (object.meta.key(), self.shared.clock.monotonic());
+        let followed = self.followed.wait(&key, started).filter(|_| !interval.is_zero());
+        let wait = object.next_push(interval, now).into_iter().chain(followed).min();
+        if wait != Some(Duration::ZERO) {
+            if let Some(origin) = object.generated_once(spec) {
+                // The records of upstream and of earlier releases have none, and the next edit needs it.
+                attempt.survey.ledger.attribute(origin);
+                attempt.save(json!({})).await?;
+            }
+            return Ok(wait.map_or(Outcome::Done, Outcome::After));
         }
-        let key = object.meta.key();
+        let has_changed = self.followed.begin(&key, started);
         let earlier = self.undelivered.lock().remove(&key).map(|(_, earlier)| earlier).unwrap_or_default();
         attempt.run.resume(earlier, &object.version(), Some(interval).filter(|it| !it.is_zero())).await;
         let outcome = self.push_and_report(&mut attempt, spec, interval, cancelled).await;
         let is_over = !matches!(outcome, Ok(Outcome::Retry) | Err(_));
+        if has_changed && !is_over {
+            self.followed.postpone(&key);
+        }
         let delivery = match (attempt.wrote, is_over) {
             (true, true) if !attempt.skipped => Delivery::Complete,
             (true, _) => Delivery::Uncertain,
@@ -311,8 +336,8 @@ impl Controller {
             }
             Ok(finished @ (Finished::Pushed | Finished::NoSource)) => {
                 let message = match spec.update_policy {
-                    UpdatePolicy::Replace => "PushSecret synced successfully",
-                    UpdatePolicy::IfNotExists => SYNCED_IF_NOT_EXISTS,
+                    UpdatePolicy::Replace if !attempt.skipped => "PushSecret synced successfully",
+                    _ => SYNCED_IF_NOT_EXISTS,
                 };
                 let message = if matches!(finished, Finished::NoSource) {
                     self.event(&object.meta, Severity::Warning, "NoSource", NO_SOURCE);

@@ -123,12 +123,12 @@ pub(super) fn expand<'a>(
     Ok(writes)
 }
 
-fn expand_rule<'a>(rule: &DataTo, data: &'a SecretMap, engine: &Engine) -> Result<Vec<Write<'a>>, String> {
-    let is_bundle = !rule.remote_key.is_empty();
-    if is_bundle && !rule.rewrite.is_empty() {
-        return Err(BUNDLE_REWRITE.to_owned());
-    }
-    let meter = &engine.meter();
+/// The original keys that `rule` selects, by their converted form.
+pub(super) fn matching<'a>(
+    rule: &DataTo,
+    data: &'a SecretMap,
+    meter: &Meter,
+) -> Result<BTreeMap<String, &'a str>, String> {
     meter.spend(KEY_STEPS * data.len())?;
     let mut keys =
         rule.conversion_strategy.keys(data).map_err(|error| format!("conversion failed: {error}"))?;
@@ -137,6 +137,16 @@ fn expand_rule<'a>(rule: &DataTo, data: &'a SecretMap, engine: &Engine) -> Resul
     })?;
     keys.retain(|key, _| filter.is_match(meter, key) == Ok(true));
     meter.exceeded().map_or(Ok(()), Err)?;
+    Ok(keys)
+}
+
+fn expand_rule<'a>(rule: &DataTo, data: &'a SecretMap, engine: &Engine) -> Result<Vec<Write<'a>>, String> {
+    let is_bundle = !rule.remote_key.is_empty();
+    if is_bundle && !rule.rewrite.is_empty() {
+        return Err(BUNDLE_REWRITE.to_owned());
+    }
+    let meter = &engine.meter();
+    let keys = matching(rule, data, meter)?;
     if keys.is_empty() {
         return Ok(Vec::new());
     }

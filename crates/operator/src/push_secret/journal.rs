@@ -80,6 +80,8 @@ impl<'a> Journal<'a> {
         let known = ledger.get(&passed.key());
         passed.stale = !is_exact && known.is_none_or(|known| known.stale);
         passed.replica = record.replica;
+        passed.origin =
+            known.and_then(|known| known.origin.clone()).or_else(|| journal.current.origin.clone());
         if known.is_none_or(|known| known.standing < passed.standing) {
             ledger.put(passed);
         }

@@ -6,6 +6,7 @@ use coffer_providers::contract::Address;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
+use super::generated::Origin;
 use super::ownership::Standing;
 use super::spec::{Entry, Pushed};
 
@@ -64,6 +65,8 @@ pub(super) struct Record {
     pub(super) stale: bool,
     /// The address has the name of the source Secret, but was absent while the source existed.
     pub(super) replica: bool,
+    /// Present if the source is a generator.
+    pub(super) origin: Option<Origin>,
 }
 
 /// Identifies a record. Records of one remote object are adjacent.
@@ -84,6 +87,7 @@ impl Record {
             standing,
             stale: false,
             replica: false,
+            origin: None,
         }
     }
 
@@ -119,6 +123,8 @@ struct Stored {
     stale: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     replica: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    origin: Option<Origin>,
 }
 
 /// All records of one PushSecret.
@@ -141,9 +147,17 @@ impl Ledger {
                 // Records that cannot be read permit nothing without an inspection.
                 ledger.put(Record::new(store, &holder, None, Standing::Uncertain));
             }
-            for Stored { standing, address: location, entry, stale, replica } in stored {
+            for Stored { standing, address: location, entry, stale, replica, origin } in stored {
                 let entry = entry.unwrap_or_else(|| holder.clone());
-                ledger.put(Record { store: store.clone(), entry, location, standing, stale, replica });
+                ledger.put(Record {
+                    store: store.clone(),
+                    entry,
+                    location,
+                    standing,
+                    stale,
+                    replica,
+                    origin,
+                });
             }
         }
         ledger
@@ -166,7 +180,9 @@ impl Ledger {
         let mut pushed = Pushed::new();
         for ((store, id), mut records) in groups {
             records.sort_by_key(|record| record.stale);
-            let is_untouched = |only: &Record| only.location.is_none() && only.standing == Standing::Legacy;
+            let is_untouched = |only: &Record| {
+                only.location.is_none() && only.standing == Standing::Legacy && only.origin.is_none()
+            };
             let entry = match records[..] {
                 [only] if !only.stale && (is_untouched(only) || stays_legacy(only)) => only.entry.clone(),
                 _ => encode_entry(&records),
@@ -236,6 +252,13 @@ impl Ledger {
         self.0.remove(&record.key());
     }
 
+    /// Gives `origin` to the records that have none.
+    pub(super) fn attribute(&mut self, origin: &Origin) {
+        for record in self.0.values_mut() {
+            record.origin.get_or_insert_with(|| origin.clone());
+        }
+    }
+
     /// Marks the records for which `is_unwanted` holds as stale.
     pub(super) fn retire(&mut self, is_unwanted: impl Fn(&Key, &Record) -> bool) {
         for (key, record) in &mut self.0 {
@@ -270,6 +293,7 @@ fn encode_entry(records: &[&Record]) -> Entry {
         entry: (record.entry != holder).then(|| record.entry.clone()),
         stale: record.stale,
         replica: record.replica,
+        origin: record.origin.clone(),
     });
     let stored = json!(stored.collect::<Vec<_>>());
     holder.metadata.get_or_insert_with(|| json!({}))[RECORDS] = stored;

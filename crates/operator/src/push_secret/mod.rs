@@ -4,6 +4,8 @@ mod cleanup;
 mod conflict;
 pub(crate) mod controller;
 mod entries;
+mod follow;
+mod generated;
 mod journal;
 mod ledger;
 mod locks;
@@ -32,6 +34,7 @@ pub(crate) use rehearse::rehearse;
 use crate::external_secret::spec::Condition;
 use crate::object::Meta;
 use crate::store::spec::Store;
+use generated::Origin;
 use ledger::{Ledger, Location};
 use ownership::{Rules, Standing};
 use spec::{DeletionPolicy, Pushed, Spec, StoreRef, UpdatePolicy, store_id};
@@ -54,6 +57,8 @@ pub(crate) struct PushSecret {
     status: Status,
     /// The decoded form of `status.synced_push_secrets`.
     ledger: Ledger,
+    /// Present if the source is a generator.
+    origin: Option<Origin>,
 }
 
 #[derive(Default, Deserialize)]
@@ -78,12 +83,28 @@ impl PushSecret {
             || status.conditions.iter().any(|condition| condition.message.starts_with(SYNCED_IF_NOT_EXISTS));
         let legacy = if may_have_skipped { Standing::Uncertain } else { Standing::Legacy };
         let ledger = Ledger::decode(&status.synced_push_secrets, legacy);
-        Self { meta, spec, deletion_policy, status, ledger }
+        Self { meta, spec, deletion_policy, status, ledger, origin: Origin::of(object) }
     }
 
     fn rules(&self, spec: &Spec) -> Rules {
         let adopt = self.meta.annotations.get(ADOPT).is_some_and(|value| value == "true");
-        Rules { policy: spec.update_policy, adopt }
+        let keeps = self
+            .generated_once(spec)
+            .is_some_and(|origin| !self.ledger.records().any(|record| origin.replaces(record)));
+        Rules { policy: spec.update_policy, adopt, keeps }
+    }
+
+    /// The origin of the values, if they are generated, and replaced only on request.
+    fn generated_once(&self, spec: &Spec) -> Option<&Origin> {
+        let is_once = spec.update_policy == UpdatePolicy::Replace && interval(spec) == Ok(Duration::ZERO);
+        self.origin.as_ref().filter(|_| is_once)
+    }
+
+    /// Whether a push could keep some generated values and write others.
+    fn may_mix(&self, spec: &Spec, stores: usize) -> bool {
+        let rules = self.rules(spec);
+        let is_single = stores == 1 && spec.data.len() == 1 && spec.data_to.is_empty();
+        self.origin.is_some() && !is_single && (rules.keeps || rules.policy == UpdatePolicy::IfNotExists)
     }
 
     /// Whether the ledger has the address of everything that the current spec wants.

@@ -12,6 +12,8 @@
 //! | IfNotExists | any other | create | skip | skip | skip | block |
 //!
 //! The first row needs no read, and the adopt annotation selects it for every record under Replace.
+//! Writing an equal value over a marked one gives no receipt, because any PushSecret may have left it there.
+//! While generated values are kept, Replace skips an existing value instead of writing it, unless it adopts it.
 //!
 //! Without a receipt, a legacy record or the annotation, Replace also blocks at a different value that overlaps a
 //! receipt of another PushSecret, even if it is marked.
@@ -42,7 +44,7 @@ use super::spec::{Entry, UpdatePolicy};
 pub(super) enum Standing {
     /// IfNotExists found a value there.
     Skipped,
-    /// Replace found its own value there, without a marker, and wrote nothing.
+    /// Replace found its own value there, and so did not change it.
     Equal,
     /// A legacy entry that IfNotExists may have skipped.
     Uncertain,
@@ -69,6 +71,8 @@ impl Standing {
 pub(super) struct Rules {
     pub(super) policy: UpdatePolicy,
     pub(super) adopt: bool,
+    /// Replace leaves generated values that exist, because nobody asked for new ones.
+    pub(super) keeps: bool,
 }
 
 /// What to do with one entry, and its standing afterwards.
@@ -86,24 +90,36 @@ pub(super) enum Step {
 impl Rules {
     /// The step, if it does not depend on what the store has.
     pub(super) fn without_reading(self, prior: Option<Standing>) -> Option<Step> {
-        match prior {
-            _ if self.policy == UpdatePolicy::IfNotExists => None,
-            Some(standing) if Standing::Legacy <= standing => Some(write(prior)),
-            _ => self.adopt.then(|| write(prior)),
-        }
+        (self.is_entitled(prior) && !self.keeps).then(|| write(prior))
+    }
+
+    /// Whether any value may be overwritten.
+    fn is_entitled(self, prior: Option<Standing>) -> bool {
+        self.policy == UpdatePolicy::Replace && (self.adopt || Some(Standing::Legacy) <= prior)
     }
 
     /// Whether a receipt of another PushSecret blocks the write. All PushSecrets use the same marker.
     pub(super) fn yields(self, prior: Option<Standing>, found: Found) -> bool {
         self.policy == UpdatePolicy::Replace
-            && self.without_reading(prior).is_none()
+            && !self.is_entitled(prior)
             && matches!(found, Found::Foreign | Found::Marked { equal: false })
     }
 
     pub(super) fn after_reading(self, prior: Option<Standing>, found: Found) -> Step {
+        let step = if self.is_entitled(prior) { write(prior) } else { self.policy.step(prior, found) };
+        let adopts = prior < Some(Standing::Legacy) && matches!(found, Found::Foreign | Found::Unknown);
+        match step {
+            Step::Write(_) if self.keeps && !adopts => UpdatePolicy::IfNotExists.step(prior, found),
+            step => step,
+        }
+    }
+}
+
+impl UpdatePolicy {
+    fn step(self, prior: Option<Standing>, found: Found) -> Step {
         use Standing::{Created, Equal, Intended, Skipped, Uncertain};
         use UpdatePolicy::{IfNotExists, Replace};
-        match (self.policy, prior, found) {
+        match (self, prior, found) {
             (_, Some(standing), Found::Absent) if standing.is_receipt() => write(prior),
             (_, _, Found::Absent) => Step::Create,
             (_, _, Found::Unknown) if !prior.is_some_and(Standing::is_receipt) => Step::Unverifiable,
@@ -111,6 +127,7 @@ impl Rules {
                 Step::Skip(Created)
             }
             (IfNotExists, _, _) => Step::Skip(prior.unwrap_or(Skipped)),
+            (Replace, None | Some(Skipped | Equal), Found::Marked { equal: true }) => Step::Write(Equal),
             (Replace, _, Found::Marked { .. }) | (Replace, Some(Intended | Uncertain), Found::Equal) => {
                 write(prior)
             }
@@ -239,7 +256,8 @@ mod tests {
 
     #[test]
     fn a_store_that_cannot_be_inspected_blocks_without_a_receipt() {
-        let step = |policy, prior| Rules { policy, adopt: false }.after_reading(prior, Found::Unknown);
+        let step =
+            |policy, prior| Rules { policy, adopt: false, keeps: false }.after_reading(prior, Found::Unknown);
         for prior in [None, Some(Standing::Skipped), Some(Standing::Equal), Some(Standing::Intended)] {
             assert_eq!(step(UpdatePolicy::Replace, prior), Step::Unverifiable);
             assert_eq!(step(UpdatePolicy::IfNotExists, prior), Step::Unverifiable);

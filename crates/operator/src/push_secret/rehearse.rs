@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::conflict;
 use super::entries::Write;
+use super::generated::Outlook;
 use super::ledger::{Key, Record};
 use super::ownership::{Rules, Standing, Step};
 use super::remote::Remote;
@@ -30,7 +31,13 @@ pub(crate) async fn rehearse(
 ) -> PushEntry {
     let stop = CancellationToken::new();
     let survey = Survey::new(shared, object, &stop);
-    let mut rehearsal = Rehearsal { survey, cache, wanted: BTreeSet::new(), effects: Vec::new() };
+    let mut rehearsal = Rehearsal {
+        survey,
+        cache,
+        wanted: BTreeSet::new(),
+        outlook: Outlook::default(),
+        effects: Vec::new(),
+    };
     rehearsal.survey.locate_legacy().await;
     let recorded = rehearsal.survey.ledger.clone();
     if !object.meta.is_deleting()
@@ -49,6 +56,7 @@ struct Rehearsal<'a> {
     survey: Survey<'a>,
     cache: &'a Informer<PushSecret>,
     wanted: BTreeSet<Key>,
+    outlook: Outlook,
     effects: Vec<Effect>,
 }
 
@@ -85,6 +93,7 @@ impl Rehearsal<'_> {
         if generated && !spec.data_to.is_empty() {
             self.note(Action::Unknown, "", "the keys of dataTo are known only when the generator runs");
         }
+        let rules = object.rules(spec);
         for store in &stores {
             let id = store_id(&store.key);
             let _charge = Budget::current().temporary();
@@ -93,16 +102,24 @@ impl Rehearsal<'_> {
                     (Ok(remote), Ok(writes)) => {
                         for write in &writes {
                             let valid = if generated { Ok(()) } else { write.check_key() };
-                            self.write(&remote, (source, write), object.rules(spec), valid).await;
+                            self.write(&remote, (source, write), rules, valid).await;
                         }
                     }
                     (Err(error), _) | (_, Err(error)) => self.note(Action::Unknown, &id, &error),
                 }
             }
         }
+        if object.may_mix(spec, stores.len()) {
+            // Only a run of the generator would show whether the values that stay are equal after all.
+            std::mem::take(&mut self.outlook).rules(rules)?;
+        }
         let fails =
             self.effects.iter().any(|effect| matches!(effect.action, Action::Blocked | Action::Unknown));
         if object.deletes() && !fails && !sources.is_empty() {
+            if let Err(mistake) = self.survey.check_selectors(spec, &sources, &self.wanted).await {
+                self.note(Action::Blocked, "", &mistake);
+                return Ok(());
+            }
             let stale = self.survey.retire_except(&self.wanted);
             self.retract(&stale, &sources).await;
         }
@@ -135,6 +152,9 @@ impl Rehearsal<'_> {
             && let Some(detail) = conflict::held(self.cache, self.survey.object, &location)
         {
             return self.add(Action::Blocked, &record, &detail);
+        }
+        if let Ok(found) = found {
+            self.outlook.add(rules, &location, self.survey.ledger.best(&location), found, "");
         }
         let step = match (rules.without_reading(prior), &found) {
             (Some(step), _) => step,
@@ -195,7 +215,10 @@ impl Rehearsal<'_> {
     }
 
     async fn retract(&mut self, stale: &[Record], sources: &[SourceSecret]) {
-        let review = Review::new(&self.survey, self.cache, sources, stale).await;
+        let review = match Review::new(&self.survey, self.cache, sources, stale).await {
+            Ok(review) => review,
+            Err(error) => return stale.iter().for_each(|record| self.add(Action::Unknown, record, &error)),
+        };
         for record in stale {
             let routes = self.survey.routes(record).await;
             let (action, detail) = match review.verdict(&self.survey, record, &routes).await {

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Found, SourceSecret};
 use coffer_runtime::informer::Informer;
+use coffer_template::Limit;
+use futures::FutureExt as _;
 
 use super::PushSecret;
 use super::entries::Write;
@@ -66,7 +68,7 @@ impl<'a> Review<'a> {
         cache: &'a Informer<PushSecret>,
         sources: &'a [SourceSecret],
         stale: &[Record],
-    ) -> Self {
+    ) -> Result<Self, String> {
         let meta = &survey.object.meta;
         let keys: BTreeSet<&str> = stale.iter().map(|record| remote_key(&record.entry)).collect();
         let is_related = |other: &PushSecret| {
@@ -82,14 +84,14 @@ impl<'a> Review<'a> {
         for owner in pending {
             let is_neighbour = owner.meta.namespace == meta.namespace;
             let records = Box::pin(intentions(Survey::new(survey.shared, &owner, survey.stop), is_neighbour));
-            let records = Budget::current().for_rehearsal().scope(records).await;
+            let records = predict(&Budget::current().for_rehearsal(), records).await?;
             // A broken store in another namespace must not hold up this one.
             let records = records.into_iter().filter(|record| is_neighbour || record.location.is_some());
             unrecorded.extend(records.map(|record| Want { owner: owner.clone(), record }));
         }
         let budget = Budget::current().for_rehearsal();
-        let bundles = budget.clone().scope(Box::pin(bundles(survey, stale, sources))).await;
-        Self { cache, sources, unrecorded, bundles, _budget: budget }
+        let bundles = predict(&budget, Box::pin(bundles(survey, stale, sources).map(Ok))).await?;
+        Ok(Self { cache, sources, unrecorded, bundles, _budget: budget })
     }
 
     /// `routes` is the result of [`Survey::routes`], which matters only if the value could be deleted.
@@ -186,6 +188,15 @@ impl<'a> Review<'a> {
     }
 }
 
+/// Runs `prediction` within `budget`. A real push would exceed the same limits, but need not wait as long.
+async fn predict<T>(
+    budget: &Budget,
+    prediction: impl Future<Output = Result<T, String>>,
+) -> Result<T, String> {
+    let result = budget.clone().scope(prediction).await;
+    if budget.exceeded() == Some(Limit::Wait) { Err(Limit::Wait.into()) } else { result }
+}
+
 /// The sources of a PushSecret that is being deleted, as far as the verdicts on `stale` depend on them.
 pub(super) async fn last_sources(survey: &Survey<'_>, stale: &[Record]) -> Result<Vec<SourceSecret>, String> {
     let (shared, meta) = (survey.shared, &survey.object.meta);
@@ -250,20 +261,31 @@ async fn bundles<'s>(survey: &Survey<'_>, stale: &[Record], sources: &'s [Source
 
 /// What the next push of another PushSecret would record. Its source and template are used only for a neighbour
 /// in the same namespace; without them, only `data` and legacy entries are known.
-async fn intentions(mut survey: Survey<'_>, is_neighbour: bool) -> Vec<Record> {
+async fn intentions(mut survey: Survey<'_>, is_neighbour: bool) -> Result<Vec<Record>, String> {
     let (shared, object) = (survey.shared, survey.object);
     let unresolved = survey.ledger.records().filter(|record| record.location.is_none() && !record.stale);
     let mut records: Vec<Record> = unresolved.cloned().collect();
     if let Ok(spec) = &object.spec {
         let mut sources = vec![SourceSecret::default()];
         if is_neighbour {
+            // The keys of dataTo depend on what is read, so a failed read leaves them unknown.
+            let unread = |error: String| {
+                let is_final = spec.data_to.is_empty() || Budget::current().exceeded().is_some();
+                let name = &object.meta.name;
+                if is_final {
+                    Ok(())
+                } else {
+                    Err(format!("cannot tell what PushSecret {name} wants: {error}"))
+                }
+            };
             match source::peek(shared, &object.meta, &spec.selector).await {
                 Ok(Peeked::Secrets(found)) => sources = found,
                 Ok(Peeked::Absent) => sources.clear(),
-                Ok(Peeked::Generated) | Err(_) => {}
+                Ok(Peeked::Generated) => {}
+                Err(error) => unread(error)?,
             }
             // Keys that a failing template does not produce cannot be pushed.
-            let _ = source::render(shared, &object.meta, spec, &mut sources).await;
+            source::render(shared, &object.meta, spec, &mut sources).await.map(drop).or_else(unread)?;
         }
         for store in survey.stores(spec).0 {
             let id = store_id(&store.key);
@@ -286,5 +308,5 @@ async fn intentions(mut survey: Survey<'_>, is_neighbour: bool) -> Vec<Record> {
     for record in &mut records {
         record.location = survey.locate(&record.store, record).await.ok();
     }
-    records
+    Ok(records)
 }

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::PushSecret;
 use super::entries::{self, Write};
 use super::ledger::{Key, Ledger, Location, Record};
+use super::ownership::Standing;
 use super::remote::Remote;
 use super::spec::{Entry, Spec, StoreRef, store_id, store_key};
 use crate::shared::Shared;
@@ -158,6 +159,43 @@ impl<'a> Survey<'a> {
             Some(error) if routes.is_empty() => Err(error),
             _ => Ok(routes),
         }
+    }
+
+    /// Fails if values other than `wanted` would be deleted while a selector matches nothing, as after a typo.
+    pub(super) async fn check_selectors(
+        &self,
+        spec: &Spec,
+        sources: &[SourceSecret],
+        wanted: &BTreeSet<Key>,
+    ) -> Result<(), String> {
+        let is_dropped = |record: &Record| {
+            !record.stale
+                && Standing::Equal < record.standing
+                && !wanted.contains(&record.key())
+                && !self.is_other_class(&record.store)
+        };
+        if !self.object.deletes() || !self.ledger.records().any(is_dropped) {
+            return Ok(());
+        }
+        let mistake = |what: String| Err(format!("{what}, so nothing is deleted; correct it or remove it"));
+        for (index, reference) in spec.secret_store_refs.iter().enumerate() {
+            if self.resolve(reference)?.is_empty() {
+                return mistake(format!("secretStoreRefs[{index}] matches no store"));
+            }
+        }
+        'rules: for index in 0..spec.data_to.len() {
+            for source in sources {
+                let (spec, data) = (self.object.spec.clone()?, source.data.clone());
+                let matches = move |meter: &Meter| {
+                    entries::matching(&spec.data_to[index], &data, meter).map(|keys| !keys.is_empty())
+                };
+                if Budget::current().run(matches).await?? {
+                    continue 'rules;
+                }
+            }
+            return mistake(format!("dataTo[{index}] matches no key"));
+        }
+        Ok(())
     }
 
     /// Marks the records of this operator's class as stale, except `wanted`. Returns the stale ones.

@@ -14,6 +14,7 @@ use super::cleanup::{Cleared, deletion_failed};
 use super::conflict;
 use super::controller::Controller;
 use super::entries::Write;
+use super::generated::{Origin, Outlook};
 use super::journal::Journal;
 use super::ledger::{Key, Location, Record, SIZE_LIMIT};
 use super::locks::Claimant;
@@ -27,8 +28,6 @@ use crate::generator::{Holder, Run};
 use crate::store::spec::Store;
 
 pub(super) const SOURCE_DELETED: &str = "SourceDeleted";
-const NO_KEY: &str =
-    "dataTo matches no key, so nothing is deleted; correct it, or delete the PushSecret to remove its values";
 const CONFLICT: &str = "Conflict";
 /// Keeps the condition readable, and small when thousands of entries fail.
 const LISTED_ERRORS: usize = 3;
@@ -119,20 +118,23 @@ impl<'a> Attempt<'a> {
             Ok(Found::Absent) => return self.source_absent().await,
             Err(error) => return Err(self.source_failed(&error)),
         };
+        controller.followed.read(&meta.key(), secrets.iter().map(|secret| secret.name.clone()).collect());
         source::render(shared, meta, spec, &mut secrets).await??;
         self.survey.locate_legacy().await;
         self.room = self.survey.ledger.room();
-        let rules = object.rules(spec);
+        let mut rules = object.rules(spec);
+        if object.may_mix(spec, stores.len() + unresolved.len()) {
+            summary(unresolved.clone())?;
+            let outlook = self.outlook(&stores, &secrets, rules).await;
+            rules = outlook.and_then(|outlook| outlook.rules(rules)).map_err(|error| set_failed(&error))?;
+        }
         let pushed = self.push_all(&stores, &secrets, rules).await;
         summary(unresolved.into_iter().chain(pushed.err()).collect())?;
         // As upstream, a selector that matches no Secret deletes nothing.
         if secrets.is_empty() {
             return Ok(Finished::NoSource);
         }
-        let has_pushed = object.ledger.records().any(|record| !self.survey.is_other_class(&record.store));
-        if object.deletes() && has_pushed && self.wanted.is_empty() && !spec.data_to.is_empty() {
-            return Err(NO_KEY.to_owned());
-        }
+        self.survey.check_selectors(spec, &secrets, &self.wanted).await?;
         let stale = self.survey.retire_except(&self.wanted);
         if !object.deletes() {
             self.leave(&stale).await?;
@@ -168,7 +170,34 @@ impl<'a> Attempt<'a> {
                 Err(error) => errors.push(error),
             }
         }
-        summary(errors).map_err(|error| format!("set secret failed: {error}"))
+        summary(errors).map_err(|error| set_failed(&error))
+    }
+
+    /// Inspects every address before any is written.
+    async fn outlook(
+        &mut self,
+        stores: &[Arc<Store>],
+        secrets: &[SourceSecret],
+        rules: Rules,
+    ) -> Result<Outlook, String> {
+        let (mut outlook, run) = (Outlook::default(), self.run_id());
+        for store in stores {
+            let remote = self.survey.open(&store_id(&store.key)).await?;
+            let (_charge, mut errors) = (Budget::current().temporary(), Vec::new());
+            let items = self.items(store, &remote, secrets, &mut errors).await;
+            summary(errors)?;
+            for Item { source, write, location } in &items {
+                write.check_key()?;
+                let found = remote.inspect(source, write).await?;
+                outlook.add(rules, location, self.survey.ledger.best(location), found, &run);
+            }
+        }
+        Ok(outlook)
+    }
+
+    /// The time of the generator's run, which stays the same in the retries that deliver its values.
+    fn run_id(&self) -> String {
+        self.run.oldest().map(|time| time.to_string()).unwrap_or_default()
     }
 
     async fn items<'s>(
@@ -232,11 +261,14 @@ impl<'a> Attempt<'a> {
     ) -> Result<Option<Record>, String> {
         let Item { source, write, location } = item;
         let mut record = Record::new(&remote.id, &write.entry, Some(location.clone()), Standing::Intended);
+        record.origin = self.origin(self.run_id());
         self.admit(&record)?;
         write.check_key()?;
         let _guard = self.controller.locks.acquire(remote.lock_name(location)).await;
         let prior = self.survey.ledger.best(location);
         record.replica = prior.is_some_and(|prior| prior.replica);
+        let unchanged =
+            self.origin(prior.and_then(|it| it.origin.as_ref()).map(|it| it.run.clone()).unwrap_or_default());
         let prior = prior.map(|prior| prior.standing);
         let (controller, object) = (self.controller, self.survey.object);
         let step = match rules.without_reading(prior) {
@@ -247,7 +279,8 @@ impl<'a> Attempt<'a> {
                     && let Some(message) = conflict::held(&controller.cache, object, location)
                 {
                     // The record shows that the address is wanted, so the other PushSecret hands it over.
-                    self.survey.ledger.put(Record { standing: prior.unwrap_or(Standing::Skipped), ..record });
+                    let standing = prior.unwrap_or(Standing::Skipped);
+                    self.survey.ledger.put(Record { standing, origin: unchanged, ..record });
                     return Err(message);
                 }
                 rules.after_reading(prior, found)
@@ -258,9 +291,9 @@ impl<'a> Attempt<'a> {
             Step::Block => return Err(blocked(location)),
             Step::Unverifiable => return Err(unverifiable(&location.address)),
             Step::Skip(standing) => {
-                // Replace skips only a value that is equal.
-                self.skipped |= rules.policy == UpdatePolicy::IfNotExists;
-                self.survey.ledger.put(Record { standing, ..record });
+                // Otherwise Replace skips only a value that is equal.
+                self.skipped |= rules.policy == UpdatePolicy::IfNotExists || rules.keeps;
+                self.survey.ledger.put(Record { standing, origin: unchanged, ..record });
                 return Ok(None);
             }
             Step::Create => {
@@ -280,6 +313,10 @@ impl<'a> Attempt<'a> {
         self.wanted.insert(receipt.key());
         self.survey.ledger.put(receipt);
         Ok(None)
+    }
+
+    fn origin(&self, run: String) -> Option<Origin> {
+        self.survey.object.origin.clone().map(|origin| origin.in_run(run))
     }
 
     fn warn(&self, conflict: Option<String>) {
@@ -333,6 +370,10 @@ impl<'a> Attempt<'a> {
         tracing::warn!(push_secret = %key, error, "could not read the source of a PushSecret");
         "could not get source secret".to_owned()
     }
+}
+
+fn set_failed(error: &str) -> String {
+    format!("set secret failed: {error}")
 }
 
 /// A warning about the first address to which two sources lead.

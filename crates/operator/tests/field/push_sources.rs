@@ -1,8 +1,11 @@
 //! A PushSecret follows its source, and takes a selector without matches for a mistake.
 
+use std::sync::Arc;
+
 use coffer_operator::plan;
 use serde_json::json;
 
+use crate::api::{self, Interceptor};
 use crate::push_world::{Pushing, push_secret};
 use crate::world::{SECRETS, STORES, encode, seconds, with};
 use crate::writable::{Fault, Verb};
@@ -91,4 +94,23 @@ async fn one_mistyped_selector_among_several_deletes_nothing() {
         test.edit("p", field, json!([typo[0]])).await;
         assert_eq!(test.backends.shown(), "main/a=1");
     }
+}
+
+#[tokio::test]
+async fn an_unreadable_source_of_a_neighbour_postpones_a_deletion() {
+    let test = Pushing::new();
+    let (_, operator) = test.start().await;
+    test.apply("old", push_secret(&["a>a"])).await;
+    operator.abort();
+    test.apply("new", with(push_secret(&[]), "dataTo", json!([{"storeRef": {"name": "s"}}]))).await;
+    test.delete("old").await;
+    let failing: Interceptor = Arc::new(|_, place, _| {
+        if place.0 == SECRETS && place.2 == "source" { api::Fault::Reject(500) } else { api::Fault::None }
+    });
+    let mut config = test.config("operator");
+    config.client = test.world.api.intercepted_client("operator", failing);
+    let operator = test.world.start("operator", |it| *it = config).await;
+    assert_eq!(test.backends.shown(), "main/a=1");
+    test.expect_message("old", "cannot tell what PushSecret new wants");
+    operator.end().await;
 }

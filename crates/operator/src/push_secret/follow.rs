@@ -1,0 +1,74 @@
+//! Remembers which PushSecrets have a source that changed since their last push.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use coffer_runtime::api::ObjectKey;
+use parking_lot::Mutex;
+
+use super::PushSecret;
+use super::spec::SecretSource;
+
+/// The least time from one push to the next that its source causes. It bounds the calls for a busy source, and
+/// for a PushSecret that leads back to its own source.
+const SPACING: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(super) struct Followed(Mutex<HashMap<ObjectKey, Sources>>);
+
+#[derive(Default)]
+struct Sources {
+    /// What a label selector matched at the last push. The cache of Secrets has no labels.
+    names: Option<BTreeSet<String>>,
+    changed: bool,
+    /// The monotonic time before which no change is pushed.
+    earliest: Duration,
+}
+
+impl Followed {
+    /// Notes a change of the Secret `name` in the namespace of `object`, and returns whether it may be a source.
+    pub(super) fn notice(&self, object: &PushSecret, name: &str) -> bool {
+        let Some(source) = object.spec.as_ref().ok().and_then(|spec| spec.selector.secret.as_ref()) else {
+            return false;
+        };
+        let is_source = match source {
+            SecretSource { name: Some(named), .. } => named.0 == name,
+            _ => {
+                let all = self.0.lock();
+                let names = all.get(&object.meta.key()).and_then(|known| known.names.as_ref());
+                names.is_none_or(|names| names.contains(name))
+            }
+        };
+        if is_source {
+            self.postpone(&object.meta.key());
+        }
+        is_source
+    }
+
+    /// The time until a changed source is to be pushed.
+    pub(super) fn wait(&self, key: &ObjectKey, now: Duration) -> Option<Duration> {
+        self.0.lock().get(key).filter(|known| known.changed).map(|known| known.earliest.saturating_sub(now))
+    }
+
+    /// A push begins. Returns whether it is to deliver a change.
+    pub(super) fn begin(&self, key: &ObjectKey, now: Duration) -> bool {
+        let mut all = self.0.lock();
+        let known = all.entry(key.clone()).or_default();
+        (known.names, known.earliest) = (None, now + SPACING);
+        std::mem::take(&mut known.changed)
+    }
+
+    /// The push has read the Secrets with these names.
+    pub(super) fn read(&self, key: &ObjectKey, names: BTreeSet<String>) {
+        self.0.lock().entry(key.clone()).or_default().names = Some(names);
+    }
+
+    /// A change is left for a later push.
+    pub(super) fn postpone(&self, key: &ObjectKey) {
+        self.0.lock().entry(key.clone()).or_default().changed = true;
+    }
+
+    pub(super) fn forget(&self, key: &ObjectKey) {
+        self.0.lock().remove(key);
+    }
+}

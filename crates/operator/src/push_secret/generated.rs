@@ -1,0 +1,108 @@
+//! Keeps the values of a generator until their replacement is requested, and keeps them together. Pure.
+//!
+//! A PushSecret cannot read its values back, so every push runs the generator again. Writing only some of the
+//! new values would pair a user name with another user's token.
+
+use coffer_providers::contract::Found;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
+
+use super::ledger::{Location, Record};
+use super::ownership::{Rules, Standing, Step};
+use crate::hash;
+
+const FORCE_SYNC: [&str; 2] = ["force-sync", "external-secrets.io/force-sync"];
+
+/// What a generated value was made from. Nothing in it depends on the value.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Origin {
+    /// A digest of the selector, the template and the update policy.
+    recipe: String,
+    /// A digest of the force-sync annotations, if there are any.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    forced: String,
+    /// Identifies the generator's run, if this PushSecret wrote the value.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) run: String,
+}
+
+impl Origin {
+    /// The origin of the next values of a PushSecret, or `None` if it has no generator.
+    pub(super) fn of(object: &Json) -> Option<Self> {
+        let (spec, digest) =
+            (&object["spec"], |json: Json| hash::text_hash(&json.to_string())[..12].to_owned());
+        let forced = FORCE_SYNC.map(|key| &object["metadata"]["annotations"][key]);
+        spec["selector"]["generatorRef"].is_object().then(|| Self {
+            recipe: digest(json!([spec["selector"], spec["template"], spec["updatePolicy"]])),
+            forced: if forced.iter().all(|value| value.is_null()) {
+                String::new()
+            } else {
+                digest(json!(forced))
+            },
+            run: String::new(),
+        })
+    }
+
+    pub(super) fn in_run(self, run: String) -> Self {
+        Self { run, ..self }
+    }
+
+    /// Whether this asks for a new value in place of the recorded one. Removing force-sync asks for nothing.
+    pub(super) fn replaces(&self, record: &Record) -> bool {
+        match &record.origin {
+            _ if record.stale => false,
+            Some(old) => old.recipe != self.recipe || !(self.forced.is_empty() || self.forced == old.forced),
+            // The value came from a Secret, or the object was edited before its origin could be recorded.
+            None => Standing::Legacy <= record.standing,
+        }
+    }
+}
+
+/// What one push would do to the values that differ from those of its run.
+#[derive(Default)]
+pub(super) struct Outlook {
+    written: Option<Location>,
+    kept: Option<Location>,
+    /// Whether a kept value is more than the remainder of an interrupted first push.
+    settled: bool,
+}
+
+impl Outlook {
+    /// `run` shows which values a retry wrote before, because some stores cannot compare them.
+    pub(super) fn add(
+        &mut self,
+        rules: Rules,
+        at: &Location,
+        prior: Option<&Record>,
+        found: Found,
+        run: &str,
+    ) {
+        let standing = prior.map(|prior| prior.standing);
+        let is_of_run = prior.is_some_and(|prior| {
+            prior.standing.is_receipt()
+                && prior.origin.as_ref().is_some_and(|it| !run.is_empty() && it.run == run)
+        });
+        match rules.after_reading(standing, found) {
+            _ if matches!(found, Found::Equal | Found::Marked { equal: true }) => {}
+            Step::Skip(_) if !is_of_run => {
+                self.settled |= standing != Some(Standing::Intended);
+                self.kept.get_or_insert_with(|| at.clone());
+            }
+            Step::Create | Step::Write(_) => _ = self.written.get_or_insert_with(|| at.clone()),
+            Step::Skip(_) | Step::Block | Step::Unverifiable => {}
+        }
+    }
+
+    /// The rules under which all values end up from one run.
+    pub(super) fn rules(self, rules: Rules) -> Result<Rules, String> {
+        match self.kept.zip(self.written) {
+            None => Ok(rules),
+            Some(_) if rules.keeps && !self.settled => Ok(Rules { keeps: false, ..rules }),
+            Some((kept, written)) => Err(format!(
+                "{} keeps its value, so a new one at {} would not match it; copy the value there by hand, or \
+                 replace all values with updatePolicy Replace and a new force-sync annotation",
+                kept.address, written.address
+            )),
+        }
+    }
+}

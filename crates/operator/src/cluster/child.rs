@@ -10,15 +10,25 @@ use crate::object::{Meta, merge_diff};
 
 const FORCE_SYNC: &str = "external-secrets.io/force-sync";
 
-/// A cached object of the child kind that has a parent. Its status is not kept.
+/// A cached object of the child kind that has a parent. Of its status, only the readiness is kept,
+/// so that no other change of the status queues the parent.
 #[derive(PartialEq)]
 pub(super) struct Child {
     pub(super) parent: String,
     pub(super) uid: String,
     pub(super) deleting: bool,
+    pub(super) readiness: Readiness,
     /// Labels, annotations and owner references.
     metadata: Json,
     spec: Json,
+}
+
+/// The state of a child's Ready condition.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Readiness {
+    Ready,
+    Failing,
+    Pending,
 }
 
 impl Child {
@@ -33,13 +43,40 @@ impl Child {
         // The ExternalSecret controller writes these, so they are not the parent's to remove.
         meta.annotations.remove(SOURCE_VERSIONS);
         meta.annotations.remove(crate::notify::ANNOTATION);
+        let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+        let ready = conditions.find(|condition| condition["type"] == "Ready");
         Some(Box::new(Self {
+            readiness: match ready.and_then(|ready| ready["status"].as_str()) {
+                Some("True") => Readiness::Ready,
+                Some("False") => Readiness::Failing,
+                _ => Readiness::Pending,
+            },
             parent: owner["name"].as_str()?.to_owned(),
             deleting: meta.is_deleting(),
             uid: meta.uid,
             metadata: json!({"labels": meta.labels, "annotations": meta.annotations, "ownerReferences": owners}),
             spec: object["spec"].clone(),
         }))
+    }
+
+    /// Whether deleting it would destroy the only copy of a value that is generated once. It reads the JSON,
+    /// because a child whose spec has become invalid still has its value.
+    pub(super) fn has_only_copy(&self, kind: &Kind) -> bool {
+        let spec = &self.spec;
+        let has_interval = spec["refreshInterval"]
+            .as_str()
+            .is_none_or(|text| duration::parse(text).is_ok_and(|nanoseconds| 0 < nanoseconds));
+        if kind.is_external_secret() {
+            let mut entries = spec["dataFrom"].as_array().into_iter().flatten();
+            let is_periodic = matches!(spec["refreshPolicy"].as_str(), None | Some("" | "Periodic"));
+            entries.any(|entry| entry["sourceRef"]["generatorRef"].is_object())
+                && matches!(spec["target"]["creationPolicy"].as_str(), None | Some("" | "Owner"))
+                && !(is_periodic && has_interval)
+        } else {
+            spec["selector"]["generatorRef"].is_object()
+                && spec["deletionPolicy"] == "Delete"
+                && (spec["updatePolicy"] == "IfNotExists" || !has_interval)
+        }
     }
 
     /// The merge patch to `desired`, or `None` if the child is current.
@@ -145,6 +182,22 @@ mod tests {
             json!({"refreshInterval": "90m", "data": [], "target": {"immutable": false, "template": {}}});
         let go = json!({"refreshInterval": "1h30m0s", "secretStoreRef": {}, "target": {"template": {"metadata": {}}}});
         assert_eq!(canonical(&written, ""), canonical(&go, ""));
+    }
+
+    #[test]
+    fn only_the_readiness_in_a_status_changes_a_child() {
+        let kind = &crate::cluster::CLUSTER_EXTERNAL_SECRET;
+        let child = |ready: &str, detail: &str| {
+            let owner = json!({
+                "apiVersion": kind.parent.api_version(), "kind": kind.parent.kind, "name": "app", "controller": true,
+            });
+            let condition = json!({"type": "Ready", "status": ready, "message": detail});
+            let status = json!({"refreshTime": detail, "conditions": [condition]});
+            let object = json!({"metadata": {"ownerReferences": [owner]}, "status": status});
+            Child::parse(kind, Meta::default(), &object).unwrap()
+        };
+        assert!(child("False", "a") == child("False", "b"));
+        assert!(child("False", "a") != child("True", "a"));
     }
 
     #[test]

@@ -1,21 +1,24 @@
 //! Creates, updates and deletes the children of both cluster kinds.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey, Preconditions};
+use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey};
 use coffer_runtime::events::Severity;
 use coffer_runtime::informer::{Change, Informer};
 use coffer_runtime::metrics::Registry;
 use coffer_runtime::queue::{Outcome, Urgency, WorkQueue};
 use coffer_types::go::duration;
 use coffer_types::names::is_qualified_name;
+use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
 use super::Kind;
-use super::child::{self, Child};
+use super::child::{self, Child, Readiness};
+use super::removal::{self, Existing, Goal, Removal, SELECTORS};
+use super::report::{NAMESPACES_FAILED, Report};
 use super::spec::Spec;
 use crate::external_secret::spec::Condition;
 use crate::external_secret::status::conditions_json;
@@ -28,33 +31,12 @@ use crate::watches::Watches;
 const FINALIZER: &str = "externalsecrets.external-secrets.io/clusterexternalsecret-cleanup";
 const NAMESPACE_FINALIZER: &str = "externalsecrets.external-secrets.io/ces-";
 const DEFAULT_REFRESH: Duration = Duration::from_secs(3600);
-const NAMESPACES_FAILED: &str = "one or more namespaces failed";
 
 struct Parent {
     meta: Meta,
     /// The spec with its refresh time, or the reason why it is invalid.
     spec: Result<(Spec, Duration), String>,
     status: Json,
-}
-
-/// The errors of one reconcile.
-#[derive(Default)]
-struct Failures {
-    by_namespace: BTreeMap<String, String>,
-    /// A request failed.
-    retry: bool,
-    /// A cache was behind. That is not worth a status update.
-    conflict: bool,
-}
-
-impl Failures {
-    fn record<T>(&mut self, namespace: &str, action: &str, result: Result<T, ApiError>) {
-        if let Err(error) = result {
-            self.retry = true;
-            self.conflict |= error.is_conflict() || error.is_already_exists();
-            self.by_namespace.insert(namespace.to_owned(), format!("{action}: {error}"));
-        }
-    }
 }
 
 /// The controller of one kind.
@@ -189,11 +171,15 @@ impl Controller {
         if !parent.has_finalizer(FINALIZER) {
             return Ok(Outcome::Done);
         }
-        let mut failures = Failures::default();
-        self.delete_children(parent, |_| parent.has_finalizer("orphan"), &mut failures).await;
-        self.hold_namespaces(parent, |_| false, &mut failures).await;
-        if failures.retry {
-            tracing::warn!(name = parent.name, errors = ?failures.by_namespace, "could not clean up a ClusterExternalSecret");
+        let mut report = Report::default();
+        if !parent.has_finalizer("orphan") {
+            for removal in removal::decide(Goal::NoChildren, self.children_of(parent)).removals {
+                self.delete_child(removal, &mut report).await;
+            }
+        }
+        self.hold_namespaces(parent, |_| false, &mut report).await;
+        if report.retry {
+            tracing::warn!(name = parent.name, errors = ?report.failed, "could not clean up a ClusterExternalSecret");
             return Ok(Outcome::Retry);
         }
         parent.set_finalizer(&self.shared.api, &self.kind.parent, FINALIZER, false).await?;
@@ -202,10 +188,10 @@ impl Controller {
 
     /// Reports an invalid spec and keeps all children.
     async fn reject(&self, parent: &Parent, error: &str) -> Result<Outcome, ApiError> {
-        let mut failures = Failures::default();
+        let mut report = Report::default();
         let finalizer = format!("{NAMESPACE_FINALIZER}{}", parent.meta.name);
         let keep = |namespace: &Meta| namespace.has_finalizer(&finalizer) && !namespace.is_deleting();
-        self.hold_namespaces(&parent.meta, keep, &mut failures).await;
+        self.hold_namespaces(&parent.meta, keep, &mut report).await;
         let mut status = parent.status.clone();
         status["failedNamespaces"] = json!([{"namespace": "unknown", "reason": error}]);
         if self.kind.is_external_secret() {
@@ -216,7 +202,7 @@ impl Controller {
             recorder.record(&parent.meta.reference(&self.kind.parent), Severity::Warning, reason, message);
             self.write_status(parent, status, reason, message).await?;
         }
-        Ok(if failures.retry { Outcome::Retry } else { Outcome::Done })
+        Ok(if report.retry { Outcome::Retry } else { Outcome::Done })
     }
 
     async fn provision(&self, parent: &Parent, spec: &Spec, refresh: Duration) -> Result<Outcome, ApiError> {
@@ -225,89 +211,111 @@ impl Controller {
             meta.set_finalizer(&self.shared.api, &self.kind.parent, FINALIZER, true).await?;
         }
         let name = spec.name.as_ref().map_or(&meta.name, |name| &name.0);
-        let mut targets = BTreeSet::from_iter(self.namespaces.select("", |key, namespace| {
+        let targets = self.namespaces.select("", |key, namespace| {
             (spec.selects(namespace) && !namespace.is_deleting()).then(|| key.name.clone())
-        }));
-        let mut failures = Failures::default();
-        self.delete_children(
-            meta,
-            |key| key.name == *name && targets.contains(&key.namespace),
-            &mut failures,
-        )
-        .await;
+        });
+        let (mut report, mut written) = (Report::default(), BTreeSet::new());
         let desired = child::desired(self.kind, meta, spec, name);
-        for namespace in &targets {
-            self.write_child(meta, &ObjectKey::new(namespace, name), &desired, &mut failures).await;
+        for namespace in targets {
+            if self.write_child(meta, &ObjectKey::new(&namespace, name), &desired, &mut report).await {
+                written.insert(namespace);
+            }
         }
-        targets.retain(|namespace| !failures.by_namespace.contains_key(namespace));
-        if failures.conflict {
+
+        // The writes can take long, and a spec that was corrected in the meantime must not delete anything.
+        if self.parents.get(&meta.key()).is_none_or(|current| current.meta.generation != meta.generation) {
             return Ok(Outcome::Retry);
         }
-        self.hold_namespaces(meta, |namespace| targets.contains(&namespace.name), &mut failures).await;
-        if failures.conflict {
+        let namespaces = self.namespaces.select("", |_, namespace| Some(namespace.clone()));
+        let recorded = meta.annotations.get(SELECTORS).map(String::as_str);
+        let goal = Goal::Children { spec, name, recorded, namespaces: &namespaces, written: &written };
+        let decision = removal::decide(goal, self.children_of(meta));
+        for (key, hold) in &decision.held {
+            report.held(self.kind, key, hold);
+        }
+        for removal in decision.removals {
+            self.delete_child(removal, &mut report).await;
+        }
+        if let Some(selectors) = decision.record {
+            self.record_selectors(meta, &selectors, &mut report).await;
+        }
+        if report.conflict {
+            return Ok(Outcome::Retry);
+        }
+        let provisioned = report.provisioned.clone();
+        self.hold_namespaces(meta, |namespace| provisioned.contains(&namespace.name), &mut report).await;
+        if report.conflict {
             return Ok(Outcome::Retry);
         }
 
-        let mut status = json!({self.kind.name_field: name});
-        if !targets.is_empty() {
-            status["provisionedNamespaces"] = json!(targets);
-        }
-        let mut message = "";
-        if !failures.by_namespace.is_empty() {
-            let entry = |(namespace, reason)| json!({"namespace": namespace, "reason": reason});
-            status["failedNamespaces"] = failures.by_namespace.iter().map(entry).collect();
-            message = NAMESPACES_FAILED;
-        }
-        self.write_status(parent, status, "", message).await?;
+        self.write_status(parent, report.status(self.kind, name), "", report.message()).await?;
         Ok(match refresh {
-            _ if failures.retry => Outcome::Retry,
+            _ if report.retry => Outcome::Retry,
             Duration::ZERO => Outcome::Done,
             refresh => Outcome::After(schedule::period(&meta.name, refresh, self.shared.clock.now())),
         })
     }
 
-    async fn write_child(&self, parent: &Meta, key: &ObjectKey, desired: &Json, failures: &mut Failures) {
+    /// Returns whether the child is current and can take over from one with an earlier name.
+    async fn write_child(&self, parent: &Meta, key: &ObjectKey, desired: &Json, report: &mut Report) -> bool {
         let (api, resource) = (&self.shared.api, &self.kind.child);
-        let result: Result<serde::de::IgnoredAny, _> = match self.children.get(key).as_deref() {
+        let (mut readiness, mut deleting) = (Readiness::Pending, false);
+        let result: Result<IgnoredAny, ApiError> = match self.children.get(key).as_deref() {
             None => api.create(resource, key, "", desired, FIELD_MANAGER).await,
             Some(Some(child)) if child.parent == parent.name => {
-                let Some(patch) = child.patch(desired) else { return };
-                api.merge_patch(resource, key, "", &patch, FIELD_MANAGER).await
+                deleting = child.deleting;
+                if !deleting || child.readiness == Readiness::Failing {
+                    readiness = child.readiness;
+                }
+                match child.patch(desired) {
+                    Some(patch) => api.merge_patch(resource, key, "", &patch, FIELD_MANAGER).await,
+                    None => Ok(IgnoredAny),
+                }
             }
             Some(_) => {
-                let reason = format!("{} already exists in namespace", self.kind.noun);
-                failures.by_namespace.insert(key.namespace.clone(), reason);
-                return;
+                report.fail(&key.namespace, format!("{} already exists in namespace", self.kind.noun));
+                return false;
             }
         };
-        failures.record(&key.namespace, &format!("could not create or update {}", resource.kind), result);
+        if result.is_err() {
+            report.record(&key.namespace, &format!("could not create or update {}", resource.kind), result);
+            return false;
+        }
+        report.written(self.kind, &key.namespace, readiness);
+        !deleting
     }
 
-    async fn delete_children(
-        &self,
-        parent: &Meta,
-        keep: impl Fn(&ObjectKey) -> bool,
-        failures: &mut Failures,
-    ) {
-        let unwanted = self.children.select("", |key, child| {
-            let child = child.as_deref()?;
-            (child.parent == parent.name && !child.deleting && !keep(key))
-                .then(|| (key.clone(), child.uid.clone()))
+    fn children_of(&self, parent: &Meta) -> Vec<Existing> {
+        let is_own = |child: &Child| child.parent == parent.name && !child.deleting;
+        let keys = self.children.select("", |key, child| is_own(child.as_deref()?).then(|| key.clone()));
+        let existing = keys.into_iter().filter_map(|key| {
+            let (resource_version, cached) = self.children.get_versioned(&key)?;
+            let child = cached.as_deref().filter(|child| is_own(child))?;
+            let has_only_copy = child.has_only_copy(self.kind);
+            Some(Existing { key, uid: child.uid.clone(), resource_version, has_only_copy })
         });
-        for (key, uid) in unwanted {
-            // The cache may not show yet that the child was orphaned; then its resource version has changed.
-            let Some((resource_version, child)) = self.children.get_versioned(&key) else { continue };
-            if child.is_some() {
-                let preconditions = Preconditions { uid: &uid, resource_version: &resource_version };
-                let result = self.shared.api.delete(&self.kind.child, &key, preconditions).await;
-                let action = format!("{} in non matching namespace could not be deleted", self.kind.noun);
-                failures.record(&key.namespace, &action, result);
-            }
+        existing.collect()
+    }
+
+    async fn delete_child(&self, removal: Removal, report: &mut Report) {
+        let result = self.shared.api.delete(&self.kind.child, removal.key(), removal.preconditions()).await;
+        let action = format!("{} in non matching namespace could not be deleted", self.kind.noun);
+        report.record(&removal.key().namespace, &action, result);
+    }
+
+    /// A failure only leaves the terms new, so it does not fail the parent.
+    async fn record_selectors(&self, parent: &Meta, selectors: &str, report: &mut Report) {
+        let patch = json!({"metadata": {"uid": parent.uid, "annotations": {SELECTORS: selectors}}});
+        let result: Result<IgnoredAny, ApiError> =
+            self.shared.api.merge_patch(&self.kind.parent, &parent.key(), "", &patch, FIELD_MANAGER).await;
+        if let Err(error) = result {
+            tracing::warn!(name = parent.name, %error, "could not record the namespace selectors");
+            report.retry = true;
         }
     }
 
     /// Puts the parent's finalizer on the `wanted` namespaces and removes it from all others.
-    async fn hold_namespaces(&self, parent: &Meta, wanted: impl Fn(&Meta) -> bool, failures: &mut Failures) {
+    async fn hold_namespaces(&self, parent: &Meta, wanted: impl Fn(&Meta) -> bool, report: &mut Report) {
         let finalizer = format!("{NAMESPACE_FINALIZER}{}", parent.name);
         if !self.kind.is_external_secret() || !is_qualified_name(&finalizer).is_empty() {
             return;
@@ -330,8 +338,8 @@ impl Controller {
                 // The roles of older ESO charts cannot update namespaces, and syncing does not depend on it.
                 Err(error) if add && error.code == 403 => may_add = false,
                 Err(error) if error.is_not_found() => {}
-                error if add => failures.record(&namespace.name, "could not add namespace finalizer", error),
-                error => failures.record(&namespace.name, "could not remove namespace finalizer", error),
+                error if add => report.record(&namespace.name, "could not add namespace finalizer", error),
+                error => report.record(&namespace.name, "could not remove namespace finalizer", error),
             }
         }
     }

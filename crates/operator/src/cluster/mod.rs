@@ -2,6 +2,8 @@
 
 mod child;
 mod controller;
+mod removal;
+mod report;
 pub(crate) mod spec;
 
 use std::sync::Arc;

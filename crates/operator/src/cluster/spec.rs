@@ -4,6 +4,7 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 use crate::crd::types::{Name, NamespaceName};
+use crate::hash::text_hash;
 use crate::object::{Labels, Meta, Selector};
 
 /// The ExternalSecret and the namespaces that receive it.
@@ -99,4 +100,58 @@ impl Spec {
         self.namespaces.iter().any(|name| name.0 == namespace.name)
             || self.selectors.iter().any(|selector| selector.matches(&namespace.labels))
     }
+
+    pub(super) fn terms(&self) -> Vec<Term<'_>> {
+        let names = self.namespaces.iter().map(|name| Term::Name(&name.0));
+        let terms: Vec<_> = self.selectors.iter().map(Term::Labels).chain(names).collect();
+        if terms.is_empty() { vec![Term::Absent] } else { terms }
+    }
+}
+
+/// One way in which a spec selects namespaces.
+pub(super) enum Term<'a> {
+    Labels(&'a Selector),
+    Name(&'a str),
+    /// The spec has no other term.
+    Absent,
+}
+
+/// A selector is repeated in the status for each namespace, so a long one is cut.
+const MAX_SELECTOR_CHARS: usize = 100;
+
+impl Term<'_> {
+    pub(super) fn matches(&self, namespace: &Meta) -> bool {
+        match self {
+            Self::Labels(selector) => selector.matches(&namespace.labels),
+            Self::Name(name) => *name == namespace.name,
+            Self::Absent => false,
+        }
+    }
+
+    /// It is stored on parents, so it must stay the same across releases.
+    pub(super) fn digest(&self) -> String {
+        let text = match self {
+            Self::Labels(selector) => format!("labels:{}", selector_text(selector)),
+            Self::Name(name) => format!("name:{name}"),
+            Self::Absent => String::new(),
+        };
+        text_hash(&text)[..12].to_owned()
+    }
+
+    /// Says that this term matches no namespace, and what to do.
+    pub(super) fn problem(&self) -> String {
+        let term = match self {
+            Self::Labels(selector) => {
+                let text: String = selector_text(selector).chars().take(MAX_SELECTOR_CHARS).collect();
+                format!("selector {text:?}")
+            }
+            Self::Name(name) => format!("name {name:?}"),
+            Self::Absent => return "the spec has no selector; add one".to_owned(),
+        };
+        format!("the new {term} matches no namespace; correct or remove it")
+    }
+}
+
+fn selector_text(selector: &Selector) -> String {
+    selector.valid().map(ToString::to_string).unwrap_or_default()
 }

@@ -1,0 +1,112 @@
+//! Decides which children a parent may delete. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use coffer_runtime::api::{ObjectKey, Preconditions};
+
+use super::spec::{Spec, Term};
+use crate::object::Meta;
+
+/// The parent's annotation with the digests of the selector terms that are no longer new.
+pub(super) const SELECTORS: &str = "coffer.dev/selectors";
+
+/// The proof that one version of a child may be deleted. Only [`decide`] constructs it.
+pub(super) struct Removal(Existing);
+
+impl Removal {
+    pub(super) fn key(&self) -> &ObjectKey {
+        &self.0.key
+    }
+
+    /// The cache may not show yet that the child was orphaned or edited; then its resource version has changed.
+    pub(super) fn preconditions(&self) -> Preconditions<'_> {
+        Preconditions { uid: &self.0.uid, resource_version: &self.0.resource_version }
+    }
+}
+
+/// A child of the parent that is not being deleted.
+pub(super) struct Existing {
+    pub(super) key: ObjectKey,
+    pub(super) uid: String,
+    pub(super) resource_version: String,
+    pub(super) has_only_copy: bool,
+}
+
+/// What the parent asks for.
+pub(super) enum Goal<'a> {
+    /// The parent is being deleted.
+    NoChildren,
+    Children {
+        spec: &'a Spec,
+        name: &'a str,
+        /// The value of [`SELECTORS`].
+        recorded: Option<&'a str>,
+        namespaces: &'a [Arc<Meta>],
+        /// The namespaces that have a current child of that name.
+        written: &'a BTreeSet<String>,
+    },
+}
+
+#[derive(Default)]
+pub(super) struct Decision {
+    pub(super) removals: Vec<Removal>,
+    /// The children that stay although the parent does not ask for them.
+    pub(super) held: Vec<(ObjectKey, Hold)>,
+    /// The new value of [`SELECTORS`], if it must be written.
+    pub(super) record: Option<String>,
+}
+
+/// Why a child stays.
+pub(super) enum Hold {
+    /// A new term matches no namespace, so it may be a typo. This is its description.
+    UnmatchedTerm(String),
+    OnlyCopyDeselected,
+    OnlyCopyRenamed,
+    NoSuccessor,
+}
+
+pub(super) fn decide(goal: Goal<'_>, children: Vec<Existing>) -> Decision {
+    let Goal::Children { spec, name, recorded, namespaces, written } = goal else {
+        return Decision { removals: children.into_iter().map(Removal).collect(), ..Decision::default() };
+    };
+    let namespaces: BTreeMap<&str, &Meta> =
+        namespaces.iter().map(|namespace| (namespace.name.as_str(), &**namespace)).collect();
+    let known: BTreeSet<&str> = recorded.unwrap_or_default().split(',').collect();
+    let terms = spec.terms();
+    let unmatched = terms.iter().find(|term| {
+        !known.contains(term.digest().as_str())
+            && !namespaces.values().any(|namespace| !namespace.is_deleting() && term.matches(namespace))
+    });
+
+    let mut decision = Decision::default();
+    for child in children {
+        let hold = match namespaces.get(child.key.namespace.as_str()) {
+            Some(namespace) if namespace.is_deleting() => None,
+            Some(namespace) if spec.selects(namespace) => {
+                if child.key.name == name {
+                    continue;
+                }
+                if written.contains(&child.key.namespace) {
+                    child.has_only_copy.then_some(Hold::OnlyCopyRenamed)
+                } else {
+                    Some(Hold::NoSuccessor)
+                }
+            }
+            _ => match unmatched {
+                Some(term) => Some(Hold::UnmatchedTerm(term.problem())),
+                None => child.has_only_copy.then_some(Hold::OnlyCopyDeselected),
+            },
+        };
+        match hold {
+            Some(hold) => decision.held.push((child.key, hold)),
+            None => decision.removals.push(Removal(child)),
+        }
+    }
+    if !decision.held.iter().any(|(_, hold)| matches!(hold, Hold::UnmatchedTerm(_))) {
+        let digests: BTreeSet<String> = terms.iter().map(Term::digest).collect();
+        let value = Vec::from_iter(digests).join(",");
+        decision.record = (recorded != Some(value.as_str())).then_some(value);
+    }
+    decision
+}

@@ -1,0 +1,102 @@
+//! What one reconcile found in each namespace, and the parent's status for it. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_runtime::api::{ApiError, ObjectKey};
+use serde_json::{Value as Json, json};
+
+use super::Kind;
+use super::child::Readiness;
+use super::removal::Hold;
+
+pub(super) const NAMESPACES_FAILED: &str = "one or more namespaces failed";
+/// It has no counts, so that the status is not written again for each child that becomes ready.
+const NAMESPACES_PENDING: &str = "waiting for one or more namespaces to become ready";
+
+#[derive(Default)]
+pub(super) struct Report {
+    /// The namespaces with a child that is current or held back. ESO cleans up from this list.
+    pub(super) provisioned: BTreeSet<String>,
+    /// The reasons by namespace.
+    pub(super) failed: BTreeMap<String, Vec<String>>,
+    /// A child has not reported its readiness.
+    pending: bool,
+    /// A request failed.
+    pub(super) retry: bool,
+    /// A cache was behind. That is not worth a status update.
+    pub(super) conflict: bool,
+}
+
+impl Report {
+    pub(super) fn fail(&mut self, namespace: &str, reason: String) {
+        self.failed.entry(namespace.to_owned()).or_default().push(reason);
+    }
+
+    pub(super) fn record<T>(&mut self, namespace: &str, action: &str, result: Result<T, ApiError>) {
+        if let Err(error) = result {
+            self.retry = true;
+            self.conflict |= error.is_conflict() || error.is_already_exists();
+            self.fail(namespace, format!("{action}: {error}"));
+        }
+    }
+
+    /// The child's message is not copied, because it belongs to that namespace and can change at every retry.
+    pub(super) fn written(&mut self, kind: &Kind, namespace: &str, readiness: Readiness) {
+        self.provisioned.insert(namespace.to_owned());
+        match readiness {
+            Readiness::Ready => {}
+            Readiness::Pending => self.pending = true,
+            Readiness::Failing => {
+                self.fail(namespace, format!("{} is not ready; see its status and events", kind.noun));
+            }
+        }
+    }
+
+    pub(super) fn held(&mut self, kind: &Kind, key: &ObjectKey, hold: &Hold) {
+        const ONLY_COPY: &str = "deleting it would destroy the only copy of a generated value";
+        let why = match hold {
+            Hold::UnmatchedTerm(problem) => format!("{problem}, or delete the {} by hand", kind.noun),
+            Hold::OnlyCopyDeselected => {
+                format!("{ONLY_COPY}; select the namespace again, or delete it by hand")
+            }
+            Hold::OnlyCopyRenamed => format!(
+                "{ONLY_COPY}; restore {} to keep the value, or delete it by hand (kubectl delete \
+                 --cascade=orphan leaves the value, but the new {} may replace it)",
+                kind.name_field, kind.noun
+            ),
+            Hold::NoSuccessor => format!(
+                "its successor is not written yet; remove the obstacle, restore {}, or delete it by hand",
+                kind.name_field
+            ),
+        };
+        self.provisioned.insert(key.namespace.clone());
+        self.fail(&key.namespace, format!("{} {} is kept: {why}", kind.noun, key.name));
+    }
+
+    /// The status without its conditions.
+    pub(super) fn status(&self, kind: &Kind, name: &str) -> Json {
+        let mut status = json!({kind.name_field: name});
+        if !self.provisioned.is_empty() {
+            status["provisionedNamespaces"] = json!(self.provisioned);
+        }
+        if !self.failed.is_empty() {
+            status["failedNamespaces"] = self
+                .failed
+                .iter()
+                .map(|(namespace, reasons)| json!({"namespace": namespace, "reason": reasons.join("; ")}))
+                .collect();
+        }
+        status
+    }
+
+    /// The message of the Ready condition, which is empty if the parent is ready.
+    pub(super) fn message(&self) -> &'static str {
+        if !self.failed.is_empty() {
+            NAMESPACES_FAILED
+        } else if self.pending {
+            NAMESPACES_PENDING
+        } else {
+            ""
+        }
+    }
+}

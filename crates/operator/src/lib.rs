@@ -99,7 +99,7 @@ pub struct OperatorConfig {
     pub enable_cluster_store_reconciler: bool,
     /// `--enable-secret-store-reconciler`.
     pub enable_secret_store_reconciler: bool,
-    /// `--refuse-foreign-keys`: refuse to take over a Secret that holds keys of others, instead of dropping them with a warning.
+    /// `--refuse-foreign-keys`: never drop keys of others from a Secret, even with the annotation `coffer.dev/adopt`.
     pub refuse_foreign_keys: bool,
     /// `--record-source-versions`: write the version of each remote value that the last sync used into the annotation
     /// `coffer.dev/source-versions` of the ExternalSecret. Upstream writes none.

@@ -17,6 +17,9 @@ use crate::wire;
 /// Upstream's field manager for everything except target Secrets.
 pub(crate) const FIELD_MANAGER: &str = "external-secrets";
 
+/// With the value "true", this annotation lets an object overwrite what it did not write.
+pub(crate) const ADOPT: &str = "coffer.dev/adopt";
+
 /// Labels or annotations.
 pub(crate) type Labels = BTreeMap<String, String>;
 

@@ -89,7 +89,7 @@ pub(crate) struct Operator {
     #[arg(long, value_name = "STRING", default_value = "}}")]
     pub(crate) template_right_delimiter: String,
 
-    /// Do not take over a Secret with keys of other owners. By default they are removed with a warning
+    /// Never drop keys of other owners in a takeover, even with the annotation coffer.dev/adopt
     #[arg(long)]
     pub(crate) refuse_foreign_keys: bool,
 

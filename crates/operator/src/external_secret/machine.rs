@@ -157,6 +157,10 @@ pub(crate) fn fetched(empty: bool, deletion: DeletionPolicy, creation: CreationP
 pub(crate) enum Ending {
     /// Written, or already as wanted.
     Synced,
+    /// The immutable Secret has other values than those that were read.
+    ImmutableKept,
+    /// The Secret was deleted, and only a refresh creates it again.
+    OrphanMissing,
     /// Nothing came and the Secret stays.
     Retained,
     /// The Secret is gone, as asked.
@@ -224,6 +228,20 @@ pub(crate) fn conclude(ending: Ending) -> Conclusion {
     };
     match ending {
         Ending::Synced => row(true, SYNCED, "secret synced", true, Next::AtInterval),
+        Ending::ImmutableKept => row(
+            true,
+            SYNCED,
+            "the immutable secret keeps other values and must be deleted to get the new ones",
+            true,
+            Next::AtInterval,
+        ),
+        Ending::OrphanMissing => row(
+            false,
+            MISSING,
+            "secret was deleted, and only a refresh creates it again due to CreationPolicy=Orphan",
+            false,
+            Next::AtInterval,
+        ),
         Ending::Retained => {
             row(true, SYNCED, "secret retained due to DeletionPolicy=Retain", true, Next::AtInterval)
         }

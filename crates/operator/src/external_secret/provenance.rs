@@ -1,4 +1,4 @@
-//! What a Secret records about the refresh that wrote it. Pure.
+//! What a Secret records about the refresh that wrote it. No request is sent here.
 //!
 //! The record is written in the same request as the data. It lets any replica decide, from the Secret alone,
 //! that values which cannot be read again are still there, whatever became of the status and of other keys.
@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_providers::contract::SecretMap;
+use coffer_runtime::informer::Informer;
 use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -87,16 +88,73 @@ impl Provenance {
         serde_json::from_str(secret.annotation(&annotation(owner))?).ok()
     }
 
+    /// The record of another name that `owner` continues from, if it has never synced and has none of its own.
+    pub(crate) fn of_predecessor(
+        secret: &Secret,
+        owner: &ExternalSecret,
+        spec: &Spec,
+        living: &Informer<ExternalSecret>,
+    ) -> Option<Self> {
+        if !owner.status.synced.is_empty() || Self::of(secret, owner).is_some() {
+            return None;
+        }
+        // In a shared Secret, the record may be that of a neighbor with a password of its own.
+        let shares = spec.target.creation.keeps_foreign_keys();
+        Self::of_others(secret, owner)
+            .into_iter()
+            .filter(|(name, record)| {
+                !shares || (record.has_spec(spec) && !record.is_in_use(name, owner, living))
+            })
+            .map(|(_, record)| record)
+            .filter(|record| {
+                (record.has_spec(spec) && record.is_in(secret)) || !record.recover(spec, secret).is_empty()
+            })
+            .max_by_key(Self::time)
+    }
+
+    /// The records of other names, each with its annotation.
+    fn of_others(secret: &Secret, owner: &ExternalSecret) -> Vec<(String, Self)> {
+        let own = annotation(owner);
+        let annotations = secret.metadata.annotations.iter().flatten();
+        let others = annotations.filter(|(name, _)| name.starts_with(PREFIX) && **name != own);
+        others.filter_map(|(name, text)| Some((name.clone(), serde_json::from_str(text).ok()?))).collect()
+    }
+
+    /// Whether an ExternalSecret in the namespace of `owner` wrote it, or continues from the annotation `name`.
+    fn is_in_use(&self, name: &str, owner: &ExternalSecret, living: &Informer<ExternalSecret>) -> bool {
+        let uses = |object: &ExternalSecret| self.is_by(object) || annotation(object) == name;
+        !living.select(&owner.key.namespace, |_, object| uses(object.as_ref()).then_some(())).is_empty()
+    }
+
     /// Puts this record on `wanted`. While the values stay the same, so does the record of `current`, or its absence.
-    pub(crate) fn write(self, owner: &ExternalSecret, current: Option<&Secret>, wanted: &mut Secret) {
+    /// The first write to a Secret also removes the records that this one supersedes.
+    pub(crate) fn write(
+        self,
+        owner: &ExternalSecret,
+        spec: &Spec,
+        living: &Informer<ExternalSecret>,
+        current: Option<&Secret>,
+        wanted: &mut Secret,
+    ) {
+        let mut superseded = if owner.is_bound() { Vec::new() } else { Self::of_others(wanted, owner) };
+        if spec.target.creation.keeps_foreign_keys() {
+            superseded.retain(|(name, other)| {
+                let is_covered = other.has_spec(spec) || other.keys.iter().all(|key| self.keys.contains(key));
+                is_covered && !other.is_in_use(name, owner, living)
+            });
+        }
         let earlier = current.and_then(|current| Self::of(current, owner));
-        if earlier.is_none() && current.is_some_and(|current| self.is_in(current)) {
+        if earlier.is_none() && superseded.is_empty() && current.is_some_and(|current| self.is_in(current)) {
             return;
         }
         let earlier = earlier.filter(|earlier| (&earlier.hash, &earlier.uid) == (&self.hash, &self.uid));
         let text = serde_json::to_string(&earlier.unwrap_or(self)).unwrap_or_default();
         if text.len() <= MAX_BYTES {
-            wanted.metadata.annotations.get_or_insert_default().insert(annotation(owner), text);
+            let annotations = wanted.metadata.annotations.get_or_insert_default();
+            for (name, _) in &superseded {
+                annotations.remove(name);
+            }
+            annotations.insert(annotation(owner), text);
         }
     }
 

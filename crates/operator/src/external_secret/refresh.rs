@@ -14,13 +14,13 @@ use tokio_util::sync::CancellationToken;
 use super::assemble::{Assembled, Failure, assemble, resolve_generators};
 use super::controller::Controller;
 use super::generic::{self, render::Inputs};
-use super::machine::{self, Ending, Next, Snapshot, Why};
+use super::machine::{self, Conclusion, Ending, Next, Snapshot, Why};
 use super::provenance::Refresh;
 use super::resume::Evidence;
 use super::sources::TemplateSources;
-use super::spec::{CreationPolicy, DEFAULT_INTERVAL, ExternalSecret, Spec};
+use super::spec::{CreationPolicy, DEFAULT_INTERVAL, ExternalSecret, Spec, Status};
 use super::write::Fetched;
-use super::{budgeted, status};
+use super::{budgeted, status, takeover};
 use crate::generator::{Delivery, Holder, Run};
 use crate::reads::WINDOW;
 
@@ -43,6 +43,16 @@ impl End {
     /// The Secret `name` holds what was read.
     pub(super) fn written(name: &str) -> Self {
         Self { binding: Some(name.to_owned()), ..Ending::Synced.into() }
+    }
+
+    /// The immutable Secret `name` keeps other values than those that were read.
+    pub(super) fn kept(name: &str) -> Self {
+        Self { ending: Ending::ImmutableKept, ..Self::written(name) }
+    }
+
+    /// Adds `message` to the condition's message.
+    pub(super) fn saying(self, message: impl Into<String>) -> Self {
+        Self { message: message.into(), ..self }
     }
 
     pub(super) fn with(self, delivery: Delivery) -> Self {
@@ -85,7 +95,10 @@ impl Controller {
             Ok(spec) => {
                 let why = match self.decide(object, spec, now).await? {
                     Decision::Refresh(why) => why,
-                    Decision::Wait(time) => return Ok(time.map_or(Outcome::Done, Outcome::After)),
+                    Decision::Wait(time) => {
+                        self.correct_condition(object, spec).boxed().await?;
+                        return Ok(time.map_or(Outcome::Done, Outcome::After));
+                    }
                 };
                 let evidence = self.evidence(object, spec, why).boxed().await?;
                 let end = match evidence.completed {
@@ -246,33 +259,51 @@ impl Controller {
             return self.sync_generic(&inputs).boxed().await;
         }
         let is_empty = data.is_empty();
+        let stored = takeover::stored_values(spec, &data, &run.values());
         let content = budgeted::content(object, spec, data, &sources, engine).await;
         let refresh = Refresh {
             time: run.oldest().unwrap_or_else(|| self.shared.clock.now()),
             generated: run.values(),
             revocable: run.revocable(),
         };
-        self.sync_secret(object, spec, Fetched { content, is_empty, is_partial, refresh }).await
+        self.sync_secret(object, spec, Fetched { content, stored, is_empty, is_partial, refresh }).await
     }
 
-    /// Writes what happened into the status, and says when to look again.
-    async fn end(&self, object: &ExternalSecret, end: End, started: Timestamp) -> Result<Outcome, ApiError> {
-        let (spec, started) = (object.spec.as_deref().ok(), end.since.unwrap_or(started));
-        let is_generic = spec.is_some_and(|spec| spec.target.manifest.is_some());
-        let conclusion =
-            if is_generic { machine::conclude_generic(end.ending) } else { machine::conclude(end.ending) };
+    /// The status with the Ready condition of `end`. A failure is also logged and recorded as an event.
+    pub(super) fn status_after(&self, object: &ExternalSecret, end: &End) -> Status {
         let mut new = object.status.clone();
-        if let Some((ready, reason, message)) = conclusion.ready {
+        if let Some((ready, reason, message)) = conclusion_of(object, end.ending).ready {
             let limit = Budget::current().exceeded().filter(|_| !ready).map(|limit| format!(": {limit}"));
             let message = format!("{message}{}{}", end.message, limit.unwrap_or_default());
             let now = self.shared.clock.now();
             new.conditions = status::set_condition(&new.conditions, "Ready", (ready, reason, &message), now);
             if !ready {
-                self.failed(object, &end.detail);
-                let text = if end.detail.is_empty() { message } else { end.detail };
+                let text = if end.detail.is_empty() { &message } else { &end.detail };
+                self.failed(object, text);
                 self.event(object, Severity::Warning, "UpdateFailed", text);
+            } else if end.ending == Ending::ImmutableKept && new.conditions != object.status.conditions {
+                self.event(object, Severity::Warning, "ImmutableSecretKept", message);
             }
         }
+        new
+    }
+
+    /// Writes what differs in `new`, and updates the metrics.
+    pub(super) async fn write_status(&self, object: &ExternalSecret, new: &Status) -> Result<(), ApiError> {
+        for condition in &new.conditions {
+            self.shared.metrics.external_secret.condition(&object.key.name, &object.key.namespace, condition);
+        }
+        match status::patch(&object.uid, &object.status, new) {
+            Some(patch) => self.patch(&object.key, "status", &patch).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Writes what happened into the status, and says when to look again.
+    async fn end(&self, object: &ExternalSecret, end: End, started: Timestamp) -> Result<Outcome, ApiError> {
+        let (spec, started) = (object.spec.as_deref().ok(), end.since.unwrap_or(started));
+        let conclusion = conclusion_of(object, end.ending);
+        let mut new = self.status_after(object, &end);
         if let Some(binding) = end.binding {
             new.binding = binding;
         }
@@ -285,12 +316,7 @@ impl Controller {
                 object.synced_version(newest.as_deref().unwrap_or(object).source_versions.as_deref());
             self.remember(object, |memory| memory.refreshed = Some(started));
         }
-        for condition in &new.conditions {
-            self.shared.metrics.external_secret.condition(&object.key.name, &object.key.namespace, condition);
-        }
-        if let Some(patch) = status::patch(&object.uid, &object.status, &new) {
-            self.patch(&object.key, "status", &patch).await?;
-        }
+        self.write_status(object, &new).await?;
         Ok(match (conclusion.next, spec) {
             (Next::BackOff, _) => Outcome::Retry,
             (Next::AtInterval, Some(spec)) => {
@@ -302,6 +328,11 @@ impl Controller {
             _ => Outcome::After(DEFAULT_INTERVAL),
         })
     }
+}
+
+fn conclusion_of(object: &ExternalSecret, ending: Ending) -> Conclusion {
+    let is_generic = object.spec.as_deref().is_ok_and(|spec| spec.target.manifest.is_some());
+    if is_generic { machine::conclude_generic(ending) } else { machine::conclude(ending) }
 }
 
 fn fetch_failed(failure: Failure) -> End {

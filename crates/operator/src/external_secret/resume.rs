@@ -17,6 +17,8 @@ use crate::secret::Secret;
 #[derive(Default)]
 pub(super) struct Evidence {
     secret: Option<Secret>,
+    /// The record in `secret` of this ExternalSecret or its predecessor.
+    record: Option<Provenance>,
     /// The time of the refresh that the status lacks.
     pub(super) completed: Option<Timestamp>,
     /// Whether generated values that are still there must stay.
@@ -47,14 +49,23 @@ impl Controller {
             return Ok(Evidence::default());
         }
         if let Some(previous) = object.previous_target().filter(|_| why == Why::Drifted)
-            && let Some(secret) = self.shared.api.get(&SECRETS, &previous).await?
+            && let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &previous).await?
         {
-            return Ok(Evidence { secret: Some(secret), completed: None, keeps_values: true, renamed: true });
+            let record = Provenance::of(&secret, object);
+            return Ok(Evidence {
+                secret: Some(secret),
+                record,
+                completed: None,
+                keeps_values: true,
+                renamed: true,
+            });
         }
         let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &key).await? else {
             return Ok(Evidence::default());
         };
-        let Some(record) = Provenance::of(&secret, object) else {
+        let predecessor =
+            || Provenance::of_predecessor(&secret, object, spec, &self.shared.caches.external_secrets);
+        let Some(record) = Provenance::of(&secret, object).or_else(predecessor) else {
             let written = is_once
                 && target::is_controlled_by(&secret, object)
                 && target::is_intact(object, spec, &secret, None);
@@ -67,7 +78,7 @@ impl Controller {
             return Ok(Evidence { secret: Some(secret), completed, ..Evidence::default() });
         };
         let current = object.current();
-        // A re-created ExternalSecret continues where its predecessor stopped.
+        // A re-created or renamed ExternalSecret continues where its predecessor stopped.
         let synced =
             if record.is_by(object) || !object.status.synced.is_empty() { &record.version } else { &current };
         let snapshot = Snapshot {
@@ -89,7 +100,7 @@ impl Controller {
             && record.is_in(&secret)
             && (record.is_by(object) || needs_whole());
         let completed = record.time().filter(|_| is_complete);
-        Ok(Evidence { completed, secret: Some(secret), keeps_values, renamed: false })
+        Ok(Evidence { completed, secret: Some(secret), record: Some(record), keeps_values, renamed: false })
     }
 
     /// Does what a completed refresh may have left undone. No value changes.
@@ -111,7 +122,7 @@ impl Evidence {
     /// Makes `run` use the generated values that the Secret still has.
     pub(super) fn keep_values(&self, object: &ExternalSecret, spec: &Spec, run: &mut Run) {
         if let Some(secret) = self.secret.as_ref().filter(|_| self.keeps_values)
-            && let Some(record) = Provenance::of(secret, object)
+            && let Some(record) = &self.record
             && let Some(time) = record.time()
         {
             for (key, values) in record.recover(spec, secret) {

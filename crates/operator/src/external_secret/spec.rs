@@ -309,6 +309,11 @@ impl ExternalSecret {
         ObjectKey::new(self.key.namespace.clone(), name)
     }
 
+    /// Whether the status names the target as the Secret that was last written.
+    pub(crate) fn is_bound(&self) -> bool {
+        self.status.binding == self.target().name
+    }
+
     /// The Secret that was last written, if the target has another name now.
     pub(crate) fn previous_target(&self) -> Option<ObjectKey> {
         let name = &self.status.binding;

@@ -152,6 +152,12 @@ pub(crate) fn own_keys(owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> 
     }
 }
 
+/// Whether a sync of `owner` that brings `data` would leave the values of `secret` as they are.
+pub(super) fn holds(owner: &ExternalSecret, spec: &Spec, secret: &Secret, data: &SecretMap) -> bool {
+    data.iter().all(|(key, value)| secret.data.get(key) == Some(value))
+        && own_keys(owner, spec, secret).iter().all(|key| data.contains_key(key))
+}
+
 /// The Secret as it shall be.
 pub(crate) struct Wanted {
     pub(crate) secret: Secret,
@@ -294,9 +300,7 @@ fn take_ownership(
 ) -> Result<(), Refusal> {
     let references = metadata.owner_references.get_or_insert_default();
     let controller = references.iter().position(|reference| reference.controller == Some(true));
-    let is_ours = |reference: &OwnerReference| {
-        group(reference) == GROUP && reference.kind == "ExternalSecret" && reference.name == owner.key.name
-    };
+    let is_ours = |reference: &OwnerReference| names(reference, owner);
     if let Some(current) = controller.map(|index| &references[index])
         && group(current) == GROUP
         && current.kind == "ExternalSecret"
@@ -338,6 +342,11 @@ fn take_ownership(
         metadata.owner_references = None;
     }
     Ok(())
+}
+
+/// Whether `reference` is to `owner`, or to an earlier ExternalSecret of its name.
+pub(super) fn names(reference: &OwnerReference, owner: &ExternalSecret) -> bool {
+    group(reference) == GROUP && reference.kind == "ExternalSecret" && reference.name == owner.key.name
 }
 
 fn group(reference: &OwnerReference) -> &str {

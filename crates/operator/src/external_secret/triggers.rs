@@ -84,6 +84,11 @@ impl Controller {
                 }
             }
         }
+        if let (Some(old), None) = (&change.old, &change.new) {
+            // A successor may be waiting to continue from this one's record.
+            let target = old.target();
+            self.wake(&target, &Link::Secret(&target.name), &|object| object.status.ready() != "True");
+        }
         let urgency = match (&change.old, &change.new) {
             (_, None) => Urgency::Deletion,
             (_, Some(new)) if new.deleting => Urgency::Deletion,

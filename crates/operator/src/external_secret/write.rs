@@ -1,5 +1,6 @@
 //! Reads and writes of the target Secret.
 
+use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_runtime::events::Severity;
 
@@ -8,6 +9,7 @@ use super::machine::{self, Ending, Step};
 use super::provenance::{self, Provenance, Refresh};
 use super::refresh::{End, failed};
 use super::spec::{CreationPolicy, ExternalSecret, Spec};
+use super::takeover;
 use super::target::{self, Refusal, Wanted};
 use super::template::Rendered;
 use crate::generator::Delivery;
@@ -18,6 +20,8 @@ use crate::{hash, key_changes, wire};
 pub(super) struct Fetched<'a> {
     /// A template error counts only if the content is needed.
     pub(super) content: Result<Rendered, String>,
+    /// The fetched values that no generator made; see [`takeover::stored_values`].
+    pub(super) stored: SecretMap,
     pub(super) is_empty: bool,
     /// Whether the store lacks an entry.
     pub(super) is_partial: bool,
@@ -77,15 +81,15 @@ impl Controller {
             Step::Leave(ending) => ending.into(),
             Step::Delete => self.delete_target(object, &key).await,
             Step::Write { create, sweep } => {
-                let delivery = match self.write(object, spec, fetched, version, create).await {
-                    Ok(delivery) => delivery,
+                let (end, delivery) = match self.write(object, spec, fetched, version, create).await {
+                    Ok(written) => written,
                     Err(end) => return end,
                 };
                 // The Secret under the old name goes only once the new one exists.
                 if sweep && let Err(error) = self.sweep(object, &key).await {
                     return failed(Ending::SweepFailed, error.message).with(delivery);
                 }
-                End::written(&key.name).with(delivery)
+                end.with(delivery)
             }
         }
     }
@@ -108,6 +112,10 @@ impl Controller {
                 other => failed(Ending::OwnedByForeigner, other.into_text()),
             }
         })?;
+        let living = &self.shared.caches.external_secrets;
+        if let Some(record) = Provenance::of_predecessor(current, object, spec, living) {
+            record.write(object, spec, living, Some(current), &mut wanted);
+        }
         self.put(object, &object.target(), Some(current), &wanted).await.map(drop)
     }
 
@@ -139,9 +147,9 @@ impl Controller {
         fetched: Fetched<'_>,
         version: Option<String>,
         create: bool,
-    ) -> Result<Delivery, End> {
+    ) -> Result<(End, Delivery), End> {
         let key = object.target();
-        let Fetched { content, is_empty, is_partial, refresh } = fetched;
+        let Fetched { content, stored, is_empty, is_partial, refresh } = fetched;
         let fingerprint = content.as_ref().ok().map(|content| {
             hash::fingerprint(
                 &(&object.uid, object.generation, &content.labels, &content.annotations),
@@ -152,7 +160,7 @@ impl Controller {
         if let Some(version) = version {
             let seen = self.remember(object, |memory| memory.seen(&key, &version));
             if fingerprint.is_some() && seen.is_some_and(|seen| seen.content == fingerprint) {
-                return Ok(Delivery::Complete);
+                return Ok((End::written(&key.name), Delivery::Complete));
             }
             current = self
                 .shared
@@ -166,13 +174,27 @@ impl Controller {
         }
         let record = content.as_ref().ok().filter(|_| provenance::is_needed(spec));
         let record = record.map(|content| Provenance::new(object, spec, &refresh, &content.data));
-        let mut wanted = self.build(object, spec, content, current.as_ref(), is_empty || is_partial)?;
+        let kept = current.as_ref().filter(|_| spec.target.immutable).and_then(|current| match &content {
+            Ok(content) if target::holds(object, spec, current, &content.data) => None,
+            Ok(_) => Some(End::kept(&key.name)),
+            Err(_) => Some(End::kept(&key.name).saying(". Its template fails, so correct that first")),
+        });
+        let mut wanted =
+            self.build(object, spec, content, current.as_ref(), &stored, is_empty || is_partial)?;
         // An immutable target keeps its values.
         let takes_values = current.is_none() || !spec.target.immutable;
         let delivery = if takes_values { Delivery::Complete } else { Delivery::NotWanted };
-        let fingerprint = fingerprint.filter(|_| takes_values || !spec.has_generators());
+        // A remembered fingerprint claims that the Secret holds this content.
+        let fingerprint = fingerprint.filter(|_| takes_values || (kept.is_none() && !spec.has_generators()));
+        let end = kept.unwrap_or_else(|| End::written(&key.name));
         if let Some(record) = record.filter(|_| takes_values) {
-            record.write(object, current.as_ref(), &mut wanted.secret);
+            record.write(
+                object,
+                spec,
+                &self.shared.caches.external_secrets,
+                current.as_ref(),
+                &mut wanted.secret,
+            );
         }
         let recorded = current.as_ref().filter(|_| self.shared.options.record_key_changes);
         if let Some(current) = recorded {
@@ -183,7 +205,7 @@ impl Controller {
             && target::differs_for_others_only(current, &wanted, spec.target.creation, own.as_ref())
         {
             self.remember(object, |memory| memory.saw(&key, current.resource_version(), true, fingerprint));
-            return Ok(delivery);
+            return Ok((end, delivery));
         }
         if let Some(current) = recorded.filter(|current| !target::same(current, &wanted.secret)) {
             key_changes::record(current, &mut wanted.secret, self.shared.clock.now());
@@ -196,7 +218,7 @@ impl Controller {
             memory.own = Some(wanted.own);
         });
         writing.written = Some(version);
-        Ok(delivery)
+        Ok((end, delivery))
     }
 
     fn build(
@@ -205,6 +227,7 @@ impl Controller {
         spec: &Spec,
         content: Result<Rendered, String>,
         current: Option<&Secret>,
+        stored: &SecretMap,
         lacks_entries: bool,
     ) -> Result<Wanted, End> {
         let name = object.target().name;
@@ -224,20 +247,16 @@ impl Controller {
             Refusal::OwnedByExternalSecret(why) => rejected(Ending::OwnedByExternalSecret, why),
             Refusal::Immutable(why) => failed(Ending::Immutable, why),
         })?;
-        if !wanted.dropped.is_empty() {
-            let keys = wanted.dropped.join(", ");
-            if self.shared.settings.refuse_foreign_keys {
-                let text = format!("refused to take over secret {name}: it has keys of others: {keys}");
-                return Err(failed(Ending::Guarded, text));
-            }
-            if lacks_entries {
-                let text = format!(
-                    "refused to take over secret {name}: the store lacks some entries, and these keys would be \
-                     lost: {keys}. Check the remote keys, or remove those keys by hand"
-                );
-                return Err(failed(Ending::Guarded, text));
-            }
-            let text = format!("keys of others were dropped from secret {name}: {keys}");
+        let Some(existing) = current else { return Ok(wanted) };
+        let refuse_foreign_keys = self.shared.settings.refuse_foreign_keys;
+        let write =
+            takeover::Write { owner: object, spec, existing, stored, lacks_entries, refuse_foreign_keys };
+        let dropped = write.check(&wanted).map_err(|blocked| {
+            failed(Ending::Guarded, format!("refused to take over secret {name}: {blocked}"))
+                .saying(format!(": {blocked}"))
+        })?;
+        if !dropped.is_empty() {
+            let text = format!("keys of others were dropped from secret {name}: {}", dropped.join(", "));
             self.event(object, Severity::Warning, "ForeignKeysDropped", text);
         }
         Ok(wanted)

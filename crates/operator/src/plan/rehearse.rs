@@ -17,8 +17,10 @@ use crate::external_secret::budgeted;
 use crate::external_secret::delete;
 use crate::external_secret::generic::{self, Kinds, render::Inputs};
 use crate::external_secret::machine::{self, Ending, Snapshot, Step, Why};
+use crate::external_secret::provenance::Provenance;
 use crate::external_secret::sources::TemplateSources;
 use crate::external_secret::spec::{ExternalSecret, Spec};
+use crate::external_secret::takeover::{self, Blocked};
 use crate::external_secret::target;
 use crate::generator::Unresolved;
 use crate::reads::WINDOW;
@@ -226,7 +228,26 @@ impl Case<'_> {
             || (self.spec.target.creation.repairs_drift() && !intact)
     }
 
+    /// The write to the Secret, if that exists.
+    fn write(&self) -> Option<takeover::Write<'_>> {
+        Some(takeover::Write {
+            owner: self.object,
+            spec: self.spec,
+            existing: self.secret.as_ref()?,
+            stored: &self.data,
+            lacks_entries: self.is_partial || (self.data.is_empty() && !self.spec.has_generators()),
+            refuse_foreign_keys: self.shared.settings.refuse_foreign_keys,
+        })
+    }
+
     async fn judge_generated(&self, out_of_date: bool) -> Result<Finding, Finding> {
+        let living = &self.shared.caches.external_secrets;
+        if let Some(write) = self.write().filter(|_| out_of_date)
+            && Provenance::of_predecessor(write.existing, self.object, self.spec, living).is_none()
+            && let Some(risk) = write.risk()
+        {
+            return Err(unknown(risk));
+        }
         let Some(existing) = self.existing.as_ref().filter(|_| !out_of_date) else {
             return Ok(finding(
                 Verdict::WouldChange,
@@ -274,13 +295,12 @@ impl Case<'_> {
             budgeted::content(object, spec, data.clone(), sources, engine).await.map_err(unknown)?;
         let wanted = target::build(object, spec, content, self.secret.as_ref());
         let wanted = wanted.map_err(|refusal| unknown(refusal.into_text()))?;
-        if self.shared.settings.refuse_foreign_keys && !wanted.dropped.is_empty() {
-            return Err(unsupported("--refuse-foreign-keys rejects the existing Secret"));
-        }
-        if (self.is_partial || data.is_empty() && !spec.has_generators()) && !wanted.dropped.is_empty() {
-            return Err(unknown(
-                "the store lacks some entries, so the existing Secret would not be taken over",
-            ));
+        // Without their values, the keys of a generator would seem to be dropped.
+        if let Some(write) = self.write().filter(|_| !spec.has_generators()) {
+            write.check(&wanted).map_err(|blocked| {
+                let detail = format!("the existing Secret would not be taken over: {blocked}");
+                if matches!(blocked, Blocked::Forbidden(_)) { unsupported(detail) } else { unknown(detail) }
+            })?;
         }
         Ok(json!(wanted.secret))
     }

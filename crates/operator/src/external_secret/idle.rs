@@ -1,0 +1,76 @@
+//! Keeps the Ready condition true to the target while no refresh is due.
+
+use coffer_runtime::api::{ApiError, SECRETS};
+
+use super::controller::Controller;
+use super::machine::{self, Ending};
+use super::provenance::Provenance;
+use super::refresh::End;
+use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
+use super::target;
+use crate::secret::Secret;
+
+impl Controller {
+    /// Reports a deleted `Orphan` target, and withdraws a failure that is over. Neither is a refresh, and an
+    /// ExternalSecret that is in order causes no request.
+    pub(super) async fn correct_condition(
+        &self,
+        object: &ExternalSecret,
+        spec: &Spec,
+    ) -> Result<(), ApiError> {
+        let (status, key) = (&object.status, object.target());
+        let says_missing = status.conditions.iter().any(|ready| ready.reason == machine::MISSING);
+        let has_failed = status.ready() == "False";
+        let seems_deleted = spec.target.creation == CreationPolicy::Orphan
+            && spec.target.manifest.is_none()
+            && object.is_bound()
+            && self.shared.caches.secrets.get(&key).is_none();
+        let end = if seems_deleted {
+            // The watch may not have told of a new Secret yet.
+            if (says_missing && has_failed) || self.shared.api.get::<Secret>(&SECRETS, &key).await?.is_some()
+            {
+                return Ok(());
+            }
+            End::from(Ending::OrphanMissing).saying(remedy(spec))
+        } else if (says_missing || (has_failed && !spec.is_periodic()))
+            && self.is_in_order(object, spec).await?
+        {
+            Ending::Synced.into()
+        } else {
+            return Ok(());
+        };
+        self.write_status(object, &self.status_after(object, &end)).await
+    }
+
+    /// Whether the target exists and holds what `object` wrote.
+    async fn is_in_order(&self, object: &ExternalSecret, spec: &Spec) -> Result<bool, ApiError> {
+        if spec.target.creation == CreationPolicy::None {
+            return Ok(true);
+        }
+        if let Some(kind) = &spec.target.manifest {
+            return self.is_generic_intact(object, spec, kind).await;
+        }
+        if !object.is_bound() {
+            return Ok(false);
+        }
+        let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &object.target()).await? else {
+            return Ok(false);
+        };
+        let own = self.remember(object, |memory| memory.own.clone());
+        // The hash of a shared Secret also matches if another ExternalSecret made it anew without our keys.
+        let has_own_keys = !spec.target.creation.keeps_foreign_keys()
+            || own.as_ref().is_some_and(|own| own.is_in(&secret))
+            || Provenance::of(&secret, object).is_some_and(|record| record.is_in(&secret))
+            || target::written_hash(object, &secret).is_some();
+        Ok(has_own_keys && target::is_intact(object, spec, &secret, own.as_ref()))
+    }
+}
+
+fn remedy(spec: &Spec) -> &'static str {
+    if spec.is_periodic() || spec.refresh == RefreshPolicy::OnChange {
+        ". Restore it from a backup, or cause a refresh by changing an annotation of the ExternalSecret, such as \
+         force-sync"
+    } else {
+        ". Restore it from a backup, or delete the ExternalSecret and create it again"
+    }
+}

@@ -1,0 +1,180 @@
+//! Whether a write may drop or replace what an existing Secret holds. Pure.
+//!
+//! A takeover is a write to a Secret that the ExternalSecret has not written before.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use coffer_providers::contract::SecretMap;
+
+use super::provenance::Provenance;
+use super::spec::{ExternalSecret, Rewrite, Spec};
+use super::target::{self, Wanted};
+use crate::hash;
+use crate::object::ADOPT;
+use crate::secret::Secret;
+
+/// The most keys that one list in a message names.
+const MAX_NAMED: usize = 10;
+
+/// A write to an existing Secret.
+pub(crate) struct Write<'a> {
+    pub(crate) owner: &'a ExternalSecret,
+    pub(crate) spec: &'a Spec,
+    pub(crate) existing: &'a Secret,
+    /// The result of [`stored_values`].
+    pub(crate) stored: &'a SecretMap,
+    pub(crate) lacks_entries: bool,
+    pub(crate) refuse_foreign_keys: bool,
+}
+
+/// Why a write must not happen. It names only keys of the existing Secret, because a template may have
+/// rendered the name of a new key from a secret value.
+pub(crate) enum Blocked {
+    /// `--refuse-foreign-keys` forbids dropping these keys.
+    Forbidden(Vec<String>),
+    /// These keys may be the ones that the store lacks.
+    LacksEntries(Vec<String>),
+    /// The takeover needs the annotation.
+    NotAdopted { dropped: Vec<String>, replaced: Vec<String> },
+}
+
+impl Write<'_> {
+    /// The keys of others that writing `wanted` drops, if the write is allowed.
+    pub(crate) fn check(&self, wanted: &Wanted) -> Result<Vec<String>, Blocked> {
+        let (old, new) = (&self.existing.data, &wanted.secret.data);
+        let is_takeover = self.is_takeover();
+        let dropped: Vec<String> = match is_takeover {
+            true => old.keys().filter(|key| !new.contains_key(*key)).cloned().collect(),
+            false => wanted.dropped.clone(),
+        };
+        if !dropped.is_empty() && self.refuse_foreign_keys {
+            return Err(Blocked::Forbidden(dropped));
+        }
+        if !dropped.is_empty() && self.lacks_entries {
+            return Err(Blocked::LacksEntries(dropped));
+        }
+        if self.is_adopted() {
+            return Ok(dropped);
+        }
+        let mut replaced = self.protected_values();
+        replaced.retain(|key| {
+            new.get(key)
+                .is_some_and(|value| old.get(key) != Some(value) && self.stored.get(key) != Some(value))
+        });
+        if replaced.is_empty() && (dropped.is_empty() || !is_takeover) {
+            return Ok(dropped);
+        }
+        Err(Blocked::NotAdopted { dropped, replaced })
+    }
+
+    /// What may block the write, for a caller that cannot run the generators and so lacks their keys.
+    pub(crate) fn risk(&self) -> Option<String> {
+        let mut keys: Vec<String> =
+            match self.is_takeover() && !self.spec.target.creation.keeps_foreign_keys() {
+                true => self.existing.data.keys().cloned().collect(),
+                false => self.protected_values(),
+            };
+        keys.retain(|key| !self.stored.contains_key(key));
+        (!keys.is_empty() && !self.is_adopted()).then(|| {
+            format!(
+                "the generator's result decides whether {} would be lost; if so, the takeover needs the \
+                 annotation {ADOPT}: \"true\"",
+                named(&keys)
+            )
+        })
+    }
+
+    fn is_adopted(&self) -> bool {
+        self.owner.annotations.get(ADOPT).is_some_and(|value| value == "true")
+    }
+
+    fn is_takeover(&self) -> bool {
+        let label = || hash::owner_label(&self.owner.key.namespace, &self.owner.key.name);
+        !self.has_written() && self.existing.label(target::OWNER_LABEL) != Some(label().as_str())
+    }
+
+    /// Whether anything stronger than a label shows an earlier write under this ExternalSecret's name.
+    fn has_written(&self) -> bool {
+        let (owner, metadata) = (self.owner, &self.existing.metadata);
+        if owner.is_bound() {
+            return true;
+        }
+        let manager = target::field_manager(owner, Some(self.existing));
+        metadata.managed_fields.iter().flatten().any(|entry| entry.manager.as_ref() == Some(&manager))
+            || metadata.owner_references.iter().flatten().any(|reference| target::names(reference, owner))
+            || Provenance::of(self.existing, owner).is_some()
+    }
+
+    /// The keys whose values a generator must not replace.
+    fn protected_values(&self) -> Vec<String> {
+        // A backup keeps the labels of a Secret whose password this ExternalSecret has never seen.
+        let is_restored = || self.owner.status.binding.is_empty() && !self.has_written();
+        if !(generates_once(self.spec) && (self.is_takeover() || is_restored())) {
+            return Vec::new();
+        }
+        let filled = self.existing.data.iter().filter(|(_, value)| !value.expose().is_empty());
+        filled.map(|(key, _)| key.clone()).collect()
+    }
+}
+
+/// Whether the generated values are meant to last.
+fn generates_once(spec: &Spec) -> bool {
+    spec.has_generators() && !spec.is_periodic()
+}
+
+/// The values of `fetched` that are known to come from a store. It is empty if no check needs them.
+pub(crate) fn stored_values(
+    spec: &Spec,
+    fetched: &SecretMap,
+    generated: &BTreeMap<&str, &SecretMap>,
+) -> SecretMap {
+    // A merge turns generated values into others, which would look like those of a store.
+    let mut rewrites = spec.generators().flat_map(|(index, _)| spec.data_from[index].rewrites.iter());
+    if !generates_once(spec) || rewrites.any(|rewrite| matches!(rewrite, Rewrite::Merge(_))) {
+        return SecretMap::new();
+    }
+    let stored = fetched.iter().filter(|(_, value)| {
+        !generated.values().flat_map(|values| values.values()).any(|made| made == *value)
+    });
+    stored.map(|(key, value)| (key.clone(), value.clone())).collect()
+}
+
+fn named(keys: &[String]) -> String {
+    let (shown, rest) = keys.split_at(keys.len().min(MAX_NAMED));
+    match rest.len() {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}
+
+impl fmt::Display for Blocked {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const MERGE: &str = "use creationPolicy Merge or CreateOrMerge";
+        match self {
+            Self::Forbidden(keys) => write!(
+                formatter,
+                "{} would be dropped, which --refuse-foreign-keys forbids. Remove those keys, or {MERGE}",
+                named(keys)
+            ),
+            Self::LacksEntries(keys) => write!(
+                formatter,
+                "{} would be dropped while the store lacks some entries. Check the remote keys, or remove \
+                 those keys by hand",
+                named(keys)
+            ),
+            Self::NotAdopted { dropped, replaced } => {
+                let losses = [(dropped, "dropped"), (replaced, "replaced")];
+                let losses = losses.into_iter().filter(|(keys, _)| !keys.is_empty());
+                let losses: Vec<String> =
+                    losses.map(|(keys, fate)| format!("{} would be {fate}", named(keys))).collect();
+                let merge = if replaced.is_empty() { format!("{MERGE}, ") } else { String::new() };
+                write!(
+                    formatter,
+                    "{}. Remove those keys, {merge}or annotate the ExternalSecret with {ADOPT}: \"true\"",
+                    losses.join(", and ")
+                )
+            }
+        }
+    }
+}

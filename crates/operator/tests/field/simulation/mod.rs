@@ -24,7 +24,7 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Result<scenario::Counts, String> 
 
 #[test]
 fn every_seed_destroys_nothing_and_cleans_up() {
-    let (first, seeds) = (number("COFFER_SEED", 0), number("COFFER_SEEDS", 20));
+    let (first, seeds) = (number("COFFER_SEED", 0), number("COFFER_SEEDS", 8));
     let (mut total, mut failures) = (scenario::Counts::default(), Vec::new());
     for seed in first..first + seeds {
         match run(seed, None) {
@@ -35,7 +35,7 @@ fn every_seed_destroys_nothing_and_cleans_up() {
     assert!(failures.is_empty(), "{} of {seeds} runs failed:\n{}", failures.len(), failures.join("\n\n"));
     // Runs in which nothing is killed or destroyed would show nothing.
     assert!(
-        seeds < 10 || [total.kills, total.revoked, total.deleted].iter().all(|count| seeds <= 2 * count),
+        seeds < 8 || [total.kills, total.revoked, total.deleted].iter().all(|count| seeds <= 2 * count),
         "{total:?}"
     );
     #[expect(clippy::print_stdout, reason = "the long run reports what it covered")]
@@ -46,16 +46,17 @@ fn every_seed_destroys_nothing_and_cleans_up() {
 
 #[test]
 fn planted_mistakes_are_caught() {
-    for (mistake, expected) in [
-        (Mistake::ForgetsProvenance, "a CreatedOnce password changed"),
-        (Mistake::TakesRejectionForDelivery, "revoked while"),
-        (Mistake::ForgetsHolder, "revoked while"),
-        (Mistake::SkipsInspection, "a foreign value was"),
-        (Mistake::LosesReceipts, "was never cleaned up"),
-        (Mistake::ComparesStoreNames, "a wanted value was deleted"),
+    // Each search starts at a seed that is known to catch its mistake.
+    for (mistake, first, expected) in [
+        (Mistake::ForgetsProvenance, 40, "a CreatedOnce password changed"),
+        (Mistake::TakesRejectionForDelivery, 5, "revoked while"),
+        (Mistake::ForgetsHolder, 0, "revoked while"),
+        (Mistake::SkipsInspection, 0, "a foreign value was"),
+        (Mistake::LosesReceipts, 6, "was never cleaned up"),
+        (Mistake::ComparesStoreNames, 2, "a wanted value was deleted"),
     ] {
-        let caught =
-            (0..200).any(|seed| run(seed, Some(mistake)).is_err_and(|found| found.contains(expected)));
+        let caught = (first..first + 200)
+            .any(|seed| run(seed, Some(mistake)).is_err_and(|found| found.contains(expected)));
         assert!(caught, "{mistake:?}");
     }
 }

@@ -44,6 +44,8 @@ struct Run {
     operator: Option<Operator>,
     kills: u64,
     lags: bool,
+    /// Whether only its record protects the password, because the check of takeovers is turned off.
+    adopts: bool,
     /// The Secrets of people, which nothing may change.
     foreign: Vec<Json>,
     /// The first password of each Secret, by UID.
@@ -92,6 +94,7 @@ impl Run {
             operator: None,
             kills: 0,
             lags: false,
+            adopts: seed.is_multiple_of(2),
             passwords: BTreeMap::new(),
             issued: 0,
             history: Vec::new(),
@@ -167,6 +170,9 @@ impl Run {
             _ => {
                 let mut object = current.unwrap_or_default();
                 object["spec"] = self.spec(name);
+                if name == "once" && self.adopts {
+                    object["metadata"]["annotations"]["coffer.dev/adopt"] = "true".into();
+                }
                 let shown = object["spec"].to_string();
                 api.put(plural, "ns", name, object);
                 shown

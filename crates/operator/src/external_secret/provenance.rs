@@ -177,6 +177,13 @@ impl Provenance {
         spec.digest.as_deref() == Some(&self.spec)
     }
 
+    /// Whether every generator of `spec` either has its values in `secret`, or has to issue new credentials.
+    pub(crate) fn accounts_for(&self, spec: &Spec, secret: &Secret) -> bool {
+        let recovered = self.recover(spec, secret);
+        let mut keys = spec.generators().map(|(index, _)| index.to_string());
+        keys.all(|key| recovered.contains_key(&key) || self.revocable.contains(&key))
+    }
+
     /// The values that the generators of `spec` gave and that `secret` still has, by entry.
     pub(crate) fn recover(&self, spec: &Spec, secret: &Secret) -> BTreeMap<String, SecretMap> {
         let recovered = spec.generators().filter_map(|(index, reference)| {

@@ -90,11 +90,7 @@ impl Controller {
         let is_current = object.status.refresh_time <= record.time() && machine::observe(&snapshot).is_none();
         let keeps_values = is_current || why == Why::Drifted;
         // If its generated values can be recovered, a successor reads its stores again.
-        let needs_whole = || {
-            let recovered = record.recover(spec, &secret);
-            let is_lost = |key: String| !recovered.contains_key(&key) && !record.revocable.contains(&key);
-            record.has_spec(spec) && spec.generators().any(|(index, _)| is_lost(index.to_string()))
-        };
+        let needs_whole = || record.has_spec(spec) && !record.accounts_for(spec, &secret);
         let is_complete = is_current
             && why != Why::Drifted
             && record.is_in(&secret)

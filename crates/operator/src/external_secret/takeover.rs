@@ -108,8 +108,12 @@ impl Write<'_> {
 
     /// The keys whose values a generator must not replace.
     fn protected_values(&self) -> Vec<String> {
-        // A backup keeps the labels of a Secret whose password this ExternalSecret has never seen.
-        let is_restored = || self.owner.status.binding.is_empty() && !self.has_written();
+        // Labels and a field manager outlast an earlier ExternalSecret of this name, but do not locate its values.
+        let is_restored = || {
+            let record = Provenance::of(self.existing, self.owner);
+            self.owner.status.synced.is_empty()
+                && !record.is_some_and(|it| it.is_by(self.owner) || it.accounts_for(self.spec, self.existing))
+        };
         if !(generates_once(self.spec) && (self.is_takeover() || is_restored())) {
             return Vec::new();
         }

@@ -430,3 +430,23 @@ async fn a_renamed_target_gets_the_password_or_reports_its_owner() {
         operator.end().await;
     }
 }
+
+#[tokio::test]
+async fn an_external_secret_that_is_created_again_keeps_a_password_that_upstream_generated() {
+    let (world, _) = setting();
+    let object = password("CreatedOnce", json!({"creationPolicy": "Orphan"}));
+    world.api.put(ES, "ns", "es", object.clone());
+    let operator = world.start("operator", |_| {}).await;
+    let before = world.secret("es");
+    world.api.delete_object(ES, "ns", "es");
+    world.settle().await;
+    world.api.edit(SECRETS, "ns", "es", |secret| {
+        let annotations = secret["metadata"]["annotations"].as_object_mut().unwrap();
+        annotations.retain(|key, _| !key.starts_with("coffer.dev/"));
+    });
+    world.api.put(ES, "ns", "es", object);
+    world.pass(seconds(5)).await;
+    assert!(world.secret("es") == before);
+    assert_eq!(status(&world), "False SecretSyncedError");
+    operator.end().await;
+}

@@ -32,7 +32,7 @@ pub use offline::{Rendered, render};
 pub(crate) use rehearse::rehearse;
 
 use crate::external_secret::spec::Condition;
-use crate::object::Meta;
+use crate::object::{ADOPT, Meta};
 use crate::store::spec::Store;
 use generated::Origin;
 use ledger::{Ledger, Location};
@@ -42,8 +42,6 @@ use spec::{DeletionPolicy, Pushed, Spec, StoreRef, UpdatePolicy, store_id};
 pub(crate) const PUSH_SECRETS: Resource =
     Resource::namespaced("external-secrets.io", "v1alpha1", "pushsecrets", "PushSecret");
 
-/// With the value "true", Replace overwrites whatever is at its addresses, without reading them first.
-const ADOPT: &str = "coffer.dev/adopt";
 /// Upstream's message of success under IfNotExists.
 const SYNCED_IF_NOT_EXISTS: &str = "PushSecret synced successfully. Existing secrets in providers unchanged.";
 const UNPUSHED_SOURCE: &str = "could not get source secret: it does not exist, and the current spec was never \

@@ -57,6 +57,7 @@ struct State {
     watched: usize,
     /// Resources that are not installed.
     absent: BTreeSet<String>,
+    forbidden: BTreeSet<String>,
     /// Resources whose requests are never answered.
     silent: BTreeSet<String>,
     /// Whether Secrets get `managedFields`.
@@ -173,6 +174,10 @@ impl Server {
         } else {
             state.absent.insert(plural.to_owned())
         };
+    }
+
+    pub(crate) fn forbid(&self, plural: &str) {
+        self.state.lock().forbidden.insert(plural.to_owned());
     }
 
     pub(crate) fn silence(&self, plural: &str, silent: bool) {
@@ -317,6 +322,9 @@ impl Server {
         });
         if state.silent.contains(&place.0) {
             return None;
+        }
+        if state.forbidden.contains(&place.0) {
+            return Some(failure(403, "Forbidden", "the role does not allow this").0);
         }
         if state.absent.contains(&place.0) {
             return Some(failure(404, "NotFound", "the server could not find the requested resource").0);

@@ -152,12 +152,8 @@ async fn a_forbidden_list_of_generator_states_is_not_an_empty_one() {
     operator.abort();
     pushing.edit("p", "selector", json!({"secret": {"name": "source"}})).await;
     pushing.edit("p", "data", entries(&["a>u"])).await;
-    let forbidden: Interceptor =
-        Arc::new(|_, place, _| if place.0 == STATES { api::Fault::Reject(403) } else { api::Fault::None });
-    let mut restricted = pushing.config("operator");
-    restricted.client = pushing.world.api.intercepted_client("operator", forbidden);
-    let operator = pushing.world.start("operator", |config| *config = restricted).await;
+    pushing.world.api.forbid(STATES);
+    pushing.start().await;
     pushing.expect_message("p", "could not update its generator states");
     assert_eq!((pushing.standings("p").as_str(), live(&tokens)), ("t:created u:created", vec![1]));
-    operator.end().await;
 }

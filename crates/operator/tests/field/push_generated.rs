@@ -93,6 +93,7 @@ async fn values_of_two_generator_runs_are_never_mixed() {
         let test = setting();
         test.start().await;
         test.apply("p", with(once(&["token>t"]), "updatePolicy", json!(policy))).await;
+        test.world.pass(seconds(1)).await;
         test.edit("p", "data", entries(&["token>t", "token>u"])).await;
         test.expect_message("p", "t at main keeps its value, so a new one at u at main would not match");
         assert_eq!(test.backends.shown(), "main/t=1");

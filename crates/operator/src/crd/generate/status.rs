@@ -43,11 +43,11 @@ pub(super) struct ClusterPushSecret {
 #[derive(JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct Namespaces<C> {
-    /// Namespaces in which the object could not be written or deleted.
+    /// Namespaces in which the object is not ready, is held back, or could not be written or deleted.
     failed_namespaces: Option<Vec<Failure>>,
-    /// Namespaces in which the object is current.
+    /// Namespaces in which the object is current or held back.
     provisioned_namespaces: Option<Vec<String>>,
-    /// Ready is True when no namespace failed.
+    /// Ready is True when the object is ready in every namespace.
     conditions: Option<Vec<C>>,
 }
 

@@ -22,6 +22,8 @@ const EXTERNAL_SECRETS: Resource =
 const PER_NAMESPACE: u32 = 100;
 /// The longest time without any change.
 const STALL: Duration = Duration::from_secs(120);
+/// An operator that writes no event for this long has finished.
+const QUIET: Duration = Duration::from_secs(2);
 
 pub(crate) struct Cluster {
     api: Api,
@@ -104,9 +106,16 @@ impl Cluster {
         }
     }
 
-    /// Both operators drop events when the API server is slower than they are.
-    pub(crate) async fn events(&self) -> usize {
-        self.list(&EVENTS).await.len()
+    /// Waits until no further event arrives, and returns the number of those that report a created Secret.
+    pub(crate) async fn wait_for_events(&self) -> usize {
+        let mut before = None;
+        loop {
+            tokio::time::sleep(QUIET).await;
+            let events = self.list(&EVENTS).await;
+            if before.replace(events.len()) == Some(events.len()) {
+                return events.iter().filter(|event| event["reason"] == "Created").count();
+            }
+        }
     }
 
     async fn list(&self, resource: &Resource) -> Vec<Json> {

@@ -21,14 +21,13 @@ use cluster::Cluster;
 const DEFAULT_SIZES: [u32; 2] = [1_000, 10_000];
 /// By what factor the CPU time per object may grow from the smallest size to the largest.
 const FLAT: f64 = 1.25;
-/// Work that follows the last sync, such as writing events, is counted for this long.
-const AFTERMATH: Duration = Duration::from_secs(2);
 
 struct Figures {
     cpu_ms_per_object: f64,
     peak_mib: f64,
     resident_mib: f64,
     seconds: f64,
+    events: usize,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -65,6 +64,7 @@ async fn main() {
 /// ESO's figures and Coffer's. Prints the heading of their table.
 async fn compare(title: &str, size: u32) -> (Figures, Figures) {
     let ours = measure("coffer", servers::coffer().args(["operator", "--live-addr=0"]), size).await;
+    assert_eq!(ours.events, size as usize, "Coffer dropped events");
     let theirs = measure("external-secrets", &mut Eso::find().command(), size).await;
     println!("{title:<28}{:>10}{:>10}{:>8}  target", "ESO", "coffer", "factor");
     (theirs, ours)
@@ -91,14 +91,14 @@ async fn measure(name: &str, command: &mut Command, size: u32) -> Figures {
     let operator = Process::start(name, command, directory.path());
     assert!(cluster.wait_until_ready().await, "{name} makes no progress:\n{}", operator.log());
     let seconds = started.elapsed().as_secs_f64();
-    tokio::time::sleep(AFTERMATH).await;
+    let events = cluster.wait_for_events().await;
     let cpu_ms_per_object = cpu_seconds(operator.id()) * 1000.0 / f64::from(size);
     let peak_mib = servers::memory(operator.id(), "VmHWM:");
     let resident_mib = servers::memory(operator.id(), "VmRSS:");
     let server = cpu_seconds(cluster.server.id()) - server_before;
-    eprintln!("  kube-apiserver used {server:.1} CPU s and stored {} events", cluster.events().await);
+    eprintln!("  kube-apiserver used {server:.1} CPU s and stored {events} events of created Secrets");
     cluster.verify().await;
-    Figures { cpu_ms_per_object, peak_mib, resident_mib, seconds }
+    Figures { cpu_ms_per_object, peak_mib, resident_mib, seconds, events }
 }
 
 /// User and system time. Linux reports both in hundredths of a second.

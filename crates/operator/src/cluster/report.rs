@@ -60,9 +60,9 @@ impl Report {
                 format!("{ONLY_COPY}; select the namespace again, or delete it by hand")
             }
             Hold::OnlyCopyRenamed => format!(
-                "{ONLY_COPY}; restore {} to keep the value, or delete it by hand (kubectl delete \
-                 --cascade=orphan leaves the value, but the new {} may replace it)",
-                kind.name_field, kind.noun
+                "{ONLY_COPY}; restore {}, or delete it with kubectl delete --cascade=orphan, which \
+                 leaves the value",
+                kind.name_field
             ),
             Hold::NoSuccessor => format!(
                 "its successor is not written yet; remove the obstacle, restore {}, or delete it by hand",

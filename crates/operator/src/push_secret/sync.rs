@@ -173,7 +173,8 @@ impl<'a> Attempt<'a> {
         summary(errors).map_err(|error| set_failed(&error))
     }
 
-    /// Inspects every address before any is written.
+    /// Inspects every address before any is written. Each value that stays gets a record with an origin, because
+    /// force-sync is noticed only against one, and it is the way out if the outlook fails the push.
     async fn outlook(
         &mut self,
         stores: &[Arc<Store>],
@@ -181,6 +182,9 @@ impl<'a> Attempt<'a> {
         rules: Rules,
     ) -> Result<Outlook, String> {
         let (mut outlook, run) = (Outlook::default(), self.run_id());
+        if let Some(origin) = self.origin(String::new()) {
+            self.survey.ledger.attribute(&origin);
+        }
         for store in stores {
             let remote = self.survey.open(&store_id(&store.key)).await?;
             let (_charge, mut errors) = (Budget::current().temporary(), Vec::new());
@@ -189,7 +193,15 @@ impl<'a> Attempt<'a> {
             for Item { source, write, location } in &items {
                 write.check_key()?;
                 let found = remote.inspect(source, write).await?;
-                outlook.add(rules, location, self.survey.ledger.best(location), found, &run);
+                let prior = self.survey.ledger.best(location);
+                outlook.add(rules, location, prior, found, &run);
+                if prior.is_none() && matches!(rules.after_reading(None, found), Step::Skip(_)) {
+                    let mut record =
+                        Record::new(&remote.id, &write.entry, Some(location.clone()), Standing::Skipped);
+                    record.origin = self.origin(String::new());
+                    self.admit(&record)?;
+                    self.survey.ledger.put(record);
+                }
             }
         }
         Ok(outlook)

@@ -119,3 +119,25 @@ async fn a_retry_completes_the_values_of_its_own_run() {
     test.world.pass(seconds(60)).await;
     assert_eq!(test.backends.shown(), "main/t=unreadable main/u=1");
 }
+
+#[tokio::test]
+async fn force_sync_replaces_kept_values_that_have_no_record_of_their_origin() {
+    for from_upstream in [false, true] {
+        let test = setting();
+        test.start().await;
+        test.apply("old", with(once(&["token>t"]), "deletionPolicy", json!("None"))).await;
+        assert_eq!(test.finalize("old").await, "main/t=1");
+        let mut object = once(&["token>t"]);
+        if from_upstream {
+            object = legacy(with(object, "updatePolicy", json!("IfNotExists")));
+        }
+        test.apply("p", with(object, "data", entries(&["token>t", "token>u"]))).await;
+        test.expect_message("p", "t at main keeps its value");
+
+        test.edit("p", "updatePolicy", json!("Replace")).await;
+        annotate(&test, json!({"force-sync": "now"})).await;
+        test.expect_message("p", "synced successfully");
+        let objects = test.backends.objects.lock();
+        assert_eq!(objects["main/t"].fields, objects["main/u"].fields);
+    }
+}

@@ -3,6 +3,8 @@
 //! A PushSecret cannot read its values back, so every push runs the generator again. Writing only some of the
 //! new values would pair a user name with another user's token.
 
+use std::collections::BTreeMap;
+
 use coffer_providers::contract::Found;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
@@ -65,6 +67,8 @@ pub(super) struct Outlook {
     kept: Option<Location>,
     /// Whether a kept value is more than the remainder of an interrupted first push.
     settled: bool,
+    /// One address for each run whose values are known to be in the stores.
+    runs: BTreeMap<String, Location>,
 }
 
 impl Outlook {
@@ -78,12 +82,20 @@ impl Outlook {
         run: &str,
     ) {
         let standing = prior.map(|prior| prior.standing);
-        let is_of_run = prior.is_some_and(|prior| {
-            prior.standing.is_receipt()
-                && prior.origin.as_ref().is_some_and(|it| !run.is_empty() && it.run == run)
-        });
-        match rules.after_reading(standing, found) {
-            _ if matches!(found, Found::Equal | Found::Marked { equal: true }) => {}
+        let its_run = prior.and_then(|prior| prior.origin.as_ref()).map(|it| it.run.as_str());
+        let its_run = its_run.filter(|it| !it.is_empty());
+        let is_of_run = standing.is_some_and(Standing::is_receipt) && its_run == Some(run);
+        let is_equal = matches!(found, Found::Equal | Found::Marked { equal: true });
+        let step = rules.after_reading(standing, found);
+        // An equal value from an earlier run is a constant, which matches every run.
+        if let Some(its_run) = its_run
+            && matches!(step, Step::Skip(_))
+            && (!is_equal || its_run == run)
+        {
+            self.runs.insert(its_run.to_owned(), at.clone());
+        }
+        match step {
+            _ if is_equal => {}
             Step::Skip(_) if !is_of_run => {
                 self.settled |= standing != Some(Standing::Intended);
                 self.kept.get_or_insert_with(|| at.clone());
@@ -95,10 +107,16 @@ impl Outlook {
 
     /// The rules under which all values end up from one run.
     pub(super) fn rules(self, rules: Rules) -> Result<Rules, String> {
-        match self.kept.zip(self.written) {
-            None => Ok(rules),
-            Some(_) if rules.keeps && !self.settled => Ok(Rules { keeps: false, ..rules }),
-            Some((kept, written)) => Err(format!(
+        let mut runs = self.runs.into_values();
+        match (self.kept.zip(self.written), runs.next().zip(runs.next())) {
+            (None, None) => Ok(rules),
+            _ if rules.keeps && !self.settled => Ok(Rules { keeps: false, ..rules }),
+            (None, Some((one, other))) => Err(format!(
+                "{} and {} hold values from different runs of the generator; replace all values with \
+                 updatePolicy Replace and a new force-sync annotation",
+                one.address, other.address
+            )),
+            (Some((kept, written)), _) => Err(format!(
                 "{} keeps its value, so a new one at {} would not match it; copy the value there by hand, or \
                  replace all values with updatePolicy Replace and a new force-sync annotation",
                 kept.address, written.address

@@ -141,3 +141,24 @@ async fn force_sync_replaces_kept_values_that_have_no_record_of_their_origin() {
         assert_eq!(objects["main/t"].fields, objects["main/u"].fields);
     }
 }
+
+#[tokio::test]
+async fn a_replacement_that_is_withdrawn_halfway_is_no_success() {
+    let test = setting();
+    test.start().await;
+    test.apply("p", once(&["token>t", "token>u"])).await;
+    test.world.pass(seconds(1)).await;
+    test.backends.fail(|call| {
+        if call.verb == Verb::Write && call.path == "main/u" { Fault::Rejected } else { Fault::None }
+    });
+    annotate(&test, json!({"force-sync": "now"})).await;
+    test.world.pass(seconds(1)).await;
+    test.backends.fail(|_| Fault::None);
+    annotate(&test, json!({"chart": "2"})).await;
+    test.expect_message("p", "hold values from different runs");
+    assert_eq!(test.backends.shown(), "main/t=2 main/u=1");
+
+    annotate(&test, json!({"force-sync": "again"})).await;
+    let objects = test.backends.objects.lock();
+    assert_eq!(objects["main/t"].fields, objects["main/u"].fields);
+}

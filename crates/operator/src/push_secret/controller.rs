@@ -276,6 +276,10 @@ impl Controller {
             Err(message) => return self.fail(&mut attempt, &message).await.map(|_| Outcome::Done),
         };
         let (key, started) = (object.meta.key(), self.shared.clock.monotonic());
+        if object.status.conditions.iter().any(|condition| condition.reason == ERRORED) {
+            // After a restart, only the status shows that a push ahead of the interval has failed.
+            self.followed.postpone(&key);
+        }
         let followed = self.followed.wait(&key, started).filter(|_| !interval.is_zero());
         let wait = object.next_push(interval, now).into_iter().chain(followed).min();
         if wait != Some(Duration::ZERO) {

@@ -114,3 +114,19 @@ async fn an_unreadable_source_of_a_neighbour_postpones_a_deletion() {
     test.expect_message("old", "cannot tell what PushSecret new wants");
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_failed_push_of_a_changed_source_is_retried_after_a_restart() {
+    let test = Pushing::new();
+    let (_, operator) = test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    test.backends.fail(|_| Fault::Unavailable);
+    test.source("new");
+    test.world.pass(seconds(30)).await;
+    test.expect_message("p", "unavailable");
+    operator.abort();
+    test.backends.fail(|_| Fault::None);
+    test.start().await;
+    assert_eq!(test.backends.shown(), "main/k=new");
+    test.expect_message("p", "synced successfully");
+}

@@ -134,8 +134,9 @@ impl Controller {
     /// The first list changes nothing. A deleted source waits for the interval, because it may be created again.
     pub(crate) fn secret_changed(&self, change: &Change<'_, SecretMeta>) {
         if change.new.is_some() && self.shared.caches.secrets.has_synced() {
+            let now = self.shared.clock.monotonic();
             let follows = |_: &ObjectKey, object: &Arc<PushSecret>| {
-                self.followed.notice(object, &change.key.name).then(|| object.clone())
+                self.followed.notice(object, &change.key.name, now).then(|| object.clone())
             };
             self.cache.select(&change.key.namespace, follows).iter().for_each(|object| self.enqueue(object));
         }
@@ -276,18 +277,24 @@ impl Controller {
             Err(message) => return self.fail(&mut attempt, &message).await.map(|_| Outcome::Done),
         };
         let (key, started) = (object.meta.key(), self.shared.clock.monotonic());
-        if object.status.conditions.iter().any(|condition| condition.reason == ERRORED) {
-            // After a restart, only the status shows that a push ahead of the interval has failed.
+        let (due, has_failed) =
+            (object.next_push(interval, now), object.status.conditions.iter().any(|it| it.reason == ERRORED));
+        if let Some(origin) = object.generated_once(spec)
+            && due.is_none()
+            && object.ledger.records().any(|record| record.origin.is_none())
+        {
+            // The records of upstream and of earlier releases have none, and the next push needs it.
+            attempt.survey.ledger.attribute(origin);
+            attempt.save(json!({})).await?;
+            return Ok(if has_failed { Outcome::Retry } else { Outcome::Done });
+        }
+        if has_failed {
+            // After a restart or an undone edit, only the condition shows that a push is missing.
             self.followed.postpone(&key);
         }
-        let followed = self.followed.wait(&key, started).filter(|_| !interval.is_zero());
-        let wait = object.next_push(interval, now).into_iter().chain(followed).min();
+        let followed = self.followed.wait(&key, started).filter(|_| has_failed || !interval.is_zero());
+        let wait = due.into_iter().chain(followed).min();
         if wait != Some(Duration::ZERO) {
-            if let Some(origin) = object.generated_once(spec) {
-                // The records of upstream and of earlier releases have none, and the next edit needs it.
-                attempt.survey.ledger.attribute(origin);
-                attempt.save(json!({})).await?;
-            }
             return Ok(wait.map_or(Outcome::Done, Outcome::After));
         }
         let has_changed = self.followed.begin(&key, started);

@@ -26,23 +26,20 @@ struct Sources {
 }
 
 impl Followed {
-    /// Notes a change of the Secret `name` in the namespace of `object`, and returns whether it may be a source.
-    pub(super) fn notice(&self, object: &PushSecret, name: &str) -> bool {
-        let Some(source) = object.spec.as_ref().ok().and_then(|spec| spec.selector.secret.as_ref()) else {
+    /// Notes a change of the Secret `name` in the namespace of `object`, and returns whether to queue `object`.
+    pub(super) fn notice(&self, object: &PushSecret, name: &str, now: Duration) -> bool {
+        let source = object.spec.as_ref().ok().and_then(|spec| spec.selector.secret.as_ref());
+        let Some(SecretSource { name: named, .. }) = source else { return false };
+        if named.as_ref().is_some_and(|named| named.0 != name) {
             return false;
-        };
-        let is_source = match source {
-            SecretSource { name: Some(named), .. } => named.0 == name,
-            _ => {
-                let all = self.0.lock();
-                let names = all.get(&object.meta.key()).and_then(|known| known.names.as_ref());
-                names.is_none_or(|names| names.contains(name))
-            }
-        };
-        if is_source {
-            self.postpone(&object.meta.key());
         }
-        is_source
+        let mut all = self.0.lock();
+        let known = all.entry(object.meta.key()).or_default();
+        if named.is_none() && known.names.as_ref().is_some_and(|names| !names.contains(name)) {
+            return false;
+        }
+        // An earlier change has queued it already, and a failing push must not be repeated at each change.
+        !std::mem::replace(&mut known.changed, true) || known.earliest <= now
     }
 
     /// The time until a changed source is to be pushed.

@@ -109,6 +109,9 @@ impl Rules {
         let step = if self.is_entitled(prior) { write(prior) } else { self.policy.step(prior, found) };
         let adopts = prior < Some(Standing::Legacy) && matches!(found, Found::Foreign | Found::Unknown);
         match step {
+            Step::Write(_) if self.keeps && prior == Some(Standing::Legacy) && found == Found::Unknown => {
+                Step::Skip(Standing::Legacy)
+            }
             Step::Write(_) if self.keeps && !adopts => UpdatePolicy::IfNotExists.step(prior, found),
             step => step,
         }
@@ -253,6 +256,12 @@ impl Proof {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_generated_value_of_upstream_stays_in_a_store_that_cannot_be_inspected() {
+        let rules = Rules { policy: UpdatePolicy::Replace, adopt: false, keeps: true };
+        assert_eq!(rules.after_reading(Some(Standing::Legacy), Found::Unknown), Step::Skip(Standing::Legacy));
+    }
 
     #[test]
     fn a_store_that_cannot_be_inspected_blocks_without_a_receipt() {

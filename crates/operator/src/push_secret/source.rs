@@ -5,7 +5,7 @@ use std::sync::Arc;
 use coffer_providers::budget::{self, Budget};
 use coffer_providers::contract::SourceSecret;
 use coffer_runtime::api::{ObjectKey, SECRETS, percent_encode};
-use coffer_template::{Engine, Meter};
+use coffer_template::{Engine, Limit, Meter};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use serde::Deserialize;
 
@@ -141,7 +141,7 @@ fn convert(secret: Secret) -> SourceSecret {
     }
 }
 
-/// Applies the template of `spec`, if it has one. The outer error is a failed read, and the inner one is the
+/// Applies the template of `spec`, if it has one. The outer error is a failed read or wait, and the inner one is the
 /// template's own.
 pub(super) async fn render(
     shared: &Shared,
@@ -158,9 +158,11 @@ pub(super) async fn render(
             let ((template, sources, engine), mut secret) = (&*inputs, original.clone());
             apply_template(&mut secret, template, sources, &engine.with_meter(meter)).map(|()| secret)
         };
-        match Budget::current().run(render).await.unwrap_or_else(|limit| Err(limit.into())) {
-            Ok(rendered) => *secret = rendered,
-            Err(why) => return Ok(Err(why)),
+        match Budget::current().run(render).await {
+            Ok(Ok(rendered)) => *secret = rendered,
+            Ok(Err(why)) => return Ok(Err(why)),
+            Err(Limit::Wait) => return Err(Limit::Wait.into()),
+            Err(limit) => return Ok(Err(limit.into())),
         }
     }
     Ok(Ok(()))

@@ -6,7 +6,7 @@ use coffer_operator::plan;
 use serde_json::json;
 
 use crate::api::{self, Interceptor};
-use crate::push_world::{Pushing, push_secret};
+use crate::push_world::{PUSHES, Pushing, push_secret};
 use crate::world::{SECRETS, STORES, encode, seconds, with};
 use crate::writable::{Fault, Verb};
 
@@ -128,5 +128,20 @@ async fn a_failed_push_of_a_changed_source_is_retried_after_a_restart() {
     test.backends.fail(|_| Fault::None);
     test.start().await;
     assert_eq!(test.backends.shown(), "main/k=new");
+    test.expect_message("p", "synced successfully");
+}
+
+#[tokio::test]
+async fn a_failed_push_without_an_interval_is_retried_after_its_cause_was_undone() {
+    let test = Pushing::new();
+    test.start().await;
+    test.apply("p", with(push_secret(&["a>k"]), "refreshInterval", json!("0s"))).await;
+    test.backends.fail(|_| Fault::Unavailable);
+    for labels in [json!({"a": "b"}), json!({})] {
+        test.world.api.edit(PUSHES, "ns", "p", |p| p["metadata"]["labels"] = labels);
+        test.world.settle().await;
+    }
+    test.backends.fail(|_| Fault::None);
+    test.world.pass(seconds(60)).await;
     test.expect_message("p", "synced successfully");
 }

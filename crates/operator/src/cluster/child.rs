@@ -71,7 +71,7 @@ impl Child {
             let is_periodic = matches!(spec["refreshPolicy"].as_str(), None | Some("" | "Periodic"));
             entries.any(|entry| entry["sourceRef"]["generatorRef"].is_object())
                 && matches!(spec["target"]["creationPolicy"].as_str(), None | Some("" | "Owner"))
-                && !(is_periodic && has_interval)
+                && (spec["target"]["immutable"] == true || !(is_periodic && has_interval))
         } else {
             spec["selector"]["generatorRef"].is_object()
                 && spec["deletionPolicy"] == "Delete"

@@ -160,11 +160,12 @@ impl Family {
     }
 }
 
-fn generated_once() -> [(Kind, Json); 5] {
+fn generated_once() -> [(Kind, Json); 6] {
     [
         (PULL, json!({"refreshPolicy": "CreatedOnce"})),
         (PULL, json!({"refreshPolicy": "OnChange", "target": {"creationPolicy": "Owner"}})),
         (PULL, json!({"refreshInterval": "0"})),
+        (PULL, json!({"target": {"immutable": true}})),
         (PUSH, json!({"updatePolicy": "IfNotExists"})),
         (PUSH, json!({"refreshInterval": "0s"})),
     ]

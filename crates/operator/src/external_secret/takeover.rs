@@ -94,14 +94,17 @@ impl Write<'_> {
         !self.has_written() && self.existing.label(target::OWNER_LABEL) != Some(label().as_str())
     }
 
+    /// Whether the status shows a write to this Secret. ESO sets the binding before a write that may fail, and
+    /// a sync that writes nothing sets the version.
+    fn has_synced(&self) -> bool {
+        self.owner.is_bound() && !self.owner.status.synced.is_empty()
+    }
+
     /// Whether anything stronger than a label shows an earlier write under this ExternalSecret's name.
     fn has_written(&self) -> bool {
         let (owner, metadata) = (self.owner, &self.existing.metadata);
-        if owner.is_bound() {
-            return true;
-        }
-        let manager = target::field_manager(owner, Some(self.existing));
-        metadata.managed_fields.iter().flatten().any(|entry| entry.manager.as_ref() == Some(&manager))
+        self.has_synced()
+            || target::manages_content(owner, self.existing)
             || metadata.owner_references.iter().flatten().any(|reference| target::names(reference, owner))
             || Provenance::of(self.existing, owner).is_some()
     }

@@ -103,6 +103,13 @@ pub(crate) fn written_hash(owner: &ExternalSecret, secret: &Secret) -> Option<St
     (!own.is_empty()).then(|| hash::data_hash(&own))
 }
 
+/// Whether the field manager of `owner` has a value or the hash. ESO sets its label under that manager before it
+/// has read anything, so the manager alone shows no write.
+pub(super) fn manages_content(owner: &ExternalSecret, secret: &Secret) -> bool {
+    let owned = Owned::of(secret, &field_manager(owner, Some(secret)));
+    !owned.data.is_empty() || owned.annotations.contains(HASH_ANNOTATION)
+}
+
 pub(crate) fn is_controlled_by(secret: &Secret, owner: &ExternalSecret) -> bool {
     let mut owners = secret.metadata.owner_references.iter().flatten();
     owners.any(|reference| reference.controller == Some(true) && reference.uid == owner.uid)

@@ -351,3 +351,25 @@ async fn an_immutable_secret_with_other_values_says_so() {
     assert_eq!(message(&world, "es"), "secret synced");
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_failed_attempt_of_upstream_is_no_write() {
+    for status in [json!({}), json!({"binding": {"name": "es"}})] {
+        // Fields are not tracked, so that the Secret keeps the entry that ESO's label patch leaves.
+        let world = World::new();
+        world.store("s", json!({}));
+        world.remote.set("k", "v");
+        let entry = json!({
+            "manager": "externalsecrets.external-secrets.io/es", "operation": "Update", "fieldsType": "FieldsV1",
+            "fieldsV1": {"f:metadata": {"f:labels": {"f:reconcile.external-secrets.io/managed": {}}}},
+        });
+        let metadata =
+            json!({"labels": {"reconcile.external-secrets.io/managed": "true"}, "managedFields": [entry]});
+        world.api.put(SECRETS, "ns", "es", json!({"metadata": metadata, "data": {"a": encode("by hand")}}));
+        world.api.put(ES, "ns", "es", reading(json!({})));
+        world.api.edit(ES, "ns", "es", |es| es["status"] = status.clone());
+        world.start("operator", |_| {}).await.end().await;
+        assert_eq!(shown(world.secret("es")), "a=by hand", "{status}");
+        assert!(message(&world, "es").contains("a would be dropped"), "{}", message(&world, "es"));
+    }
+}

@@ -114,7 +114,7 @@ impl Write<'_> {
         // Labels and a field manager outlast an earlier ExternalSecret of this name, but do not locate its values.
         let is_restored = || {
             let record = Provenance::of(self.existing, self.owner);
-            self.owner.status.synced.is_empty()
+            !self.has_synced()
                 && !record.is_some_and(|it| it.is_by(self.owner) || it.accounts_for(self.spec, self.existing))
         };
         if !(generates_once(self.spec) && (self.is_takeover() || is_restored())) {
@@ -176,9 +176,11 @@ impl fmt::Display for Blocked {
                 let losses: Vec<String> =
                     losses.map(|(keys, fate)| format!("{} would be {fate}", named(keys))).collect();
                 let merge = if replaced.is_empty() { format!("{MERGE}, ") } else { String::new() };
+                let keep =
+                    if replaced.is_empty() { "" } else { ". To keep the values, use creationPolicy None" };
                 write!(
                     formatter,
-                    "{}. Remove those keys, {merge}or annotate the ExternalSecret with {ADOPT}: \"true\"",
+                    "{}. Remove those keys, {merge}or annotate the ExternalSecret with {ADOPT}: \"true\"{keep}",
                     losses.join(", and ")
                 )
             }

@@ -187,6 +187,17 @@ async fn labels_from_a_backup_do_not_allow_a_new_password() {
     world.start("operator", |_| {}).await.end().await;
     assert!(world.secret("es") == lost.secret("es"));
     assert_eq!(state(&world, "es"), FAILED);
+    assert!(message(&world, "es").contains("creationPolicy None"), "{}", message(&world, "es"));
+
+    // A sync that wrote nothing does not allow it either.
+    let operator = world.start("operator", |_| {}).await;
+    for (creation, expected) in [("None", SYNCED), ("Owner", FAILED)] {
+        world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["creationPolicy"] = creation.into());
+        world.pass(seconds(5)).await;
+        assert!(world.secret("es") == lost.secret("es"), "{creation}");
+        assert_eq!(state(&world, "es"), expected, "{creation}");
+    }
+    operator.end().await;
 }
 
 #[tokio::test]

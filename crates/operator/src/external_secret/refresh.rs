@@ -101,11 +101,12 @@ impl Controller {
                     }
                 };
                 let evidence = self.evidence(object, spec, why).boxed().await?;
-                let end = match evidence.completed {
-                    since @ Some(_) => {
+                let end = match (evidence.completed, evidence.blocked_rename(object, spec)) {
+                    (_, Some(text)) => Some(failed(Ending::SpecRefused, &text).saying(text)),
+                    (since @ Some(_), None) => {
                         Some(End { since, ..self.complete(object, spec, evidence).boxed().await })
                     }
-                    None => self.sync(object, spec, why, evidence, cancelled).boxed().await,
+                    (None, None) => self.sync(object, spec, why, evidence, cancelled).boxed().await,
                 };
                 let Some(end) = end else { return Ok(Outcome::Done) };
                 end

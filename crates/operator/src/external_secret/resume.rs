@@ -9,7 +9,7 @@ use super::machine::{self, Ending, Snapshot, Why};
 use super::provenance::{self, Provenance};
 use super::refresh::{End, failed};
 use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
-use super::target;
+use super::{takeover, target};
 use crate::generator::Run;
 use crate::secret::Secret;
 
@@ -115,6 +115,11 @@ impl Controller {
 }
 
 impl Evidence {
+    /// See [`takeover::blocked_rename`].
+    pub(super) fn blocked_rename(&self, object: &ExternalSecret, spec: &Spec) -> Option<String> {
+        takeover::blocked_rename(object, spec, self.secret.as_ref().filter(|_| self.renamed)?)
+    }
+
     /// Makes `run` use the generated values that the Secret still has.
     pub(super) fn keep_values(&self, object: &ExternalSecret, spec: &Spec, run: &mut Run) {
         if let Some(secret) = self.secret.as_ref().filter(|_| self.keeps_values)

@@ -8,7 +8,7 @@ use std::fmt;
 use coffer_providers::contract::SecretMap;
 
 use super::provenance::Provenance;
-use super::spec::{ExternalSecret, Rewrite, Spec};
+use super::spec::{CreationPolicy, ExternalSecret, Rewrite, Spec};
 use super::target::{self, Wanted};
 use crate::hash;
 use crate::object::ADOPT;
@@ -54,7 +54,7 @@ impl Write<'_> {
         if !dropped.is_empty() && self.lacks_entries {
             return Err(Blocked::LacksEntries(dropped));
         }
-        if self.is_adopted() {
+        if is_adopted(self.owner) {
             return Ok(dropped);
         }
         let mut replaced = self.protected_values();
@@ -76,17 +76,13 @@ impl Write<'_> {
                 false => self.protected_values(),
             };
         keys.retain(|key| !self.stored.contains_key(key));
-        (!keys.is_empty() && !self.is_adopted()).then(|| {
+        (!keys.is_empty() && !is_adopted(self.owner)).then(|| {
             format!(
                 "the generator's result decides whether {} would be lost; if so, the takeover needs the \
                  annotation {ADOPT}: \"true\"",
                 named(&keys)
             )
         })
-    }
-
-    fn is_adopted(&self) -> bool {
-        self.owner.annotations.get(ADOPT).is_some_and(|value| value == "true")
     }
 
     fn is_takeover(&self) -> bool {
@@ -123,6 +119,26 @@ impl Write<'_> {
         let filled = self.existing.data.iter().filter(|(_, value)| !value.expose().is_empty());
         filled.map(|(key, _)| key.clone()).collect()
     }
+}
+
+fn is_adopted(owner: &ExternalSecret) -> bool {
+    owner.annotations.get(ADOPT).is_some_and(|value| value == "true")
+}
+
+/// Why the target must not be renamed: `previous` would be deleted with generated values that cannot be moved.
+pub(super) fn blocked_rename(owner: &ExternalSecret, spec: &Spec, previous: &Secret) -> Option<String> {
+    let is_blocked = generates_once(spec)
+        && spec.target.creation == CreationPolicy::Owner
+        && target::is_controlled_by(previous, owner)
+        && !is_adopted(owner)
+        && !Provenance::of(previous, owner).is_some_and(|record| record.accounts_for(spec, previous));
+    is_blocked.then(|| {
+        format!(
+            "the generated values of secret {} cannot be moved and would be lost. Restore target.name, or \
+             annotate the ExternalSecret with {ADOPT}: \"true\" to generate new ones",
+            owner.status.binding
+        )
+    })
 }
 
 /// Whether the generated values are meant to last.

@@ -384,3 +384,30 @@ async fn a_failed_attempt_of_upstream_is_no_write() {
         assert!(message(&world, "es").contains("a would be dropped"), "{}", message(&world, "es"));
     }
 }
+
+#[tokio::test]
+async fn a_rename_does_not_delete_a_password_that_it_cannot_move() {
+    for template in [Json::Null, json!({"data": {"encoded": "{{ b64enc .password }}"}})] {
+        let world = setting();
+        world.api.put(ES, "ns", "es", password(json!({"template": template})));
+        world.start("operator", |_| {}).await.end().await;
+        if template.is_null() {
+            // ESO writes no record.
+            world.api.edit(SECRETS, "ns", "es", |secret| {
+                let annotations = secret["metadata"]["annotations"].as_object_mut().unwrap();
+                annotations.retain(|key, _| !key.starts_with("coffer.dev/"));
+            });
+        }
+        let before = world.secret("es");
+        let operator = world.start("operator", |_| {}).await;
+        for (name, expected) in [("new", FAILED), ("es", SYNCED), ("new", FAILED)] {
+            world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = name.into());
+            world.pass(seconds(5)).await;
+            assert!(world.secret("es") == before && world.secret("new").is_none(), "{template} {name}");
+            assert_eq!(state(&world, "es"), expected, "{template} {name}");
+        }
+        adopt(&world).await;
+        assert!(world.secret("es").is_none() && world.secret("new").is_some(), "{template}");
+        operator.end().await;
+    }
+}

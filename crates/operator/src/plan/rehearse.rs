@@ -226,6 +226,7 @@ impl Case<'_> {
         };
         machine::observe(&snapshot).is_some_and(|why| why != Why::Due)
             || (self.spec.target.creation.repairs_drift() && !intact)
+            || (self.spec.target.manifest.is_none() && self.object.previous_target().is_some())
     }
 
     /// The write to the Secret, if that exists.

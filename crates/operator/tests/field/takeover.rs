@@ -411,3 +411,13 @@ async fn a_rename_does_not_delete_a_password_that_it_cannot_move() {
         operator.end().await;
     }
 }
+
+#[tokio::test]
+async fn a_plan_reports_a_rename_that_upstream_ignored() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", once(reading(json!({"creationPolicy": "Orphan"}))));
+    world.start("operator", |_| {}).await.end().await;
+    world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "new".into());
+    let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+    assert_eq!(report.items[0].verdict.to_string(), "would change");
+}

@@ -282,7 +282,9 @@ impl Controller {
             return false;
         }
         report.written(self.kind, &key.namespace, readiness);
-        !deleting
+        // A successor with the same destination cannot become ready before its predecessor is gone.
+        let has_own_target = self.kind.is_external_secret() && desired["spec"]["target"]["name"].is_null();
+        !deleting && (readiness == Readiness::Ready || !has_own_target)
     }
 
     fn children_of(&self, parent: &Meta) -> Vec<Existing> {

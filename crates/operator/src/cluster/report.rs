@@ -65,7 +65,7 @@ impl Report {
                 kind.name_field
             ),
             Hold::NoSuccessor => format!(
-                "its successor is not written yet; remove the obstacle, restore {}, or delete it by hand",
+                "its successor is not ready yet; remove the obstacle, restore {}, or delete it by hand",
                 kind.name_field
             ),
         };

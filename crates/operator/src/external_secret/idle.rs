@@ -3,7 +3,7 @@
 use coffer_runtime::api::{ApiError, SECRETS};
 
 use super::controller::Controller;
-use super::machine::{self, Ending};
+use super::machine::Ending;
 use super::provenance::Provenance;
 use super::refresh::End;
 use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
@@ -19,7 +19,7 @@ impl Controller {
         spec: &Spec,
     ) -> Result<(), ApiError> {
         let (status, key) = (&object.status, object.target());
-        let says_missing = status.conditions.iter().any(|ready| ready.reason == machine::MISSING);
+        let says_missing = status.says_missing();
         let has_failed = status.ready() == "False";
         let seems_deleted = spec.target.creation == CreationPolicy::Orphan
             && spec.target.manifest.is_none()

@@ -177,6 +177,11 @@ impl Provenance {
         spec.digest.as_deref() == Some(&self.spec)
     }
 
+    /// Whether it has the positions of the values of every generator of `spec`.
+    pub(crate) fn locates(&self, spec: &Spec) -> bool {
+        spec.generators().all(|(index, _)| self.generated.contains_key(&index.to_string()))
+    }
+
     /// Whether every generator of `spec` either has its values in `secret`, or has to issue new credentials.
     pub(crate) fn accounts_for(&self, spec: &Spec, secret: &Secret) -> bool {
         let recovered = self.recover(spec, secret);

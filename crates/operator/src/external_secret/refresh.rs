@@ -139,6 +139,13 @@ impl Controller {
             None if spec.target.creation != CreationPolicy::None && object.previous_target().is_some() => {
                 false
             }
+            // The hash of a target that another ExternalSecret has created since would show no drift.
+            None if object.status.says_missing()
+                && spec.target.creation == CreationPolicy::Merge
+                && !(object.is_bound() && spec.has_generators()) =>
+            {
+                false
+            }
             _ if !spec.target.creation.repairs_drift() => true,
             Some(kind) => self.is_generic_intact(object, spec, kind).await?,
             None => self.is_secret_intact(object, spec).await?,

@@ -11,6 +11,7 @@ use super::refresh::{End, failed};
 use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use super::{takeover, target};
 use crate::generator::Run;
+use crate::hash;
 use crate::secret::Secret;
 
 /// What the target says about a refresh that seems due.
@@ -69,10 +70,12 @@ impl Controller {
             let written = is_once
                 && target::is_controlled_by(&secret, object)
                 && target::is_intact(object, spec, &secret, None);
-            // Without its annotations, as after `kubectl replace`, nothing shows that a value was lost.
+            // If only its labels or annotations are gone, as after `kubectl replace`, no value was lost.
             let stripped = why == Why::Drifted
                 && spec.has_generators()
-                && secret.annotation(target::HASH_ANNOTATION).is_none()
+                && secret
+                    .annotation(target::HASH_ANNOTATION)
+                    .is_none_or(|it| it == hash::data_hash(&secret.data))
                 && target::written_hash(object, &secret).is_some();
             let completed = written.then_some(now).or(object.status.refresh_time.filter(|_| stripped));
             return Ok(Evidence { secret: Some(secret), completed, ..Evidence::default() });

@@ -239,6 +239,11 @@ pub(crate) struct Condition {
 }
 
 impl Status {
+    /// Whether the target did not exist when it was last needed.
+    pub(crate) fn says_missing(&self) -> bool {
+        self.conditions.iter().any(|ready| ready.reason == super::machine::MISSING)
+    }
+
     /// The status of the Ready condition, or "".
     pub(crate) fn ready(&self) -> &str {
         self.conditions.iter().find(|condition| condition.kind == "Ready").map_or("", |ready| &ready.status)

@@ -2,13 +2,13 @@
 //!
 //! A takeover is a write to a Secret that the ExternalSecret has not written before.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use coffer_providers::contract::SecretMap;
 
 use super::provenance::Provenance;
-use super::spec::{CreationPolicy, ExternalSecret, Rewrite, Spec};
+use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Rewrite, Spec};
 use super::target::{self, Wanted};
 use crate::hash;
 use crate::object::ADOPT;
@@ -107,17 +107,25 @@ impl Write<'_> {
 
     /// The keys whose values a generator must not replace.
     fn protected_values(&self) -> Vec<String> {
-        // Labels and a field manager outlast an earlier ExternalSecret of this name, but do not locate its values.
-        let is_restored = || {
-            let record = Provenance::of(self.existing, self.owner);
-            !self.has_synced()
-                && !record.is_some_and(|it| it.is_by(self.owner) || it.accounts_for(self.spec, self.existing))
-        };
-        if !(generates_once(self.spec) && (self.is_takeover() || is_restored())) {
+        let (owner, spec, existing) = (self.owner, self.spec, self.existing);
+        if !generates_once(spec) {
             return Vec::new();
         }
-        let filled = self.existing.data.iter().filter(|(_, value)| !value.expose().is_empty());
-        filled.map(|(key, _)| key.clone()).collect()
+        let record = Provenance::of(existing, owner);
+        // Labels and a field manager outlast an earlier ExternalSecret of this name, but do not locate its values.
+        let is_restored = !self.has_synced()
+            && !record.as_ref().is_some_and(|it| it.is_by(owner) || it.accounts_for(spec, existing));
+        let is_repair = spec.refresh != RefreshPolicy::OnChange || owner.status.synced == owner.current();
+        let mut keys: BTreeSet<String> = if self.is_takeover() || is_restored {
+            existing.data.keys().cloned().collect()
+        } else if is_repair && !record.is_some_and(|it| it.locates(spec)) {
+            // Nothing shows which key has the generated value, so any that nobody has edited may be it.
+            target::written_keys(owner, existing)
+        } else {
+            BTreeSet::new()
+        };
+        keys.retain(|key| existing.data.get(key).is_some_and(|value| !value.expose().is_empty()));
+        keys.into_iter().collect()
     }
 }
 

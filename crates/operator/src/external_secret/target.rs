@@ -95,9 +95,14 @@ pub(crate) fn is_intact(
     }
 }
 
+/// The keys that nobody has changed since `owner` wrote them.
+pub(super) fn written_keys(owner: &ExternalSecret, secret: &Secret) -> BTreeSet<String> {
+    Owned::of(secret, &field_manager(owner, Some(secret))).data
+}
+
 /// The hash of the values that nobody has changed since `owner` wrote them, if there are any.
 pub(crate) fn written_hash(owner: &ExternalSecret, secret: &Secret) -> Option<String> {
-    let written = Owned::of(secret, &field_manager(owner, Some(secret))).data;
+    let written = written_keys(owner, secret);
     let own = secret.data.iter().filter(|(key, _)| written.contains(*key));
     let own: SecretMap = own.map(|(key, value)| (key.clone(), value.clone())).collect();
     (!own.is_empty()).then(|| hash::data_hash(&own))

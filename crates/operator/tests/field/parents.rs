@@ -354,3 +354,12 @@ async fn children_that_become_ready_cause_one_status_write() {
         assert_eq!(requests.iter().filter(|seen| seen.writes() && seen.place.0 == kind.parents).count(), 1);
     }
 }
+
+#[tokio::test]
+async fn a_rename_keeps_the_old_secret_while_the_new_one_cannot_be_made() {
+    let mut family = Family::running(PULL, &json!({})).await;
+    family.test.world.api.delete_object("tokens", "ns", "t");
+    family.edit(PULL.name_field, json!("new")).await;
+    assert_eq!(shown(family.test.world.secret("app")), "token=1");
+    family.expect_listed("its successor is not ready yet");
+}

@@ -421,3 +421,43 @@ async fn a_plan_reports_a_rename_that_upstream_ignored() {
     let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
     assert_eq!(report.items[0].verdict.to_string(), "would change");
 }
+
+#[tokio::test]
+async fn a_repair_does_not_replace_a_password_that_upstream_generated() {
+    type Edit = fn(&mut Json);
+    let edits: [(Edit, &str, bool); 3] = [
+        (|secret| secret["metadata"]["labels"] = json!({}), SYNCED, true),
+        (|secret| secret["data"]["user"] = encode("x").into(), FAILED, true),
+        (|secret| secret["data"]["password"] = encode("x").into(), SYNCED, false),
+    ];
+    for (edit, expected, kept) in edits {
+        let world = setting();
+        let template = json!({"mergePolicy": "Merge", "data": {"user": "app"}});
+        world.api.put(ES, "ns", "es", password(json!({"template": template})));
+        world.start("operator", |_| {}).await.end().await;
+        let before = world.secret("es").unwrap()["password"].clone();
+        world.api.edit(SECRETS, "ns", "es", |secret| {
+            let annotations = secret["metadata"]["annotations"].as_object_mut().unwrap();
+            annotations.retain(|key, _| !key.starts_with("coffer.dev/"));
+            edit(secret);
+        });
+        world.start("operator", |_| {}).await.end().await;
+        let after = world.secret("es").unwrap()["password"].clone();
+        assert_eq!((state(&world, "es").as_str(), after == before, after.len()), (expected, kept, 24));
+    }
+}
+
+#[tokio::test]
+async fn a_merge_target_that_appears_later_is_written() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", once(reading(json!({"name": "shared", "creationPolicy": "Merge"}))));
+    let operator = world.start("operator", |_| {}).await;
+    let target = json!({"creationPolicy": "CreateOrMerge"});
+    world.api.put(ES, "ns", "shared", with(external_secret("s", "1h", &["other=k"]), "target", target));
+    world.pass(seconds(5)).await;
+    assert_eq!(
+        (shown(world.secret("shared")).as_str(), state(&world, "es").as_str()),
+        ("k=v other=v", SYNCED)
+    );
+    operator.end().await;
+}

@@ -210,7 +210,29 @@ impl Api {
         key: &ObjectKey,
         preconditions: Preconditions<'_>,
     ) -> Result<bool, ApiError> {
-        let mut body = serde_json::json!({"kind": "DeleteOptions", "apiVersion": "v1"});
+        let options = serde_json::json!({"kind": "DeleteOptions", "apiVersion": "v1"});
+        self.delete_with(resource, key, preconditions, options).await
+    }
+
+    /// Like [`Self::delete`], but the garbage collector leaves what the object owns.
+    pub async fn delete_orphaning(
+        &self,
+        resource: &Resource,
+        key: &ObjectKey,
+        preconditions: Preconditions<'_>,
+    ) -> Result<bool, ApiError> {
+        let options =
+            serde_json::json!({"kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": "Orphan"});
+        self.delete_with(resource, key, preconditions, options).await
+    }
+
+    async fn delete_with(
+        &self,
+        resource: &Resource,
+        key: &ObjectKey,
+        preconditions: Preconditions<'_>,
+        mut body: serde_json::Value,
+    ) -> Result<bool, ApiError> {
         for (field, value) in
             [("uid", preconditions.uid), ("resourceVersion", preconditions.resource_version)]
         {

@@ -79,6 +79,10 @@ impl Child {
         }
     }
 
+    pub(super) fn target(&self, kind: &Kind, name: &str) -> Option<String> {
+        target(kind, &self.spec, name)
+    }
+
     /// The merge patch to `desired`, or `None` if the child is current.
     pub(super) fn patch(&self, desired: &Json) -> Option<Json> {
         let mut metadata = self.metadata.clone();
@@ -101,6 +105,12 @@ impl Child {
         }
         Some(patch)
     }
+}
+
+/// The name of the Secret that an ExternalSecret `name` with `spec` writes.
+pub(super) fn target(kind: &Kind, spec: &Json, name: &str) -> Option<String> {
+    let named = spec["target"]["name"].as_str().filter(|named| !named.is_empty());
+    kind.is_external_secret().then(|| named.unwrap_or(name).to_owned())
 }
 
 /// The child's manifest, without a namespace.

@@ -1,6 +1,6 @@
 //! Creates, updates and deletes the children of both cluster kinds.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -214,12 +214,12 @@ impl Controller {
         let targets = self.namespaces.select("", |key, namespace| {
             (spec.selects(namespace) && !namespace.is_deleting()).then(|| key.name.clone())
         });
-        let (mut report, mut written) = (Report::default(), BTreeSet::new());
+        let (mut report, mut written) = (Report::default(), BTreeMap::new());
         let desired = child::desired(self.kind, meta, spec, name);
         for namespace in targets {
-            if self.write_child(meta, &ObjectKey::new(&namespace, name), &desired, &mut report).await {
-                written.insert(namespace);
-            }
+            let readiness =
+                self.write_child(meta, &ObjectKey::new(&namespace, name), &desired, &mut report).await;
+            written.extend(readiness.map(|readiness| (namespace, readiness)));
         }
 
         // The writes can take long, and a spec that was corrected in the meantime must not delete anything.
@@ -228,7 +228,15 @@ impl Controller {
         }
         let namespaces = self.namespaces.select("", |_, namespace| Some(namespace.clone()));
         let recorded = meta.annotations.get(SELECTORS).map(String::as_str);
-        let goal = Goal::Children { spec, name, recorded, namespaces: &namespaces, written: &written };
+        let target = child::target(self.kind, &spec.child, name);
+        let goal = Goal::Children {
+            spec,
+            name,
+            recorded,
+            namespaces: &namespaces,
+            target: target.as_deref(),
+            written: &written,
+        };
         let decision = removal::decide(goal, self.children_of(meta));
         for (key, hold) in &decision.held {
             report.held(self.kind, key, hold);
@@ -256,8 +264,14 @@ impl Controller {
         })
     }
 
-    /// Returns whether the child is current and can take over from one with an earlier name.
-    async fn write_child(&self, parent: &Meta, key: &ObjectKey, desired: &Json, report: &mut Report) -> bool {
+    /// Returns its readiness if the child is current and can take over from one with an earlier name.
+    async fn write_child(
+        &self,
+        parent: &Meta,
+        key: &ObjectKey,
+        desired: &Json,
+        report: &mut Report,
+    ) -> Option<Readiness> {
         let (api, resource) = (&self.shared.api, &self.kind.child);
         let (mut readiness, mut deleting) = (Readiness::Pending, false);
         let result: Result<IgnoredAny, ApiError> = match self.children.get(key).as_deref() {
@@ -274,17 +288,15 @@ impl Controller {
             }
             Some(_) => {
                 report.fail(&key.namespace, format!("{} already exists in namespace", self.kind.noun));
-                return false;
+                return None;
             }
         };
         if result.is_err() {
             report.record(&key.namespace, &format!("could not create or update {}", resource.kind), result);
-            return false;
+            return None;
         }
         report.written(self.kind, &key.namespace, readiness);
-        // A successor with the same destination cannot become ready before its predecessor is gone.
-        let has_own_target = self.kind.is_external_secret() && desired["spec"]["target"]["name"].is_null();
-        !deleting && (readiness == Readiness::Ready || !has_own_target)
+        (!deleting).then_some(readiness)
     }
 
     fn children_of(&self, parent: &Meta) -> Vec<Existing> {
@@ -294,13 +306,19 @@ impl Controller {
             let (resource_version, cached) = self.children.get_versioned(&key)?;
             let child = cached.as_deref().filter(|child| is_own(child))?;
             let has_only_copy = child.has_only_copy(self.kind);
-            Some(Existing { key, uid: child.uid.clone(), resource_version, has_only_copy })
+            let target = child.target(self.kind, &key.name);
+            Some(Existing { key, uid: child.uid.clone(), resource_version, has_only_copy, target })
         });
         existing.collect()
     }
 
     async fn delete_child(&self, removal: Removal, report: &mut Report) {
-        let result = self.shared.api.delete(&self.kind.child, removal.key(), removal.preconditions()).await;
+        let (api, resource, key) = (&self.shared.api, &self.kind.child, removal.key());
+        let result = if removal.orphans() {
+            api.delete_orphaning(resource, key, removal.preconditions()).await
+        } else {
+            api.delete(resource, key, removal.preconditions()).await
+        };
         let action = format!("{} in non matching namespace could not be deleted", self.kind.noun);
         report.record(&removal.key().namespace, &action, result);
     }

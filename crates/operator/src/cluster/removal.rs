@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use coffer_runtime::api::{ObjectKey, Preconditions};
 
+use super::child::Readiness;
 use super::spec::{Spec, Term};
 use crate::object::Meta;
 
@@ -12,16 +13,24 @@ use crate::object::Meta;
 pub(super) const SELECTORS: &str = "coffer.dev/selectors";
 
 /// The proof that one version of a child may be deleted. Only [`decide`] constructs it.
-pub(super) struct Removal(Existing);
+pub(super) struct Removal {
+    child: Existing,
+    /// Its successor takes over its Secret, which must not be missing in between.
+    orphans: bool,
+}
 
 impl Removal {
     pub(super) fn key(&self) -> &ObjectKey {
-        &self.0.key
+        &self.child.key
+    }
+
+    pub(super) fn orphans(&self) -> bool {
+        self.orphans
     }
 
     /// The cache may not show yet that the child was orphaned or edited; then its resource version has changed.
     pub(super) fn preconditions(&self) -> Preconditions<'_> {
-        Preconditions { uid: &self.0.uid, resource_version: &self.0.resource_version }
+        Preconditions { uid: &self.child.uid, resource_version: &self.child.resource_version }
     }
 }
 
@@ -31,6 +40,8 @@ pub(super) struct Existing {
     pub(super) uid: String,
     pub(super) resource_version: String,
     pub(super) has_only_copy: bool,
+    /// The name of its Secret, if it is an ExternalSecret.
+    pub(super) target: Option<String>,
 }
 
 /// What the parent asks for.
@@ -43,8 +54,10 @@ pub(super) enum Goal<'a> {
         /// The value of [`SELECTORS`].
         recorded: Option<&'a str>,
         namespaces: &'a [Arc<Meta>],
+        /// The [`Existing::target`] of a child of that name.
+        target: Option<&'a str>,
         /// The namespaces that have a current child of that name.
-        written: &'a BTreeSet<String>,
+        written: &'a BTreeMap<String, Readiness>,
     },
 }
 
@@ -67,8 +80,9 @@ pub(super) enum Hold {
 }
 
 pub(super) fn decide(goal: Goal<'_>, children: Vec<Existing>) -> Decision {
-    let Goal::Children { spec, name, recorded, namespaces, written } = goal else {
-        return Decision { removals: children.into_iter().map(Removal).collect(), ..Decision::default() };
+    let Goal::Children { spec, name, recorded, namespaces, target, written } = goal else {
+        let removals = children.into_iter().map(|child| Removal { child, orphans: false }).collect();
+        return Decision { removals, ..Decision::default() };
     };
     let namespaces: BTreeMap<&str, &Meta> =
         namespaces.iter().map(|namespace| (namespace.name.as_str(), &**namespace)).collect();
@@ -81,16 +95,20 @@ pub(super) fn decide(goal: Goal<'_>, children: Vec<Existing>) -> Decision {
 
     let mut decision = Decision::default();
     for child in children {
+        let mut orphans = false;
         let hold = match namespaces.get(child.key.namespace.as_str()) {
             Some(namespace) if namespace.is_deleting() => None,
             Some(namespace) if spec.selects(namespace) => {
                 if child.key.name == name {
                     continue;
                 }
-                if written.contains(&child.key.namespace) {
-                    child.has_only_copy.then_some(Hold::OnlyCopyRenamed)
-                } else {
-                    Some(Hold::NoSuccessor)
+                orphans = target.is_some() && child.target.as_deref() == target;
+                // A successor with the same destination cannot become ready before its predecessor is gone.
+                let waits = target.is_some() && !orphans;
+                match written.get(&child.key.namespace) {
+                    Some(_) if child.has_only_copy => Some(Hold::OnlyCopyRenamed),
+                    Some(readiness) if *readiness == Readiness::Ready || !waits => None,
+                    _ => Some(Hold::NoSuccessor),
                 }
             }
             _ => match unmatched {
@@ -100,7 +118,7 @@ pub(super) fn decide(goal: Goal<'_>, children: Vec<Existing>) -> Decision {
         };
         match hold {
             Some(hold) => decision.held.push((child.key, hold)),
-            None => decision.removals.push(Removal(child)),
+            None => decision.removals.push(Removal { child, orphans }),
         }
     }
     if !decision.held.iter().any(|(_, hold)| matches!(hold, Hold::UnmatchedTerm(_))) {

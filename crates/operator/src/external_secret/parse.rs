@@ -115,6 +115,13 @@ pub(super) fn parse_spec(spec: &Json) -> Result<Spec, String> {
         data_from: raw.data_from.into_iter().map(RawFrom::parse).collect::<Result<_, _>>()?,
         windows: raw.sync_windows,
         digest: generates.then(|| crate::hash::json_hash(spec).into()),
+        rewrite_digests: spec["dataFrom"]
+            .as_array()
+            .filter(|_| generates)
+            .into_iter()
+            .flatten()
+            .map(|entry| crate::hash::json_hash(&entry["rewrite"]))
+            .collect(),
     })
 }
 

@@ -36,13 +36,14 @@ pub(crate) struct Provenance {
     /// The generator entries whose values appear unchanged in those keys, by index.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     generated: BTreeMap<String, Generated>,
-    /// The generator entries whose credentials may have been revoked once that ExternalSecret is gone.
+    /// The [`identity`] of each entry whose credentials may have been revoked once that ExternalSecret is gone.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub(crate) revocable: BTreeSet<String>,
+    revocable: BTreeSet<String>,
 }
 
 #[derive(Serialize, Deserialize)]
 struct Generated {
+    /// Its [`identity`].
     generator: String,
     /// The key, offset and length of each value.
     values: BTreeMap<String, (String, usize, usize)>,
@@ -68,7 +69,11 @@ impl Provenance {
     pub(crate) fn new(owner: &ExternalSecret, spec: &Spec, refresh: &Refresh<'_>, data: &SecretMap) -> Self {
         let generated = spec.generators().filter_map(|(index, reference)| {
             let key = index.to_string();
-            let generated = Generated::locate(reference, refresh.generated.get(key.as_str())?, data)?;
+            let generated = Generated::locate(
+                identity(spec, index, reference),
+                refresh.generated.get(key.as_str())?,
+                data,
+            )?;
             Some((key, generated))
         });
         Self {
@@ -79,7 +84,11 @@ impl Provenance {
             keys: data.keys().cloned().collect(),
             hash: hash::data_hash(data),
             generated: generated.collect(),
-            revocable: refresh.revocable.clone(),
+            revocable: spec
+                .generators()
+                .filter(|(index, _)| refresh.revocable.contains(&index.to_string()))
+                .map(|(index, reference)| identity(spec, index, reference))
+                .collect(),
         }
     }
 
@@ -158,6 +167,10 @@ impl Provenance {
         }
     }
 
+    pub(crate) fn keys(&self) -> &[String] {
+        &self.keys
+    }
+
     pub(crate) fn time(&self) -> Option<Timestamp> {
         self.time.parse().ok()
     }
@@ -179,25 +192,41 @@ impl Provenance {
 
     /// Whether it has the positions of the values of every generator of `spec`.
     pub(crate) fn locates(&self, spec: &Spec) -> bool {
-        spec.generators().all(|(index, _)| self.generated.contains_key(&index.to_string()))
+        spec.generators().all(|(index, reference)| self.entry(spec, index, reference).is_some())
     }
 
     /// Whether every generator of `spec` either has its values in `secret`, or has to issue new credentials.
     pub(crate) fn accounts_for(&self, spec: &Spec, secret: &Secret) -> bool {
-        let recovered = self.recover(spec, secret);
-        let mut keys = spec.generators().map(|(index, _)| index.to_string());
-        keys.all(|key| recovered.contains_key(&key) || self.revocable.contains(&key))
+        spec.generators().all(|(index, reference)| {
+            self.revocable.contains(&identity(spec, index, reference))
+                || self.entry(spec, index, reference).is_some_and(|it| it.extract(&secret.data).is_some())
+        })
     }
 
-    /// The values that the generators of `spec` gave and that `secret` still has, by entry.
-    pub(crate) fn recover(&self, spec: &Spec, secret: &Secret) -> BTreeMap<String, SecretMap> {
+    /// The values that the generators of `spec` gave and that `secret` still has.
+    pub(crate) fn recover(&self, spec: &Spec, secret: &Secret) -> Vec<Recovered> {
         let recovered = spec.generators().filter_map(|(index, reference)| {
-            let key = index.to_string();
-            let generated = self.generated.get(&key).filter(|entry| entry.generator == name_of(reference))?;
-            Some((key, generated.extract(&secret.data)?))
+            let entry = self.entry(spec, index, reference)?;
+            let revocable = self.revocable.contains(&entry.generator);
+            Some(Recovered { key: index.to_string(), values: entry.extract(&secret.data)?, revocable })
         });
         recovered.collect()
     }
+
+    /// The record of an entry of `spec`, which an edit may have moved. A GeneratorState belongs to an index, so a
+    /// credential that gets revoked does not move.
+    fn entry(&self, spec: &Spec, index: usize, reference: &GeneratorRef) -> Option<&Generated> {
+        let identity = identity(spec, index, reference);
+        let moved = self.generated.values().filter(|_| !self.revocable.contains(&identity));
+        self.generated.get(&index.to_string()).into_iter().chain(moved).find(|it| it.generator == identity)
+    }
+}
+
+/// The values of the generator entry `key`.
+pub(crate) struct Recovered {
+    pub(crate) key: String,
+    pub(crate) values: SecretMap,
+    pub(crate) revocable: bool,
 }
 
 /// Several ExternalSecrets can merge into one Secret, so each name has its own annotation.
@@ -206,7 +235,7 @@ fn annotation(owner: &ExternalSecret) -> String {
 }
 
 impl Generated {
-    fn locate(reference: &GeneratorRef, values: &SecretMap, data: &SecretMap) -> Option<Self> {
+    fn locate(generator: String, values: &SecretMap, data: &SecretMap) -> Option<Self> {
         if MAX_VALUES < values.len() {
             return None;
         }
@@ -219,7 +248,7 @@ impl Generated {
             Some((name.clone(), (key.clone(), offset, value.expose().len())))
         });
         let located = located.collect::<Option<_>>()?;
-        Some(Self { generator: name_of(reference), values: located, hash: hash::data_hash(values) })
+        Some(Self { generator, values: located, hash: hash::data_hash(values) })
     }
 
     fn extract(&self, data: &SecretMap) -> Option<SecretMap> {
@@ -231,6 +260,9 @@ impl Generated {
     }
 }
 
-fn name_of(reference: &GeneratorRef) -> String {
-    format!("{}/{}", reference.kind, reference.name)
+/// Tells the entries of one spec apart. Several may use one generator, and differ only in the keys that they fill.
+fn identity(spec: &Spec, index: usize, reference: &GeneratorRef) -> String {
+    let rewrite = spec.rewrite_digests.get(index).filter(|_| !spec.data_from[index].rewrites.is_empty());
+    let rewrite = rewrite.map(|digest| format!("#{}", &digest[..12])).unwrap_or_default();
+    format!("{}/{}{rewrite}", reference.kind, reference.name)
 }

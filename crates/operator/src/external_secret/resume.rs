@@ -6,7 +6,7 @@ use coffer_types::time::Timestamp;
 
 use super::controller::Controller;
 use super::machine::{self, Ending, Snapshot, Why};
-use super::provenance::{self, Provenance};
+use super::provenance::{self, Provenance, Recovered};
 use super::refresh::{End, failed};
 use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use super::{takeover, target};
@@ -129,10 +129,9 @@ impl Evidence {
             && let Some(record) = &self.record
             && let Some(time) = record.time()
         {
-            for (key, values) in record.recover(spec, secret) {
+            for Recovered { key, values, revocable } in record.recover(spec, secret) {
                 // A Secret from a backup can hold a credential that was revoked with the earlier ExternalSecret,
                 // and the record of a credential names the Secret that it was delivered to.
-                let revocable = record.revocable.contains(&key);
                 if !revocable || (record.is_by(object) && !self.renamed) {
                     run.keep(key, time, values, revocable);
                 }

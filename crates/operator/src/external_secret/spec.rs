@@ -54,6 +54,8 @@ pub(crate) struct Spec {
     pub(crate) windows: Option<Box<SyncWindows>>,
     /// A hash of the whole spec, if it has generators.
     pub(crate) digest: Option<Box<str>>,
+    /// The hash of the `rewrite` of each entry of `data_from`, if the spec has generators.
+    pub(crate) rewrite_digests: Box<[String]>,
 }
 
 impl Spec {

@@ -58,9 +58,9 @@ impl Write<'_> {
             return Ok(dropped);
         }
         let mut replaced = self.protected_values();
-        replaced.retain(|key| {
-            new.get(key)
-                .is_some_and(|value| old.get(key) != Some(value) && self.stored.get(key) != Some(value))
+        replaced.retain(|key| match new.get(key) {
+            Some(value) => old.get(key) != Some(value) && self.stored.get(key) != Some(value),
+            None => !dropped.contains(key),
         });
         if replaced.is_empty() && (dropped.is_empty() || !is_takeover) {
             return Ok(dropped);

@@ -80,8 +80,24 @@ pub(crate) fn is_intact(
     if remembered.is_some_and(|own| own.is_in(secret)) {
         return true;
     }
+    // Another ExternalSecret that drops the keys of this one also renews the hash.
+    let were_dropped = |record: &Option<Provenance>| {
+        let lacks = |keys: &[String]| keys.iter().any(|key| !secret.data.contains_key(key));
+        match (remembered, record) {
+            (Some(own), _) => lacks(&own.keys),
+            (None, Some(record)) => lacks(record.keys()),
+            // A write of equal values manages no key either, so this may cause a needless refresh.
+            (None, None) => {
+                spec.is_periodic()
+                    && !spec.has_generators()
+                    && secret.metadata.managed_fields.as_ref().is_some_and(|all| !all.is_empty())
+                    && written_keys(owner, secret).is_empty()
+            }
+        }
+    };
     match Provenance::of(secret, owner) {
         Some(record) if record.is_in(secret) => true,
+        record if spec.target.creation.keeps_foreign_keys() && were_dropped(&record) => false,
         _ if stored == Some(&hash::data_hash(&secret.data)) => true,
         _ if stored.is_some() && stored == written_hash(owner, secret).as_deref() => true,
         Some(_) => false,

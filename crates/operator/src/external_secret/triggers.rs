@@ -112,7 +112,8 @@ impl Controller {
         let managed = [&change.old, &change.new].into_iter().flatten().any(|meta| meta.managed);
         // A Secret of others concerns only those that could not take it.
         self.wake(change.key, &Link::Secret(&change.key.name), &|object| {
-            (managed || object.status.ready() != "True") && !self.is_own_echo(&object.key, change)
+            (managed || object.status.ready() != "True" || object.status.says_missing())
+                && !self.is_own_echo(&object.key, change)
         });
         self.related_changed(SECRETS.kind, change.key, managed);
     }

@@ -276,6 +276,16 @@ impl Server {
         Some(self.store(state, place.clone(), Some(old_marked), new, true))
     }
 
+    fn orphan(&self, state: &mut State, uid: &Json) {
+        for (place, old) in state.objects.clone() {
+            if old["metadata"]["ownerReferences"][0]["uid"] == *uid {
+                let mut new = old.clone();
+                new["metadata"]["ownerReferences"] = json!([]);
+                self.store(state, place, Some(old), new, false);
+            }
+        }
+    }
+
     fn tell(&self, state: &mut State, place: &Place, kind: &str, object: &Json) {
         let mut watched = 0;
         let State { watches, delayed, .. } = state;
@@ -367,7 +377,13 @@ impl Server {
                     Some(old) if differs(old, "uid") || differs(old, "resourceVersion") => {
                         failure(409, "Conflict", "a precondition failed")
                     }
-                    Some(_) => success(self.remove(&mut state, &place).unwrap_or_default()),
+                    Some(old) => {
+                        if body["propagationPolicy"] == "Orphan" {
+                            let uid = old["metadata"]["uid"].clone();
+                            self.orphan(&mut state, &uid);
+                        }
+                        success(self.remove(&mut state, &place).unwrap_or_default())
+                    }
                 }
             }
             _ => failure(405, "MethodNotAllowed", "no such method"),

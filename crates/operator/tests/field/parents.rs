@@ -357,9 +357,19 @@ async fn children_that_become_ready_cause_one_status_write() {
 
 #[tokio::test]
 async fn a_rename_keeps_the_old_secret_while_the_new_one_cannot_be_made() {
-    let mut family = Family::running(PULL, &json!({})).await;
-    family.test.world.api.delete_object("tokens", "ns", "t");
-    family.edit(PULL.name_field, json!("new")).await;
-    assert_eq!(shown(family.test.world.secret("app")), "token=1");
+    let renamed = async |fields: Json| {
+        let mut family = Family::running(PULL, &fields).await;
+        family.test.world.api.delete_object("tokens", "ns", "t");
+        family.edit(PULL.name_field, json!("new")).await;
+        assert_eq!(shown(family.test.world.secret("app")), "token=1");
+        family
+    };
+    let mut family = renamed(json!({"target": {"name": "app"}})).await;
+    assert_eq!(family.child("app"), Json::Null);
+    family.test.world.api.put("tokens", "ns", "t", json!({"spec": {}}));
+    family.restart().await;
+    family.expect_ready(&["ns"]);
+
+    let family = renamed(json!({})).await;
     family.expect_listed("its successor is not ready yet");
 }

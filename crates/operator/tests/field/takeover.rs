@@ -461,3 +461,68 @@ async fn a_merge_target_that_appears_later_is_written() {
     );
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_merge_restores_its_keys_in_a_target_that_was_made_anew() {
+    for case in ["by hand", "refreshed", "refreshed while down"] {
+        let world = setting();
+        let other = with(external_secret("s", "1h", &["a=k"]), "target", json!({"creationPolicy": "Orphan"}));
+        world.api.put(ES, "ns", "shared", other);
+        let mut operator = world.start("operator", |_| {}).await;
+        world.api.put(ES, "ns", "es", reading(json!({"name": "shared", "creationPolicy": "Merge"})));
+        world.settle().await;
+        match case {
+            "by hand" => {
+                world.api.delete_object(SECRETS, "ns", "shared");
+                world.settle().await;
+                hand_made(&world, "shared", &["a"]);
+            }
+            "refreshed" => {
+                world.api.edit(ES, "ns", "shared", |es| es["metadata"]["labels"] = json!({"a": "b"}))
+            }
+            _ => {
+                let merging = object(&world, "es");
+                world.api.delete_object(ES, "ns", "es");
+                world.api.edit(ES, "ns", "shared", |es| es["metadata"]["labels"] = json!({"a": "b"}));
+                world.settle().await;
+                operator.end().await;
+                world.api.put(ES, "ns", "es", merging.clone());
+                let synced = merging["status"].clone();
+                world.api.edit(ES, "ns", "es", |es| es["status"] = synced);
+                operator = world.start("operator", |_| {}).await;
+            }
+        }
+        world.pass(seconds(5)).await;
+        assert!(shown(world.secret("shared")).ends_with(" k=v"), "{case}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_password_stays_with_its_key_when_entries_move() {
+    let entries = |keys: &[&str]| -> Json {
+        let source = json!({"generatorRef": {"kind": "Password", "name": "p"}});
+        let entry = |key| json!({"sourceRef": source, "rewrite": [{"regexp": {"source": "password", "target": key}}]});
+        keys.iter().map(entry).collect()
+    };
+    for (edited, expected) in [
+        (&["admin", "db"][..], SYNCED),
+        (&["cache", "db", "admin"], SYNCED),
+        (&["admin"], SYNCED),
+        (&["database", "admin"], FAILED),
+    ] {
+        let world = setting();
+        let object = password(json!({"template": {"mergePolicy": "Merge", "data": {"user": "app"}}}));
+        world.api.put(ES, "ns", "es", with(object, "dataFrom", entries(&["db", "admin"])));
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("es").unwrap();
+        world.api.edit(ES, "ns", "es", |es| es["spec"]["dataFrom"] = entries(edited));
+        world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["user"] = encode("x").into());
+        world.pass(seconds(5)).await;
+        let after = world.secret("es").unwrap();
+        assert!(after["admin"] == before["admin"], "{edited:?}");
+        assert!(edited.len() == 1 || after["db"] == before["db"], "{edited:?}");
+        assert_eq!(state(&world, "es"), expected, "{edited:?}");
+        operator.end().await;
+    }
+}

@@ -30,6 +30,7 @@ async fn passes_the_suite_and_follows_esos_rules() {
     only_a_cluster_store_pushes_to_another_namespace(&remote, &clients).await;
     the_namespace_of_the_metadata_applies_to_every_operation(&remote).await;
     a_whole_secret_is_equal_only_to_the_same_data(&remote, &clients).await;
+    a_property_leaks_no_other_key_and_leaves_a_foreign_secret_as_it_was(&remote, &clients).await;
     find_pages_past_large_secrets(&remote, &clients).await;
     #[cfg(feature = "crd")]
     crate::crd::passes_the_suite_and_follows_esos_rules(&remote.server).await;
@@ -133,6 +134,36 @@ async fn a_whole_secret_is_equal_only_to_the_same_data(remote: &Remote, clients:
     assert_eq!(entry.inspect(b"v").await, Ok(Found::Equal));
     push(clients, &push_ref("self", "more"), b"v").await.unwrap();
     assert_eq!(entry.inspect(b"v").await, Ok(Found::Foreign));
+}
+
+async fn a_property_leaks_no_other_key_and_leaves_a_foreign_secret_as_it_was(
+    remote: &Remote,
+    clients: &Clients,
+) {
+    remote.seed("shared", b"theirs");
+    remote.kubectl("create secret generic placeholder");
+    let secret = SourceSecret {
+        labels: strings(&[("instance", "ours")]),
+        annotations: strings(&[("kubectl.kubernetes.io/last-applied-configuration", "PRIVATE")]),
+        data: [("k".to_owned(), b"v".to_vec().into())].into(),
+        ..SourceSecret::default()
+    };
+    let writer = clients.writer.as_ref().unwrap();
+    for (name, existed) in [("fresh", false), ("shared", true), ("placeholder", true)] {
+        let to = push_ref(name, "k");
+        for _ in 0..2 {
+            writer
+                .push(&Push { secret: &secret, secret_key: "k", remote: &to, metadata: None })
+                .await
+                .unwrap();
+        }
+        let pushed = remote.get(name);
+        assert!(!pushed.to_string().contains("PRIVATE"), "{name}");
+        assert_eq!(pushed["metadata"]["labels"].is_null(), existed, "{name}");
+        writer.delete(&to).await.unwrap();
+        let left = remote.get(name);
+        assert_eq!((left.is_object(), &left["metadata"]["annotations"]), (existed, &Json::Null), "{name}");
+    }
 }
 
 async fn find_pages_past_large_secrets(remote: &Remote, clients: &Clients) {

@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use coffer_types::SecretBytes;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -20,6 +21,11 @@ const IN_CLUSTER: [&str; 4] = [
     "https://kubernetes.default.svc",
     "https://kubernetes.default.svc.cluster.local",
 ];
+
+/// kubectl's copy of a whole manifest, with the keys that are not pushed.
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+/// Marks a Secret that existed without data before a property was pushed, so that it outlasts that property.
+const FOUND_EMPTY: &str = "coffer.dev/found-empty";
 
 /// The `spec` of an entry's PushSecretMetadata.
 #[derive(Deserialize, Default)]
@@ -65,7 +71,7 @@ impl SecretWriter for Client {
             if secret.data.remove(property).is_none() {
                 return Ok(());
             }
-            if !secret.data.is_empty() {
+            if !secret.data.is_empty() || secret.metadata.annotations.remove(FOUND_EMPTY).is_some() {
                 return self.update(namespace, &secret).await;
             }
         }
@@ -125,8 +131,26 @@ fn updated(mut secret: Secret, push: &Push<'_>, options: &Options) -> Result<Sec
     let source = push.secret;
     secret.secret_type =
         if source.secret_type.is_empty() { "Opaque" } else { &source.secret_type }.to_owned();
-    options.merge(&mut secret.metadata.labels, &source.labels, &options.labels)?;
-    options.merge(&mut secret.metadata.annotations, &source.annotations, &options.annotations)?;
+    let (mut labels, mut annotations) = (source.labels.clone(), source.annotations.clone());
+    annotations.retain(|key, _| key != LAST_APPLIED && key != FOUND_EMPTY);
+    let joins = !push.remote.property.is_empty() && !secret.metadata.resource_version.is_empty();
+    let found_empty =
+        joins && (secret.data.is_empty() || secret.metadata.annotations.contains_key(FOUND_EMPTY));
+    let is_foreign = |(key, value): (&String, &SecretBytes)| {
+        *key != push.remote.property && !source.data.values().any(|own| own == value)
+    };
+    // Tools prune by label, so the source's labels would hand someone else's Secret to the source's owner.
+    if options.target_merge_policy != "Replace"
+        && (found_empty || joins && secret.values()?.iter().any(is_foreign))
+    {
+        labels.clear();
+        annotations.clear();
+    }
+    options.merge(&mut secret.metadata.labels, &labels, &options.labels)?;
+    options.merge(&mut secret.metadata.annotations, &annotations, &options.annotations)?;
+    if found_empty {
+        secret.metadata.annotations.insert(FOUND_EMPTY.to_owned(), "true".to_owned());
+    }
     if push.remote.property.is_empty() {
         secret.data =
             source.data.iter().map(|(key, value)| (key.clone(), BASE64_STANDARD.encode(value))).collect();

@@ -103,11 +103,10 @@ pub(super) fn decide(goal: Goal<'_>, children: Vec<Existing>) -> Decision {
                     continue;
                 }
                 orphans = target.is_some() && child.target.as_deref() == target;
-                // A successor with the same destination cannot become ready before its predecessor is gone.
-                let waits = target.is_some() && !orphans;
                 match written.get(&child.key.namespace) {
                     Some(_) if child.has_only_copy => Some(Hold::OnlyCopyRenamed),
-                    Some(readiness) if *readiness == Readiness::Ready || !waits => None,
+                    // A successor with the same Secret cannot become ready before its predecessor is gone.
+                    Some(readiness) if *readiness == Readiness::Ready || orphans => None,
                     _ => Some(Hold::NoSuccessor),
                 }
             }

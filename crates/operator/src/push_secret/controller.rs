@@ -38,6 +38,8 @@ pub(super) const FINALIZER: &str = "pushsecret.externalsecrets.io/finalizer";
 /// Keeps a store until the PushSecrets that must delete from it are gone.
 const STORE_FINALIZER: &str = "secretstore.externalsecrets.io/finalizer";
 const ERRORED: &str = "Errored";
+const KEPT: &str = "PushSecret synced successfully. Existing secrets in providers unchanged. To replace them \
+    with new values, change the force-sync annotation.";
 const NO_SOURCE: &str = "No Secret matches spec.selector, so nothing was pushed.";
 /// At shutdown, a remote call gets the grace period except for the time to record the calls before it.
 const CALL_GRACE: Duration = shutdown::GRACE.saturating_sub(Duration::from_secs(2));
@@ -348,7 +350,8 @@ impl Controller {
             Ok(finished @ (Finished::Pushed | Finished::NoSource)) => {
                 let message = match spec.update_policy {
                     UpdatePolicy::Replace if !attempt.skipped => "PushSecret synced successfully",
-                    _ => SYNCED_IF_NOT_EXISTS,
+                    UpdatePolicy::Replace => KEPT,
+                    UpdatePolicy::IfNotExists => SYNCED_IF_NOT_EXISTS,
                 };
                 let message = if matches!(finished, Finished::NoSource) {
                     self.event(&object.meta, Severity::Warning, "NoSource", NO_SOURCE);

@@ -3,7 +3,7 @@
 //! A PushSecret cannot read its values back, so every push runs the generator again. Writing only some of the
 //! new values would pair a user name with another user's token.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_providers::contract::Found;
 use serde::{Deserialize, Serialize};
@@ -49,6 +49,12 @@ impl Origin {
         Self { run, ..self }
     }
 
+    /// The origin of a value that stays. It remembers the last force-sync, so that its return is no new request.
+    pub(super) fn continuing(self, earlier: Option<&Self>) -> Self {
+        let Some(Self { forced, run, .. }) = earlier.cloned() else { return self };
+        Self { forced: if self.forced.is_empty() { forced } else { self.forced }, run, ..self }
+    }
+
     /// Whether this asks for a new value in place of the recorded one. Removing force-sync asks for nothing.
     pub(super) fn replaces(&self, record: &Record) -> bool {
         match &record.origin {
@@ -69,6 +75,7 @@ pub(super) struct Outlook {
     settled: bool,
     /// One address for each run whose values are known to be in the stores.
     runs: BTreeMap<String, Location>,
+    wanted: BTreeSet<Location>,
 }
 
 impl Outlook {
@@ -81,6 +88,7 @@ impl Outlook {
         found: Found,
         run: &str,
     ) {
+        self.wanted.insert(at.clone());
         let standing = prior.map(|prior| prior.standing);
         let its_run = prior.and_then(|prior| prior.origin.as_ref()).map(|it| it.run.as_str());
         let its_run = its_run.filter(|it| !it.is_empty());
@@ -105,6 +113,16 @@ impl Outlook {
         }
     }
 
+    /// Also considers the values that an edit has left without an entry. A new address would not get them.
+    pub(super) fn among<'a>(mut self, records: impl Iterator<Item = &'a Record>) -> Self {
+        let held = records.filter(|record| !record.stale && Standing::Equal < record.standing);
+        let mut addresses = held.filter_map(|record| record.location.as_ref());
+        if let Some(left) = addresses.find(|at| !self.wanted.contains(*at)) {
+            (self.kept, self.settled) = (Some(left.clone()), true);
+        }
+        self
+    }
+
     /// The rules under which all values end up from one run.
     pub(super) fn rules(self, rules: Rules) -> Result<Rules, String> {
         let mut runs = self.runs.into_values();
@@ -117,9 +135,9 @@ impl Outlook {
                 one.address, other.address
             )),
             (Some((kept, written)), _) => Err(format!(
-                "{} keeps its value, so a new one at {} would not match it; copy the value there by hand, or \
-                 replace all values with updatePolicy Replace and a new force-sync annotation",
-                kept.address, written.address
+                "a new value at {} would not match the one at {}; undo the edit, copy the value by hand under \
+                 updatePolicy IfNotExists, or replace all values with Replace and a new force-sync annotation",
+                written.address, kept.address
             )),
         }
     }

@@ -99,10 +99,8 @@ impl PushSecret {
     }
 
     /// Whether a push could keep some generated values and write others.
-    fn may_mix(&self, spec: &Spec, stores: usize) -> bool {
-        let rules = self.rules(spec);
-        let is_single = stores == 1 && spec.data.len() == 1 && spec.data_to.is_empty();
-        self.origin.is_some() && !is_single && (rules.keeps || rules.policy == UpdatePolicy::IfNotExists)
+    fn may_mix(&self, rules: Rules) -> bool {
+        self.origin.is_some() && (rules.keeps || rules.policy == UpdatePolicy::IfNotExists)
     }
 
     /// Whether the ledger has the address of everything that the current spec wants.

@@ -109,9 +109,9 @@ impl Rehearsal<'_> {
                 }
             }
         }
-        if object.may_mix(spec, stores.len()) {
+        if object.may_mix(rules) {
             // Only a run of the generator would show whether the values that stay are equal after all.
-            std::mem::take(&mut self.outlook).rules(rules)?;
+            std::mem::take(&mut self.outlook).among(self.survey.records()).rules(rules)?;
         }
         let fails =
             self.effects.iter().any(|effect| matches!(effect.action, Action::Blocked | Action::Unknown));

@@ -161,6 +161,11 @@ impl<'a> Survey<'a> {
         }
     }
 
+    /// The records in the stores of this operator's class.
+    pub(super) fn records(&self) -> impl Iterator<Item = &Record> {
+        self.ledger.records().filter(|record| !self.is_other_class(&record.store))
+    }
+
     /// Fails if values other than `wanted` would be deleted while a selector matches nothing, as after a typo.
     pub(super) async fn check_selectors(
         &self,
@@ -169,12 +174,9 @@ impl<'a> Survey<'a> {
         wanted: &BTreeSet<Key>,
     ) -> Result<(), String> {
         let is_dropped = |record: &Record| {
-            !record.stale
-                && Standing::Equal < record.standing
-                && !wanted.contains(&record.key())
-                && !self.is_other_class(&record.store)
+            !record.stale && Standing::Equal < record.standing && !wanted.contains(&record.key())
         };
-        if !self.object.deletes() || !self.ledger.records().any(is_dropped) {
+        if !self.object.deletes() || !self.records().any(is_dropped) {
             return Ok(());
         }
         let mistake = |what: String| Err(format!("{what}, so nothing is deleted; correct it or remove it"));

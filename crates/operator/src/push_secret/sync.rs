@@ -123,7 +123,7 @@ impl<'a> Attempt<'a> {
         self.survey.locate_legacy().await;
         self.room = self.survey.ledger.room();
         let mut rules = object.rules(spec);
-        if object.may_mix(spec, stores.len() + unresolved.len()) {
+        if object.may_mix(rules) {
             summary(unresolved.clone())?;
             let outlook = self.outlook(&stores, &secrets, rules).await;
             rules = outlook.and_then(|outlook| outlook.rules(rules)).map_err(|error| set_failed(&error))?;
@@ -204,7 +204,7 @@ impl<'a> Attempt<'a> {
                 }
             }
         }
-        Ok(outlook)
+        Ok(outlook.among(self.survey.records()))
     }
 
     /// The time of the generator's run, which stays the same in the retries that deliver its values.
@@ -279,8 +279,8 @@ impl<'a> Attempt<'a> {
         let _guard = self.controller.locks.acquire(remote.lock_name(location)).await;
         let prior = self.survey.ledger.best(location);
         record.replica = prior.is_some_and(|prior| prior.replica);
-        let unchanged =
-            self.origin(prior.and_then(|it| it.origin.as_ref()).map(|it| it.run.clone()).unwrap_or_default());
+        let earlier = prior.and_then(|prior| prior.origin.as_ref());
+        let unchanged = self.survey.object.origin.clone().map(|origin| origin.continuing(earlier));
         let prior = prior.map(|prior| prior.standing);
         let (controller, object) = (self.controller, self.survey.object);
         let step = match rules.without_reading(prior) {

@@ -293,7 +293,10 @@ async fn a_held_child_goes_with_its_parent_or_its_namespace() {
 #[tokio::test]
 async fn a_rename_removes_the_old_child_only_after_the_new_one_is_written() {
     for kind in [PULL, PUSH] {
-        let mut family = Family::running(kind, &json!({})).await;
+        // A second generator could not push to the same address while the first one does.
+        let fields =
+            json!({"selector": {"secret": {"name": "source"}}, "data": crate::push_world::entries(&["a>k"])});
+        let mut family = Family::running(kind, &if kind.children == ES { json!({}) } else { fields }).await;
         let before = family.state();
         family.test.world.api.put(kind.children, "ns", "taken", json!({"spec": {}}));
         family.edit(kind.name_field, json!("taken")).await;
@@ -371,5 +374,17 @@ async fn a_rename_keeps_the_old_secret_while_the_new_one_cannot_be_made() {
     family.expect_ready(&["ns"]);
 
     let family = renamed(json!({})).await;
+    family.expect_listed("its successor is not ready yet");
+}
+
+#[tokio::test]
+async fn a_rename_keeps_a_pushed_value_while_the_new_child_cannot_push() {
+    let mut family = Family::running(PUSH, &json!({})).await;
+    family.test.world.api.edit(PUSH.parents, "", "app", |parent| {
+        parent["spec"][PUSH.spec_field]["selector"] = json!({"secret": {"name": "typo"}});
+        parent["spec"][PUSH.name_field] = "new".into();
+    });
+    family.restart().await;
+    assert_eq!(family.test.backends.shown(), "main/k=1");
     family.expect_listed("its successor is not ready yet");
 }

@@ -46,6 +46,7 @@ async fn only_a_request_replaces_a_value_that_is_generated_once() {
         let forced = test.backends.shown();
         assert_ne!(forced, "main/t=1");
         annotate(&test, json!({})).await;
+        annotate(&test, json!({"force-sync": "now"})).await;
         assert_eq!(test.backends.shown(), forced);
         test.edit("p", "template", json!({"data": {"token": "x{{ .token }}"}})).await;
         assert!(test.backends.shown().starts_with("main/t=x"));
@@ -95,7 +96,7 @@ async fn values_of_two_generator_runs_are_never_mixed() {
         test.apply("p", with(once(&["token>t"]), "updatePolicy", json!(policy))).await;
         test.world.pass(seconds(1)).await;
         test.edit("p", "data", entries(&["token>t", "token>u"])).await;
-        test.expect_message("p", "t at main keeps its value, so a new one at u at main would not match");
+        test.expect_message("p", "a new value at u at main would not match the one at t at main");
         assert_eq!(test.backends.shown(), "main/t=1");
 
         test.edit("p", "updatePolicy", json!("Replace")).await;
@@ -132,7 +133,7 @@ async fn force_sync_replaces_kept_values_that_have_no_record_of_their_origin() {
             object = legacy(with(object, "updatePolicy", json!("IfNotExists")));
         }
         test.apply("p", with(object, "data", entries(&["token>t", "token>u"]))).await;
-        test.expect_message("p", "t at main keeps its value");
+        test.expect_message("p", "would not match the one at t at main");
 
         test.edit("p", "updatePolicy", json!("Replace")).await;
         annotate(&test, json!({"force-sync": "now"})).await;
@@ -161,4 +162,25 @@ async fn a_replacement_that_is_withdrawn_halfway_is_no_success() {
     annotate(&test, json!({"force-sync": "again"})).await;
     let objects = test.backends.objects.lock();
     assert_eq!(objects["main/t"].fields, objects["main/u"].fields);
+}
+
+#[tokio::test]
+async fn another_address_does_not_replace_a_value_that_is_generated_once() {
+    for policy in ["Replace", "IfNotExists"] {
+        let test = setting();
+        test.store("s", json!({}));
+        test.start().await;
+        test.apply("p", with(once(&["token>t"]), "updatePolicy", json!(policy))).await;
+        for (key, message) in
+            [("token>u", "would not match"), ("token>t", "synced"), ("token>u", "would not match")]
+        {
+            test.edit("p", "data", entries(&[key])).await;
+            test.expect_message("p", message);
+            assert_eq!(test.backends.shown(), "main/t=1");
+        }
+        test.backends.set("main/u", "", "1");
+        test.edit("p", "updatePolicy", json!("IfNotExists")).await;
+        test.world.pass(seconds(60)).await;
+        assert_eq!(test.backends.shown(), "main/u=1");
+    }
 }

@@ -5,6 +5,7 @@ use serde_json::{Value as Json, json};
 
 use super::Kind;
 use super::spec::Spec;
+use crate::external_secret::machine::SYNCED;
 use crate::external_secret::versions::ANNOTATION as SOURCE_VERSIONS;
 use crate::object::{Meta, merge_diff};
 
@@ -27,6 +28,8 @@ pub(super) struct Child {
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Readiness {
     Ready,
+    /// Ready, although it has delivered nothing.
+    Idle,
     Failing,
     Pending,
 }
@@ -45,9 +48,18 @@ impl Child {
         meta.annotations.remove(crate::notify::ANNOTATION);
         let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
         let ready = conditions.find(|condition| condition["type"] == "Ready");
+        let has_delivered = if kind.is_external_secret() {
+            let is_bound = object["status"]["binding"]["name"].as_str().is_some_and(|name| !name.is_empty());
+            ready.is_some_and(|ready| {
+                ready["reason"] == "ResourceSynced" || ready["reason"] == SYNCED && is_bound
+            })
+        } else {
+            object["status"]["syncedPushSecrets"].as_object().is_some_and(|stores| !stores.is_empty())
+        };
         Some(Box::new(Self {
             readiness: match ready.and_then(|ready| ready["status"].as_str()) {
-                Some("True") => Readiness::Ready,
+                Some("True") if has_delivered => Readiness::Ready,
+                Some("True") => Readiness::Idle,
                 Some("False") => Readiness::Failing,
                 _ => Readiness::Pending,
             },

@@ -44,7 +44,7 @@ impl Report {
     pub(super) fn written(&mut self, kind: &Kind, namespace: &str, readiness: Readiness) {
         self.provisioned.insert(namespace.to_owned());
         match readiness {
-            Readiness::Ready => {}
+            Readiness::Ready | Readiness::Idle => {}
             Readiness::Pending => self.pending = true,
             Readiness::Failing => {
                 self.fail(namespace, format!("{} is not ready; see its status and events", kind.noun));
@@ -65,7 +65,7 @@ impl Report {
                 kind.name_field
             ),
             Hold::NoSuccessor => format!(
-                "its successor is not ready yet; remove the obstacle, restore {}, or delete it by hand",
+                "its successor has delivered nothing yet; remove the obstacle, restore {}, or delete it by hand",
                 kind.name_field
             ),
         };

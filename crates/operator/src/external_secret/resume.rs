@@ -49,7 +49,8 @@ impl Controller {
         {
             return Ok(Evidence::default());
         }
-        if let Some(previous) = object.previous_target().filter(|_| why == Why::Drifted)
+        if let Some(previous) =
+            object.previous_target().filter(|_| why == Why::Drifted || spec.target.immutable)
             && let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &previous).await?
         {
             let record = Provenance::of(&secret, object);

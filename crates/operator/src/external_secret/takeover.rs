@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use coffer_providers::contract::SecretMap;
+use coffer_runtime::informer::Informer;
 
 use super::provenance::Provenance;
 use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Rewrite, Spec};
@@ -24,6 +25,8 @@ pub(crate) struct Write<'a> {
     pub(crate) existing: &'a Secret,
     /// The result of [`stored_values`].
     pub(crate) stored: &'a SecretMap,
+    /// All ExternalSecrets.
+    pub(crate) living: &'a Informer<ExternalSecret>,
     pub(crate) lacks_entries: bool,
     pub(crate) refuse_foreign_keys: bool,
 }
@@ -43,10 +46,10 @@ impl Write<'_> {
     /// The keys of others that writing `wanted` drops, if the write is allowed.
     pub(crate) fn check(&self, wanted: &Wanted) -> Result<Vec<String>, Blocked> {
         let (old, new) = (&self.existing.data, &wanted.secret.data);
-        let is_takeover = self.is_takeover();
-        let dropped: Vec<String> = match is_takeover {
-            true => old.keys().filter(|key| !new.contains_key(*key)).cloned().collect(),
-            false => wanted.dropped.clone(),
+        let claimed = self.claimed_keys();
+        let dropped: Vec<String> = match &claimed {
+            Some(keys) => keys.iter().filter(|key| !new.contains_key(*key)).cloned().collect(),
+            None => wanted.dropped.clone(),
         };
         if !dropped.is_empty() && self.refuse_foreign_keys {
             return Err(Blocked::Forbidden(dropped));
@@ -62,7 +65,12 @@ impl Write<'_> {
             Some(value) => old.get(key) != Some(value) && self.stored.get(key) != Some(value),
             None => !dropped.contains(key),
         });
-        if replaced.is_empty() && (dropped.is_empty() || !is_takeover) {
+        for key in self.neighbours_values() {
+            if old.get(&key) != new.get(&key) && !dropped.contains(&key) && !replaced.contains(&key) {
+                replaced.push(key);
+            }
+        }
+        if replaced.is_empty() && (dropped.is_empty() || claimed.is_none()) {
             return Ok(dropped);
         }
         Err(Blocked::NotAdopted { dropped, replaced })
@@ -85,9 +93,46 @@ impl Write<'_> {
         })
     }
 
+    /// The keys of others to which this write lays a new claim, if it is a takeover or may follow a merge.
+    fn claimed_keys(&self) -> Option<Vec<String>> {
+        let (owner, existing) = (self.owner, self.existing);
+        if self.is_takeover() {
+            return Some(existing.data.keys().cloned().collect());
+        }
+        let is_edited = !owner.status.synced.starts_with(&format!("{}-", owner.generation));
+        let is_tracked = existing.metadata.managed_fields.as_ref().is_some_and(|all| !all.is_empty());
+        (is_edited && is_tracked && !self.is_labelled()).then(|| {
+            let own = target::written_keys(owner, existing);
+            existing.data.keys().filter(|key| !own.contains(*key)).cloned().collect()
+        })
+    }
+
+    /// The keys that another ExternalSecret has filled with values that are meant to last.
+    fn neighbours_values(&self) -> Vec<String> {
+        let target = self.owner.target();
+        let keys = self.living.select(&target.namespace, |_, other| {
+            let spec = other.spec.as_deref().ok().filter(|spec| generates_once(spec))?;
+            (other.uid != self.owner.uid && spec.target.manifest.is_none() && other.target() == target).then(
+                || {
+                    let mut keys = target::written_keys(other, self.existing);
+                    keys.extend(
+                        Provenance::of(self.existing, other).iter().flat_map(Provenance::keys).cloned(),
+                    );
+                    keys
+                },
+            )
+        });
+        keys.into_iter().flatten().filter(|key| self.existing.data.contains_key(key)).collect()
+    }
+
     fn is_takeover(&self) -> bool {
-        let label = || hash::owner_label(&self.owner.key.namespace, &self.owner.key.name);
-        !self.has_written() && self.existing.label(target::OWNER_LABEL) != Some(label().as_str())
+        !self.has_written() && !self.is_labelled()
+    }
+
+    /// Whether an ExternalSecret of this name has written it under the policy Owner.
+    fn is_labelled(&self) -> bool {
+        let label = hash::owner_label(&self.owner.key.namespace, &self.owner.key.name);
+        self.existing.label(target::OWNER_LABEL) == Some(&label)
     }
 
     /// Whether the status shows a write to this Secret. ESO sets the binding before a write that may fail, and
@@ -151,7 +196,7 @@ pub(super) fn blocked_rename(owner: &ExternalSecret, spec: &Spec, previous: &Sec
 
 /// Whether the generated values are meant to last.
 fn generates_once(spec: &Spec) -> bool {
-    spec.has_generators() && !spec.is_periodic()
+    spec.has_generators() && (spec.target.immutable || !spec.is_periodic())
 }
 
 /// The values of `fetched` that are known to come from a store. It is empty if no check needs them.

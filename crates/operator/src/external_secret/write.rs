@@ -249,8 +249,15 @@ impl Controller {
         })?;
         let Some(existing) = current else { return Ok(wanted) };
         let refuse_foreign_keys = self.shared.settings.refuse_foreign_keys;
-        let write =
-            takeover::Write { owner: object, spec, existing, stored, lacks_entries, refuse_foreign_keys };
+        let write = takeover::Write {
+            owner: object,
+            spec,
+            existing,
+            stored,
+            living: &self.shared.caches.external_secrets,
+            lacks_entries,
+            refuse_foreign_keys,
+        };
         let dropped = write.check(&wanted).map_err(|blocked| {
             failed(Ending::Guarded, format!("refused to take over secret {name}: {blocked}"))
                 .saying(format!(": {blocked}"))

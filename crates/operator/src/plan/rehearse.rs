@@ -236,6 +236,7 @@ impl Case<'_> {
             spec: self.spec,
             existing: self.secret.as_ref()?,
             stored: &self.data,
+            living: &self.shared.caches.external_secrets,
             lacks_entries: self.is_partial || (self.data.is_empty() && !self.spec.has_generators()),
             refuse_foreign_keys: self.shared.settings.refuse_foreign_keys,
         })

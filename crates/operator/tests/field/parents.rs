@@ -374,7 +374,7 @@ async fn a_rename_keeps_the_old_secret_while_the_new_one_cannot_be_made() {
     family.expect_ready(&["ns"]);
 
     let family = renamed(json!({})).await;
-    family.expect_listed("its successor is not ready yet");
+    family.expect_listed("its successor has delivered nothing yet");
 }
 
 #[tokio::test]
@@ -386,5 +386,17 @@ async fn a_rename_keeps_a_pushed_value_while_the_new_child_cannot_push() {
     });
     family.restart().await;
     assert_eq!(family.test.backends.shown(), "main/k=1");
-    family.expect_listed("its successor is not ready yet");
+    family.expect_listed("its successor has delivered nothing yet");
+}
+
+#[tokio::test]
+async fn a_successor_that_is_ready_without_a_secret_replaces_no_child() {
+    let mut family = Family::running(PULL, &json!({})).await;
+    family.test.world.api.edit(PULL.parents, "", "app", |parent| {
+        parent["spec"][PULL.spec_field]["target"] = json!({"creationPolicy": "Merge"});
+        parent["spec"][PULL.name_field] = "new".into();
+    });
+    family.restart().await;
+    assert_eq!(shown(family.test.world.secret("app")), "token=1");
+    family.expect_listed("its successor has delivered nothing yet");
 }

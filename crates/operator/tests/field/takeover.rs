@@ -526,3 +526,70 @@ async fn a_password_stays_with_its_key_when_entries_move() {
         operator.end().await;
     }
 }
+
+#[tokio::test]
+async fn a_second_external_secret_does_not_overwrite_a_lasting_password() {
+    for (first, second) in [("Orphan", "Owner"), ("CreateOrMerge", "Merge")] {
+        let world = setting();
+        world.api.put(ES, "ns", "es", password(json!({"creationPolicy": first})));
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("es");
+        let target = json!({"name": "es", "creationPolicy": second});
+        world.api.put(ES, "ns", "copy", with(external_secret("s", "1h", &["password=k"]), "target", target));
+        world.pass(seconds(5)).await;
+        assert!(world.secret("es") == before, "{first}");
+        assert!(message(&world, "copy").contains("password would be replaced"), "{first}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_merge_does_not_permit_dropping_keys_later() {
+    for (creation, recreated) in [("Owner", false), ("Owner", true), ("Orphan", false), ("Orphan", true)] {
+        let world = setting();
+        hand_made(&world, "es", &["theirs"]);
+        world.api.put(ES, "ns", "es", reading(json!({"creationPolicy": "Merge"})));
+        let operator = world.start("operator", |_| {}).await;
+        let whole = reading(json!({"creationPolicy": creation}));
+        if recreated {
+            world.api.delete_object(ES, "ns", "es");
+            world.settle().await;
+            world.api.put(ES, "ns", "es", whole);
+        } else {
+            world.api.edit(ES, "ns", "es", |es| es["spec"] = whole["spec"].clone());
+        }
+        world.pass(seconds(4000)).await;
+        assert_eq!(shown(world.secret("es")), "k=v theirs=by hand", "{creation} {recreated}");
+        assert!(message(&world, "es").contains("theirs would be dropped"), "{creation} {recreated}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn the_password_of_an_immutable_target_moves_with_its_name() {
+    let world = setting();
+    world.api.put(
+        ES,
+        "ns",
+        "es",
+        with(generated("Password", "p", "1h"), "target", json!({"immutable": true})),
+    );
+    let operator = world.start("operator", |_| {}).await;
+    let before = world.secret("es");
+    world.pass(seconds(4000)).await;
+    world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "new".into());
+    world.pass(seconds(5)).await;
+    assert!(world.secret("new") == before && world.secret("es").is_none());
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_plan_for_a_mistyped_namespace_fails() {
+    let world = setting();
+    world.namespace("empty", json!({}));
+    for (namespace, exists) in [("empty", true), ("typo", false)] {
+        let mut config = world.config("plan");
+        config.namespace = namespace.to_owned();
+        assert_eq!(coffer_operator::plan::run(config, world.options.clone()).await.is_ok(), exists);
+    }
+}

@@ -333,6 +333,12 @@ impl Run {
         self.lags = false;
         self.world.api.delay_watches(false);
         self.history.push("calm".to_owned());
+        // A change of the creation policy waits until a person removes the keys of others.
+        for name in ["once", "token"].into_iter().filter(|name| self.world.secret(name).is_some()) {
+            self.world.api.edit(SECRETS, "ns", name, |secret| {
+                secret["data"].as_object_mut().unwrap().remove("added");
+            });
+        }
         for _ in 0..CALM / 30 {
             self.pass(30).await?;
             if self.unhealthy().is_none() {

@@ -10,7 +10,7 @@ use super::ledger::Record;
 use super::review::{self, Review, Verdict};
 use super::sync::{Attempt, summary};
 
-const LEFT: &str = "LeftInStore";
+pub(super) const LEFT: &str = "LeftInStore";
 const HANDED_OVER: &str = "HandedOver";
 
 /// The result of one cleanup. It does not cover what an earlier, completed one left.

@@ -11,6 +11,7 @@ use serde_json::{Value as Json, json};
 
 use super::ledger::{Location, Record};
 use super::ownership::{Rules, Standing, Step};
+use super::spec::Entry;
 use crate::hash;
 
 const FORCE_SYNC: [&str; 2] = ["force-sync", "external-secrets.io/force-sync"];
@@ -18,7 +19,7 @@ const FORCE_SYNC: [&str; 2] = ["force-sync", "external-secrets.io/force-sync"];
 /// What a generated value was made from. Nothing in it depends on the value.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Origin {
-    /// A digest of the selector, the template and the update policy.
+    /// A digest of the selector and the template.
     recipe: String,
     /// A digest of the force-sync annotations, if there are any.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -35,7 +36,7 @@ impl Origin {
             (&object["spec"], |json: Json| hash::text_hash(&json.to_string())[..12].to_owned());
         let forced = FORCE_SYNC.map(|key| &object["metadata"]["annotations"][key]);
         spec["selector"]["generatorRef"].is_object().then(|| Self {
-            recipe: digest(json!([spec["selector"], spec["template"], spec["updatePolicy"]])),
+            recipe: digest(json!([spec["selector"], spec["template"]])),
             forced: if forced.iter().all(|value| value.is_null()) {
                 String::new()
             } else {
@@ -76,6 +77,8 @@ pub(super) struct Outlook {
     /// One address for each run whose values are known to be in the stores.
     runs: BTreeMap<String, Location>,
     wanted: BTreeSet<Location>,
+    /// An address that keeps the value of another key than its entry names.
+    rekeyed: Option<Location>,
 }
 
 impl Outlook {
@@ -83,7 +86,7 @@ impl Outlook {
     pub(super) fn add(
         &mut self,
         rules: Rules,
-        at: &Location,
+        (at, entry): (&Location, &Entry),
         prior: Option<&Record>,
         found: Found,
         run: &str,
@@ -105,6 +108,15 @@ impl Outlook {
         match step {
             _ if is_equal => {}
             Step::Skip(_) if !is_of_run => {
+                if rules.keeps
+                    && prior.is_some_and(|it| {
+                        it.entry.route.secret_key != entry.route.secret_key
+                            && it.standing.is_receipt()
+                            && it.location.as_ref() == Some(at)
+                    })
+                {
+                    self.rekeyed = Some(at.clone());
+                }
                 self.settled |= standing != Some(Standing::Intended);
                 self.kept.get_or_insert_with(|| at.clone());
             }
@@ -125,6 +137,13 @@ impl Outlook {
 
     /// The rules under which all values end up from one run.
     pub(super) fn rules(self, rules: Rules) -> Result<Rules, String> {
+        if let Some(at) = self.rekeyed {
+            return Err(format!(
+                "{} holds the value of another secretKey; undo the edit, or replace all values with a new \
+                 force-sync annotation",
+                at.address
+            ));
+        }
         let mut runs = self.runs.into_values();
         match (self.kept.zip(self.written), runs.next().zip(runs.next())) {
             (None, None) => Ok(rules),

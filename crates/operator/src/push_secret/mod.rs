@@ -44,8 +44,8 @@ pub(crate) const PUSH_SECRETS: Resource =
 
 /// Upstream's message of success under IfNotExists.
 const SYNCED_IF_NOT_EXISTS: &str = "PushSecret synced successfully. Existing secrets in providers unchanged.";
-const UNPUSHED_SOURCE: &str = "could not get source secret: it does not exist, and the current spec was never \
-    pushed in full, so nothing is deleted; correct spec.selector, or delete the PushSecret to remove its values";
+const UNPUSHED_SOURCE: &str = "could not get source secret: it does not exist, and this object never \
+    pushed its spec in full, so nothing is deleted; correct spec.selector, or delete the PushSecret to remove its values";
 
 pub(crate) struct PushSecret {
     meta: Meta,
@@ -57,6 +57,7 @@ pub(crate) struct PushSecret {
     ledger: Ledger,
     /// Present if the source is a generator.
     origin: Option<Origin>,
+    created: Option<Timestamp>,
 }
 
 #[derive(Default, Deserialize)]
@@ -81,7 +82,8 @@ impl PushSecret {
             || status.conditions.iter().any(|condition| condition.message.starts_with(SYNCED_IF_NOT_EXISTS));
         let legacy = if may_have_skipped { Standing::Uncertain } else { Standing::Legacy };
         let ledger = Ledger::decode(&status.synced_push_secrets, legacy);
-        Self { meta, spec, deletion_policy, status, ledger, origin: Origin::of(object) }
+        let created = object["metadata"]["creationTimestamp"].as_str().and_then(|time| time.parse().ok());
+        Self { meta, spec, deletion_policy, status, ledger, origin: Origin::of(object), created }
     }
 
     fn rules(&self, spec: &Spec) -> Rules {
@@ -109,9 +111,12 @@ impl PushSecret {
             && self.ledger.records().all(|record| record.location.is_some())
     }
 
-    /// Whether the current spec was pushed. Otherwise an absent source may be a mistyped name.
+    /// Whether this object has pushed its current spec. Otherwise an absent source may be a mistyped name, or
+    /// may come later in a restore that brought the status back.
     fn has_pushed_source(&self) -> bool {
+        let pushed = self.status.refresh_time.as_ref().and_then(|time| time.parse::<Timestamp>().ok());
         self.status.synced_resource_version.starts_with(&format!("{}-", self.meta.generation))
+            && self.created <= pushed
     }
 
     pub(crate) fn uses_cluster_stores(&self) -> bool {
@@ -162,7 +167,11 @@ impl PushSecret {
 }
 
 fn blocked(location: &Location) -> String {
-    format!("{} exists and was not written by this PushSecret; {}", location.address, remedy(location))
+    format!(
+        "{} exists and was not written by this PushSecret; {}; to keep it, use updatePolicy IfNotExists",
+        location.address,
+        remedy(location)
+    )
 }
 
 /// How to overwrite a foreign value.

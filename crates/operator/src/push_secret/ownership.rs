@@ -27,6 +27,7 @@
 //! | Its address overlaps a wanted one | keep, or hand over to the PushSecret that wants it |
 //! | A wanted address may be the same under another server name | leave |
 //! | It may be the source Secret | leave |
+//! | The provider requires its marker, and that is gone | leave |
 //! | It is a receipt | delete |
 //! | The value is marked or equal | delete |
 //! | The value is absent | forget |
@@ -164,6 +165,8 @@ pub(super) enum Reason {
     NotWritten,
     #[error("it has no receipt, no marker and no equal value")]
     Unproven,
+    #[error("its marker was removed")]
+    Unmarked,
     #[error("it may be a value that is still pushed under another server name")]
     Alias,
     #[error("it may be the source Secret")]
@@ -220,16 +223,20 @@ pub(super) struct Unwanted<'a> {
 }
 
 impl Unwanted<'_> {
+    /// A provider that requires its marker would leave a value without one, and report no error.
     pub(super) fn needs_reading(&self) -> bool {
-        !self.record.standing.is_receipt()
+        !self.record.standing.is_receipt() || self.location.requires_marker()
     }
 
     /// The proof, or `None` if there is nothing to delete.
     pub(super) fn prove(self, named_as_source: bool, found: Option<Found>) -> Result<Option<Proof>, Reason> {
+        let is_receipt = self.record.standing.is_receipt();
         match found {
-            Some(Found::Absent) => Ok(None),
+            Some(Found::Foreign) if is_receipt => Err(Reason::Unmarked),
+            // A secret whose newest version is deleted still has older ones.
+            Some(Found::Absent) if !is_receipt => Ok(None),
             _ if named_as_source && !self.record.replica => Err(Reason::Source),
-            _ if !self.needs_reading() || matches!(found, Some(Found::Marked { .. } | Found::Equal)) => {
+            _ if is_receipt || matches!(found, Some(Found::Marked { .. } | Found::Equal)) => {
                 Ok(Some(Proof { entry: self.record.entry.clone(), location: self.location.clone() }))
             }
             _ => Err(Reason::Unproven),

@@ -120,6 +120,10 @@ impl Rehearsal<'_> {
                 self.note(Action::Blocked, "", &mistake);
                 return Ok(());
             }
+            if let Some(detail) = self.survey.only_copy(rules, &self.wanted) {
+                self.note(Action::Leave, "", &detail);
+                return Ok(());
+            }
             let stale = self.survey.retire_except(&self.wanted);
             self.retract(&stale, &sources).await;
         }
@@ -154,7 +158,7 @@ impl Rehearsal<'_> {
             return self.add(Action::Blocked, &record, &detail);
         }
         if let Ok(found) = found {
-            self.outlook.add(rules, &location, self.survey.ledger.best(&location), found, "");
+            self.outlook.add(rules, (&location, &write.entry), self.survey.ledger.best(&location), found, "");
         }
         let step = match (rules.without_reading(prior), &found) {
             (Some(step), _) => step,

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::PushSecret;
 use super::entries::{self, Write};
 use super::ledger::{Key, Ledger, Location, Record};
-use super::ownership::Standing;
+use super::ownership::{Rules, Standing};
 use super::remote::Remote;
 use super::spec::{Entry, Spec, StoreRef, store_id, store_key};
 use crate::shared::Shared;
@@ -166,6 +166,26 @@ impl<'a> Survey<'a> {
         self.ledger.records().filter(|record| !self.is_other_class(&record.store))
     }
 
+    /// A written value that is not `wanted`, if it may be the only copy of a generated one. Nothing shows that a
+    /// value which was found at a wanted address is the same.
+    pub(super) fn only_copy(&self, rules: Rules, wanted: &BTreeSet<Key>) -> Option<String> {
+        let is_found =
+            |record: &Record| record.standing == Standing::Skipped && wanted.contains(&record.key());
+        let is_unproven = self.object.deletes() && self.object.may_mix(rules) && self.records().any(is_found);
+        let copy = self.dropped(wanted).next().filter(|_| is_unproven)?;
+        Some(format!(
+            "did not delete {}: it may be the only copy of a generated value; it goes with the PushSecret",
+            copy.describe()
+        ))
+    }
+
+    /// The values that may have been written, and that are no longer `wanted` since the last complete push.
+    fn dropped(&self, wanted: &BTreeSet<Key>) -> impl Iterator<Item = &Record> {
+        self.records().filter(|record| {
+            !record.stale && Standing::Equal < record.standing && !wanted.contains(&record.key())
+        })
+    }
+
     /// Fails if values other than `wanted` would be deleted while a selector matches nothing, as after a typo.
     pub(super) async fn check_selectors(
         &self,
@@ -173,10 +193,7 @@ impl<'a> Survey<'a> {
         sources: &[SourceSecret],
         wanted: &BTreeSet<Key>,
     ) -> Result<(), String> {
-        let is_dropped = |record: &Record| {
-            !record.stale && Standing::Equal < record.standing && !wanted.contains(&record.key())
-        };
-        if !self.object.deletes() || !self.records().any(is_dropped) {
+        if !self.object.deletes() || self.dropped(wanted).next().is_none() {
             return Ok(());
         }
         let mistake = |what: String| Err(format!("{what}, so nothing is deleted; correct it or remove it"));

@@ -10,7 +10,7 @@ use coffer_runtime::events::Severity;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
-use super::cleanup::{Cleared, deletion_failed};
+use super::cleanup::{Cleared, LEFT, deletion_failed};
 use super::conflict;
 use super::controller::Controller;
 use super::entries::Write;
@@ -135,6 +135,10 @@ impl<'a> Attempt<'a> {
             return Ok(Finished::NoSource);
         }
         self.survey.check_selectors(spec, &secrets, &self.wanted).await?;
+        if let Some(message) = self.survey.only_copy(rules, &self.wanted) {
+            controller.event(meta, Severity::Warning, LEFT, &message);
+            return Ok(Finished::Pushed);
+        }
         let stale = self.survey.retire_except(&self.wanted);
         if !object.deletes() {
             self.leave(&stale).await?;
@@ -194,7 +198,7 @@ impl<'a> Attempt<'a> {
                 write.check_key()?;
                 let found = remote.inspect(source, write).await?;
                 let prior = self.survey.ledger.best(location);
-                outlook.add(rules, location, prior, found, &run);
+                outlook.add(rules, (location, &write.entry), prior, found, &run);
                 if prior.is_none() && matches!(rules.after_reading(None, found), Step::Skip(_)) {
                     let mut record =
                         Record::new(&remote.id, &write.entry, Some(location.clone()), Standing::Skipped);
@@ -376,10 +380,11 @@ impl<'a> Attempt<'a> {
             .map_err(|error| format!("failed to cleanup provider secrets: {error}"))
     }
 
-    /// Upstream's condition omits the cause, so it goes to the log.
+    /// Upstream's condition omits the cause, so it goes to the log and an event.
     fn source_failed(&self, error: &str) -> String {
         let key = self.survey.object.meta.key();
         tracing::warn!(push_secret = %key, error, "could not read the source of a PushSecret");
+        self.controller.event(&self.survey.object.meta, Severity::Warning, "SourceFailed", error);
         "could not get source secret".to_owned()
     }
 }

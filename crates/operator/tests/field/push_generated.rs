@@ -4,7 +4,7 @@ use serde_json::{Value as Json, json};
 
 use crate::generators::Tokens;
 use crate::push_world::{PUSHES, Pushing, entries, legacy, push_secret};
-use crate::world::{seconds, with};
+use crate::world::{STORES, seconds, with};
 use crate::writable::{Fault, Verb};
 
 fn setting() -> Pushing {
@@ -181,6 +181,34 @@ async fn another_address_does_not_replace_a_value_that_is_generated_once() {
         test.backends.set("main/u", "", "1");
         test.edit("p", "updatePolicy", json!("IfNotExists")).await;
         test.world.pass(seconds(60)).await;
-        assert_eq!(test.backends.shown(), "main/u=1");
+        assert_eq!(test.backends.shown(), "main/t=1 main/u=1", "nothing shows that it is a copy");
+        test.expect_event("p", "did not delete t at main: it may be the only copy");
+        assert_eq!(test.finalize("p").await, "main/u=1");
     }
+}
+
+#[tokio::test]
+async fn a_kept_value_of_another_key_is_a_failure() {
+    let test = setting();
+    test.start().await;
+    test.apply("p", with(once(&["token>t"]), "template", json!({"data": {"other": "x{{ .token }}"}}))).await;
+    test.world.pass(seconds(1)).await;
+    test.edit("p", "data", entries(&["other>t"])).await;
+    test.expect_message("p", "t at main holds the value of another secretKey");
+    annotate(&test, json!({"force-sync": "now"})).await;
+    assert!(test.backends.shown().starts_with("main/t=x"));
+}
+
+#[tokio::test]
+async fn a_value_that_lost_its_marker_stays_with_an_event_and_stays_valid() {
+    let mut test = Pushing::new();
+    let tokens = Tokens::install(&mut test.world);
+    test.world.api.put(STORES, "ns", "s", json!({"spec": {"provider": {"vault": {"marker": true}}}}));
+    test.start().await;
+    test.apply("p", once(&["token>t"])).await;
+    test.backends.objects.lock().get_mut("main/t").unwrap().marked = false;
+    assert_eq!(test.finalize("p").await, "main/t=1");
+    test.expect_event("p", "did not delete t at main: its marker was removed");
+    test.world.pass_collecting(seconds(600)).await;
+    assert_eq!(tokens.0.lock().live, [1]);
 }

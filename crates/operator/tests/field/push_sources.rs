@@ -145,3 +145,22 @@ async fn a_failed_push_without_an_interval_is_retried_after_its_cause_was_undone
     test.world.pass(seconds(60)).await;
     test.expect_message("p", "synced successfully");
 }
+
+#[tokio::test]
+async fn a_restored_status_does_not_delete_for_a_source_that_comes_later() {
+    let test = Pushing::new();
+    let (_, operator) = test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    operator.abort();
+    let status = test.get("p")["status"].take();
+    test.world.api.edit(PUSHES, "ns", "p", |p| p["metadata"]["finalizers"] = json!([]));
+    test.delete("p").await;
+    test.world.api.delete_object(SECRETS, "ns", "source");
+    test.world.pass(seconds(4000)).await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    test.world.api.edit(PUSHES, "ns", "p", |p| p["status"] = status);
+    test.start().await;
+    assert_eq!(test.backends.shown(), "main/k=1");
+    test.expect_message("p", "nothing is deleted");
+    test.expect_event("p", "never pushed");
+}

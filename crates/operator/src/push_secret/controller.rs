@@ -297,6 +297,10 @@ impl Controller {
         let followed = self.followed.wait(&key, started).filter(|_| has_failed || !interval.is_zero());
         let wait = due.into_iter().chain(followed).min();
         if wait != Some(Duration::ZERO) {
+            // Any other outcome would reset the backoff of a failing push.
+            if has_failed {
+                return Ok(Outcome::Retry);
+            }
             return Ok(wait.map_or(Outcome::Done, Outcome::After));
         }
         let has_changed = self.followed.begin(&key, started);

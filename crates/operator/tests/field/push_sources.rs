@@ -57,6 +57,19 @@ async fn a_busy_source_is_pushed_once_in_ten_seconds() {
 }
 
 #[tokio::test]
+async fn a_failing_push_of_a_changed_source_backs_off() {
+    let test = Pushing::new();
+    test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    test.backends.take();
+    test.backends.fail(|_| Fault::Rejected);
+    test.source("new");
+    test.world.pass(seconds(600)).await;
+    let calls = test.backends.take().len();
+    assert!((2..15).contains(&calls), "{calls} calls");
+}
+
+#[tokio::test]
 async fn one_mistyped_selector_among_several_deletes_nothing() {
     let stores = |label: &str| json!([{"name": "s"}, {"labelSelector": {"matchLabels": {"site": label}}}]);
     let rules = |pattern: &str| {

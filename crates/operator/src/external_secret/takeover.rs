@@ -38,6 +38,8 @@ pub(crate) enum Blocked {
     Forbidden(Vec<String>),
     /// These keys may be the ones that the store lacks.
     LacksEntries(Vec<String>),
+    /// The Secret would be claimed and frozen, although it keeps other values.
+    Immutable,
     /// The takeover needs the annotation.
     NotAdopted { dropped: Vec<String>, replaced: Vec<String> },
 }
@@ -65,7 +67,7 @@ impl Write<'_> {
             Some(value) => old.get(key) != Some(value) && self.stored.get(key) != Some(value),
             None => !dropped.contains(key),
         });
-        for key in self.neighbours_values() {
+        for key in self.neighbours_values().into_iter().chain(self.hand_made_values()) {
             if old.get(&key) != new.get(&key) && !dropped.contains(&key) && !replaced.contains(&key) {
                 replaced.push(key);
             }
@@ -74,6 +76,12 @@ impl Write<'_> {
             return Ok(dropped);
         }
         Err(Blocked::NotAdopted { dropped, replaced })
+    }
+
+    /// Checks a write that leaves other values than the fetched ones, because the target is immutable.
+    pub(crate) fn check_kept(&self) -> Result<(), Blocked> {
+        let is_new = self.is_takeover() || self.owner.previous_target().is_some();
+        if is_new && !is_adopted(self.owner) { Err(Blocked::Immutable) } else { Ok(()) }
     }
 
     /// What may block the write, for a caller that cannot run the generators and so lacks their keys.
@@ -105,6 +113,15 @@ impl Write<'_> {
             let own = target::written_keys(owner, existing);
             existing.data.keys().filter(|key| !own.contains(*key)).cloned().collect()
         })
+    }
+
+    /// The values of a Secret that no ExternalSecret has written, if this one would own all of it.
+    fn hand_made_values(&self) -> Vec<String> {
+        let applies = !self.spec.target.creation.keeps_foreign_keys()
+            && self.existing.annotation(target::HASH_ANNOTATION).is_none()
+            && self.is_takeover();
+        let filled = self.existing.data.iter().filter(|(_, value)| applies && !value.expose().is_empty());
+        filled.map(|(key, _)| key.clone()).collect()
     }
 
     /// The keys that another ExternalSecret has filled with values that are meant to last.
@@ -161,14 +178,15 @@ impl Write<'_> {
         let is_restored = !self.has_synced()
             && !record.as_ref().is_some_and(|it| it.is_by(owner) || it.accounts_for(spec, existing));
         let is_repair = spec.refresh != RefreshPolicy::OnChange || owner.status.synced == owner.current();
-        let mut keys: BTreeSet<String> = if self.is_takeover() || is_restored {
-            existing.data.keys().cloned().collect()
-        } else if is_repair && !record.is_some_and(|it| it.locates(spec)) {
-            // Nothing shows which key has the generated value, so any that nobody has edited may be it.
-            target::written_keys(owner, existing)
-        } else {
-            BTreeSet::new()
-        };
+        let mut keys: BTreeSet<String> =
+            if self.is_takeover() || is_restored || owner.previous_target().is_some() {
+                existing.data.keys().cloned().collect()
+            } else if is_repair && !record.is_some_and(|it| it.locates(spec)) {
+                // Nothing shows which key has the generated value, so any that nobody has edited may be it.
+                target::written_keys(owner, existing)
+            } else {
+                BTreeSet::new()
+            };
         keys.retain(|key| existing.data.get(key).is_some_and(|value| !value.expose().is_empty()));
         keys.into_iter().collect()
     }
@@ -195,7 +213,7 @@ pub(super) fn blocked_rename(owner: &ExternalSecret, spec: &Spec, previous: &Sec
 }
 
 /// Whether the generated values are meant to last.
-fn generates_once(spec: &Spec) -> bool {
+pub(super) fn generates_once(spec: &Spec) -> bool {
     spec.has_generators() && (spec.target.immutable || !spec.is_periodic())
 }
 
@@ -238,6 +256,11 @@ impl fmt::Display for Blocked {
                 "{} would be dropped while the store lacks some entries. Check the remote keys, or remove \
                  those keys by hand",
                 named(keys)
+            ),
+            Self::Immutable => write!(
+                formatter,
+                "it holds other values, which target.immutable would keep. Check target.name, or annotate the \
+                 ExternalSecret with {ADOPT}: \"true\" to take it over as it is"
             ),
             Self::NotAdopted { dropped, replaced } => {
                 let losses = [(dropped, "dropped"), (replaced, "replaced")];

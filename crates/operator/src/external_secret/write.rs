@@ -120,10 +120,23 @@ impl Controller {
     }
 
     /// Removes the owner reference once the policy is no longer Owner. That must not wait for a refresh, which may
-    /// fail or never come, because deleting the ExternalSecret would delete the Secret.
+    /// fail or never come, because deleting the ExternalSecret would delete the Secret. A deleted ExternalSecret
+    /// also leaves its lasting values to a successor that waits for them, as after a rename.
     pub(super) async fn release(&self, object: &ExternalSecret) -> Result<(), ApiError> {
-        let keeps_target =
-            |spec: &Spec| spec.target.creation != CreationPolicy::Owner && spec.target.manifest.is_none();
+        let has_successor = || {
+            let succeeds = |other: &ExternalSecret| {
+                !other.deleting
+                    && other.target() == object.target()
+                    && other.spec.as_deref().is_ok_and(Spec::has_generators)
+            };
+            let living = &self.shared.caches.external_secrets;
+            !living.select(&object.key.namespace, |_, other| succeeds(other).then_some(())).is_empty()
+        };
+        let keeps_target = |spec: &Spec| {
+            spec.target.manifest.is_none()
+                && (spec.target.creation != CreationPolicy::Owner
+                    || object.deleting && takeover::generates_once(spec) && has_successor())
+        };
         if !object.spec.as_deref().is_ok_and(keeps_target) {
             return Ok(());
         }
@@ -179,8 +192,16 @@ impl Controller {
             Ok(_) => Some(End::kept(&key.name)),
             Err(_) => Some(End::kept(&key.name).saying(". Its template fails, so correct that first")),
         });
-        let mut wanted =
-            self.build(object, spec, content, current.as_ref(), &stored, is_empty || is_partial)?;
+        let write = current.as_ref().map(|existing| takeover::Write {
+            owner: object,
+            spec,
+            existing,
+            stored: &stored,
+            living: &self.shared.caches.external_secrets,
+            lacks_entries: is_empty || is_partial,
+            refuse_foreign_keys: self.shared.settings.refuse_foreign_keys,
+        });
+        let mut wanted = self.build(object, spec, content, write.as_ref(), kept.is_some())?;
         // An immutable target keeps its values.
         let takes_values = current.is_none() || !spec.target.immutable;
         let delivery = if takes_values { Delivery::Complete } else { Delivery::NotWanted };
@@ -226,11 +247,10 @@ impl Controller {
         object: &ExternalSecret,
         spec: &Spec,
         content: Result<Rendered, String>,
-        current: Option<&Secret>,
-        stored: &SecretMap,
-        lacks_entries: bool,
+        write: Option<&takeover::Write<'_>>,
+        keeps_values: bool,
     ) -> Result<Wanted, End> {
-        let name = object.target().name;
+        let (name, current) = (object.target().name, write.map(|write| write.existing));
         let rejected = |ending, why: String| match current {
             Some(_) => failed(ending, format!("unable to mutate secret {name}: {why}")),
             None => failed(ending, why),
@@ -247,18 +267,9 @@ impl Controller {
             Refusal::OwnedByExternalSecret(why) => rejected(Ending::OwnedByExternalSecret, why),
             Refusal::Immutable(why) => failed(Ending::Immutable, why),
         })?;
-        let Some(existing) = current else { return Ok(wanted) };
-        let refuse_foreign_keys = self.shared.settings.refuse_foreign_keys;
-        let write = takeover::Write {
-            owner: object,
-            spec,
-            existing,
-            stored,
-            living: &self.shared.caches.external_secrets,
-            lacks_entries,
-            refuse_foreign_keys,
-        };
-        let dropped = write.check(&wanted).map_err(|blocked| {
+        let Some(write) = write else { return Ok(wanted) };
+        let checked = if keeps_values { write.check_kept() } else { Ok(()) };
+        let dropped = checked.and_then(|()| write.check(&wanted)).map_err(|blocked| {
             failed(Ending::Guarded, format!("refused to take over secret {name}: {blocked}"))
                 .saying(format!(": {blocked}"))
         })?;

@@ -200,7 +200,12 @@ impl Case<'_> {
             Step::Delete if exists => Ok(finding(Verdict::WouldBeDeleted, "the store returned no values")),
             Step::Leave(_) | Step::Delete => Ok(finding(Verdict::Unchanged, "")),
             Step::Write { .. } if target.immutable && self.secret.is_some() => {
-                Ok(finding(Verdict::Unchanged, "immutable"))
+                match self.write().map(|write| write.check_kept()) {
+                    Some(Err(blocked)) => {
+                        Err(unknown(format!("the existing Secret is not taken over if {blocked}")))
+                    }
+                    _ => Ok(finding(Verdict::Unchanged, "immutable")),
+                }
             }
             Step::Write { .. } if self.spec.has_generators() => {
                 self.judge_generated(out_of_date || !exists).await

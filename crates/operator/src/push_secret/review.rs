@@ -142,6 +142,10 @@ impl<'a> Review<'a> {
                 break;
             }
         }
+        if record.standing.is_receipt() && found.is_err() {
+            // The provider checks its marker itself, and an unreadable value must not prevent its deletion.
+            found = Ok(None);
+        }
         let named_as_source = self.sources.iter().any(|source| remote.is_named_as(&record.entry, source));
         Ok(match unwanted.prove(named_as_source, found?) {
             Ok(Some(proof)) => Verdict::Delete(Box::new(proof)),

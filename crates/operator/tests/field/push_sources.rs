@@ -177,3 +177,13 @@ async fn a_restored_status_does_not_delete_for_a_source_that_comes_later() {
     test.expect_message("p", "nothing is deleted");
     test.expect_event("p", "never pushed");
 }
+
+#[tokio::test]
+async fn an_unreadable_value_with_a_receipt_can_be_deleted() {
+    let test = Pushing::new();
+    test.world.api.put(STORES, "ns", "s", json!({"spec": {"provider": {"vault": {"marker": true}}}}));
+    test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    test.backends.fail(|call| if call.verb == Verb::Read { Fault::Rejected } else { Fault::None });
+    assert_eq!(test.finalize("p").await, "");
+}

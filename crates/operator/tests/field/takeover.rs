@@ -75,7 +75,7 @@ async fn delete_orphaning(world: &World, name: &str, target: &str) {
 async fn a_takeover_drops_keys_only_with_the_annotation() {
     for (creation, is_managed) in [("Owner", false), ("Orphan", false), ("Owner", true)] {
         let world = setting();
-        hand_made(&world, "es", &["a", "b", "k"]);
+        hand_made(&world, "es", &["a", "b"]);
         if is_managed {
             world.api.edit(SECRETS, "ns", "es", |secret| {
                 secret["metadata"]["labels"] = json!({"reconcile.external-secrets.io/managed": "true"});
@@ -105,7 +105,7 @@ async fn a_blocked_takeover_names_some_keys_and_resumes_when_they_are_gone() {
     let operator = world.start("operator", |_| {}).await;
     let text = message(&world, "es");
     assert!(text.contains("key-109 and 290 more") && text.len() < 500, "{text}");
-    hand_made(&world, "es", &["k"]);
+    hand_made(&world, "es", &[]);
     world.settle().await;
     assert_eq!((state(&world, "es").as_str(), shown(world.secret("es")).as_str()), (SYNCED, "k=v"));
     operator.end().await;
@@ -140,8 +140,9 @@ async fn a_takeover_replaces_a_password_only_with_the_annotation() {
         world.api.put(ES, "ns", "es", es);
         let operator = world.start("operator", |_| {}).await;
         assert_eq!(world.api.get(SECRETS, "ns", "es"), before, "{creation}");
-        // The value of `k` comes from a store, so it may be overwritten.
-        assert!(message(&world, "es").contains(": password would be replaced"), "{}", message(&world, "es"));
+        // The value of `k` comes from a store, so a merge may overwrite it.
+        let keys = if creation.contains("Merge") { ": password would" } else { ": password, k would" };
+        assert!(message(&world, "es").contains(keys), "{}", message(&world, "es"));
         adopt(&world).await;
         assert_eq!(world.secret("es").unwrap()["password"].len(), 24, "{creation}");
         operator.end().await;
@@ -150,7 +151,8 @@ async fn a_takeover_replaces_a_password_only_with_the_annotation() {
 
 #[tokio::test]
 async fn an_empty_or_rotating_password_may_be_replaced() {
-    for (value, es) in [("", password(json!({}))), ("by hand", generated("Password", "p", "1h"))] {
+    let rotating = with(generated("Password", "p", "1h"), "target", json!({"creationPolicy": "Merge"}));
+    for (value, es) in [("", password(json!({}))), ("by hand", rotating)] {
         let world = setting();
         world.api.put(SECRETS, "ns", "es", json!({"data": {"password": encode(value)}}));
         world.api.put(ES, "ns", "es", es);
@@ -592,4 +594,61 @@ async fn a_plan_for_a_mistyped_namespace_fails() {
         config.namespace = namespace.to_owned();
         assert_eq!(coffer_operator::plan::run(config, world.options.clone()).await.is_ok(), exists);
     }
+}
+
+#[tokio::test]
+async fn a_mistyped_target_claims_no_secret_with_other_values() {
+    for immutable in [true, false] {
+        let world = setting();
+        let theirs = hand_made(&world, "typo", &["k"]);
+        world.api.put(ES, "ns", "es", reading(json!({"name": "typo", "immutable": immutable})));
+        let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+        assert_eq!(report.items[0].verdict.to_string(), "unknown");
+        let operator = world.start("operator", |_| {}).await;
+        assert_eq!(state(&world, "es"), FAILED);
+        world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "es".into());
+        world.pass_collecting(seconds(5)).await;
+        assert_eq!((world.api.get(SECRETS, "ns", "typo"), state(&world, "es").as_str()), (theirs, SYNCED));
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_rename_onto_an_earlier_password_keeps_both() {
+    for immutable in [true, false] {
+        let world = setting();
+        let named = |name| password(json!({"name": name, "immutable": immutable}));
+        world.api.put(ES, "ns", "es", named("right"));
+        let operator = world.start("operator", |_| {}).await;
+        delete_orphaning(&world, "es", "right").await;
+        world.api.put(ES, "ns", "es", named("typo"));
+        world.settle().await;
+        let before = ["right", "typo"].map(|name| world.secret(name));
+        world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "right".into());
+        world.pass_collecting(seconds(5)).await;
+        assert!(["right", "typo"].map(|name| world.secret(name)) == before, "{immutable}");
+        assert_eq!(state(&world, "es"), FAILED);
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_pruned_external_secret_leaves_its_password_to_a_waiting_successor() {
+    let world = setting();
+    world.api.put(ES, "ns", "old", password(json!({"name": "t"})));
+    let operator = world.start("operator", |_| {}).await;
+    let before = world.secret("t");
+    world.api.put(ES, "ns", "new", password(json!({"name": "t"})));
+    world.settle().await;
+    operator.end().await;
+    world.api.delete_object(ES, "ns", "old");
+    // The garbage collector is faster than the successor, whose generator cannot be read yet.
+    world.api.install("passwords", false);
+    let operator = world.start("operator", |_| {}).await;
+    world.pass_collecting(seconds(5)).await;
+    world.api.install("passwords", true);
+    world.pass(seconds(60)).await;
+    assert!(world.secret("t") == before);
+    assert_eq!(state(&world, "new"), SYNCED);
+    operator.end().await;
 }

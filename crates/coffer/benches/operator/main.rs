@@ -12,7 +12,7 @@ mod cluster;
 mod servers;
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use coffer_sim::peers::{Eso, Process};
 

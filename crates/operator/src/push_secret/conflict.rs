@@ -12,7 +12,7 @@ use super::{ADOPT, PushSecret};
 pub(super) fn held(cache: &Informer<PushSecret>, object: &PushSecret, location: &Location) -> Option<String> {
     let other = find(cache, object, location, |_, record| record.standing.is_receipt())?;
     Some(format!(
-        "{} holds a different value from {other}; use another remote key or property, remove the entry from one of the two, or overwrite it with the annotation {ADOPT}: \"true\"",
+        "{} holds a different value from {other}; delete that one to take its place, use another remote key or property, or overwrite it with the annotation {ADOPT}: \"true\"",
         location.address
     ))
 }
@@ -49,12 +49,15 @@ fn find(
     test: impl Fn(&PushSecret, &Record) -> bool,
 ) -> Option<String> {
     let found = cache.select("", |_, other| {
+        // The receipts that it is about to hand over say whether generated values match.
+        let hands_over = object.origin.is_some() && other.meta.is_deleting() && other.deletes();
         let applies = |record: &Record| {
-            !record.stale
+            (hands_over || !record.stale)
                 && record.location.as_ref().is_some_and(|at| at.overlaps(location))
                 && test(other, record)
         };
-        (is_rival(object, other) && other.ledger.near(location).any(applies)).then(|| other.clone())
+        ((hands_over || is_rival(object, other)) && other.ledger.near(location).any(applies))
+            .then(|| other.clone())
     });
     match found.iter().find(|other| other.meta.namespace == object.meta.namespace) {
         Some(other) => Some(format!("PushSecret {}", other.meta.name)),

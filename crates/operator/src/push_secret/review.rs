@@ -131,7 +131,7 @@ impl<'a> Review<'a> {
         };
         if let Some(Want { owner, .. }) = self.unrecorded.iter().find(may_want) {
             return Err(format!(
-                "PushSecret {} has the same remote key, and its store fails",
+                "PushSecret {} has the same remote key, and its store fails or is missing",
                 owner.meta.name
             ));
         }
@@ -283,15 +283,16 @@ async fn intentions(mut survey: Survey<'_>, is_neighbour: bool) -> Result<Vec<Re
                 }
             };
             match source::peek(shared, &object.meta, &spec.selector).await {
-                Ok(Peeked::Secrets(found)) => sources = found,
-                Ok(Peeked::Absent) => sources.clear(),
-                Ok(Peeked::Generated) => {}
+                Ok(Peeked::Secrets(found)) if !found.is_empty() => sources = found,
+                // The source may be mistyped or late, and the entries of `data` are still wanted.
+                Ok(_) => {}
                 Err(error) => unread(error)?,
             }
             // Keys that a failing template does not produce cannot be pushed.
             source::render(shared, &object.meta, spec, &mut sources).await.map(drop).or_else(unread)?;
         }
-        for store in survey.stores(spec).0 {
+        let (stores, missing) = survey.stores(spec);
+        for store in stores {
             let id = store_id(&store.key);
             for source in &sources {
                 let intended: Vec<Record> = {
@@ -308,6 +309,9 @@ async fn intentions(mut survey: Survey<'_>, is_neighbour: bool) -> Result<Vec<Re
                 }
             }
         }
+        // A store that does not exist yet may lead anywhere. It gives no address below.
+        let unplaced = spec.data.iter().filter(|_| !missing.is_empty());
+        records.extend(unplaced.map(|entry| Record::new("", entry, None, Standing::Intended)));
     }
     for record in &mut records {
         record.location = survey.locate(&record.store, record).await.ok();

@@ -212,3 +212,46 @@ async fn a_value_that_lost_its_marker_stays_with_an_event_and_stays_valid() {
     test.world.pass_collecting(seconds(600)).await;
     assert_eq!(tokens.0.lock().live, [1]);
 }
+
+#[tokio::test]
+async fn a_rename_keeps_the_value_while_the_new_store_or_source_is_missing() {
+    let missing =
+        [("secretStoreRefs", json!([{"name": "late"}])), ("selector", json!({"secret": {"name": "typo"}}))];
+    for (field, value) in missing {
+        let test = setting();
+        test.start().await;
+        test.apply("old", once(&["token>t"])).await;
+        test.apply("p", with(once(&["token>t"]), field, value)).await;
+        test.delete("old").await;
+        test.store("late", json!({"marker": true}));
+        test.world.pass(seconds(60)).await;
+        assert_eq!((test.get("old"), test.backends.shown().as_str()), (Json::Null, "main/t=1"), "{field}");
+    }
+}
+
+#[tokio::test]
+async fn a_rename_does_not_hide_a_replacement_that_stopped_halfway() {
+    let test = setting();
+    test.start().await;
+    test.apply("p", once(&["token>t", "token>u"])).await;
+    test.world.pass(seconds(1)).await;
+    test.backends.fail(|call| {
+        if call.verb == Verb::Write && call.path == "main/u" { Fault::Rejected } else { Fault::None }
+    });
+    annotate(&test, json!({"force-sync": "now"})).await;
+    test.apply("new", once(&["token>t", "token>u"])).await;
+    test.finalize("p").await;
+    test.backends.fail(|_| Fault::None);
+    test.world.pass(seconds(60)).await;
+    test.expect_message("new", "hold values from different runs");
+}
+
+#[tokio::test]
+async fn a_label_in_the_template_replaces_no_value() {
+    let test = setting();
+    let template = |version: &str| json!({"metadata": {"labels": {"chart": version}}});
+    test.start().await;
+    test.apply("p", with(once(&["token>t"]), "template", template("1"))).await;
+    test.edit("p", "template", template("2")).await;
+    assert_eq!(test.backends.shown(), "main/t=1");
+}

@@ -1,18 +1,46 @@
 //! Finds other PushSecrets that write to an address. It reads only the cache.
 
+use coffer_providers::contract::Found;
 use coffer_runtime::informer::Informer;
 
 use super::ledger::{Location, Record};
-use super::ownership::Standing;
+use super::ownership::{Rules, Standing};
 use super::review::is_rival;
-use super::spec::Entry;
+use super::spec::{Entry, UpdatePolicy};
 use super::{ADOPT, PushSecret};
 
+/// Why another PushSecret keeps `object` from writing to `location`, where the store has `found`.
+pub(super) fn obstacle(
+    cache: &Informer<PushSecret>,
+    object: &PushSecret,
+    location: &Location,
+    (rules, prior, found): (Rules, Option<Standing>, Found),
+) -> Option<String> {
+    match found {
+        Found::Absent if prior < Some(Standing::Legacy) => enclosed(cache, object, location),
+        _ if rules.yields(prior, found) => held(cache, object, location),
+        _ => None,
+    }
+}
+
 /// Why `object` may not overwrite `location`, if another PushSecret has a receipt there.
-pub(super) fn held(cache: &Informer<PushSecret>, object: &PushSecret, location: &Location) -> Option<String> {
+fn held(cache: &Informer<PushSecret>, object: &PushSecret, location: &Location) -> Option<String> {
     let other = find(cache, object, location, |_, record| record.standing.is_receipt())?;
     Some(format!(
         "{} holds a different value from {other}; delete that one to take its place, use another remote key or property, or overwrite it with the annotation {ADOPT}: \"true\"",
+        location.address
+    ))
+}
+
+/// Why `object` may not add the property at `location`, if another PushSecret replaces the whole secret.
+fn enclosed(cache: &Informer<PushSecret>, object: &PushSecret, location: &Location) -> Option<String> {
+    let other = find(cache, object, location, |other, record| {
+        Standing::Legacy <= record.standing
+            && record.location.as_ref().is_some_and(|at| at != location && at.encloses(location))
+            && other.spec.as_ref().is_ok_and(|spec| spec.update_policy == UpdatePolicy::Replace)
+    })?;
+    Some(format!(
+        "{} would be erased by {other}, which pushes that secret whole; use another remote key",
         location.address
     ))
 }

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
 
 use coffer_providers::budget;
-use coffer_providers::contract::{SecretMap, SourceSecret};
+use coffer_providers::contract::{Found, SecretMap, SourceSecret};
 use coffer_template::{Data, Engine, Limit, Meter, MissingKey, Regexp};
 use coffer_types::SecretBytes;
 use coffer_types::go::quote::go_quote;
 use regex::{Captures, Regex};
 
+use super::ownership::Step;
 use super::spec::{BUNDLE_REWRITE, Conversion, DataTo, Destination, Entry, Rewrite, Route, Spec, StoreRef};
 
 /// An entry, with the data in which its `secretKey` is looked up.
@@ -63,6 +64,20 @@ impl<'d> Write<'d> {
         } else {
             Err(format!("secret key {key} does not exist"))
         }
+    }
+
+    /// Whether it is a whole Secret without keys.
+    pub(super) fn is_empty(&self) -> bool {
+        self.entry.route.secret_key.is_empty() && self.data.is_empty()
+    }
+
+    /// A Secret is often created empty and filled later, which must not erase what the store has.
+    pub(super) fn check_content(&self, step: Step, found: Found) -> Result<(), String> {
+        let erases = matches!(found, Found::Foreign | Found::Marked { equal: false });
+        if self.is_empty() && erases && matches!(step, Step::Write(_)) {
+            return Err(format!("the source has no data, so {} keeps its value", self.entry.id()));
+        }
+        Ok(())
     }
 
     /// The source as the provider receives it.

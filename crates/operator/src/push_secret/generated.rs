@@ -82,6 +82,8 @@ pub(super) struct Outlook {
     wanted: BTreeSet<Location>,
     /// An address that keeps the value of another key than its entry names.
     rekeyed: Option<Location>,
+    /// An address whose foreign value will fail the push.
+    blocked: Option<Location>,
 }
 
 impl Outlook {
@@ -124,7 +126,8 @@ impl Outlook {
                 self.kept.get_or_insert_with(|| at.clone());
             }
             Step::Create | Step::Write(_) => _ = self.written.get_or_insert_with(|| at.clone()),
-            Step::Skip(_) | Step::Block | Step::Unverifiable => {}
+            Step::Block => self.blocked = Some(at.clone()),
+            Step::Skip(_) | Step::Unverifiable => {}
         }
     }
 
@@ -146,6 +149,9 @@ impl Outlook {
                  force-sync annotation",
                 at.address
             ));
+        }
+        if let (Some(at), Some(_)) = (&self.blocked, &self.written) {
+            return Err(super::blocked(at));
         }
         let mut runs = self.runs.into_values();
         match (self.kept.zip(self.written), runs.next().zip(runs.next())) {

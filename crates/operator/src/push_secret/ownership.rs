@@ -13,7 +13,7 @@
 //!
 //! The first row needs no read, and the adopt annotation selects it for every record under Replace.
 //! Writing an equal value over a marked one gives no receipt, because any PushSecret may have left it there.
-//! While generated values are kept, Replace skips an existing value instead of writing it, unless it adopts it.
+//! While generated values are kept, Replace skips an existing value instead of writing it.
 //!
 //! Without a receipt, a legacy record or the annotation, Replace also blocks at a different value that overlaps a
 //! receipt of another PushSecret, even if it is marked.
@@ -108,7 +108,7 @@ impl Rules {
 
     pub(super) fn after_reading(self, prior: Option<Standing>, found: Found) -> Step {
         let step = if self.is_entitled(prior) { write(prior) } else { self.policy.step(prior, found) };
-        let adopts = prior < Some(Standing::Legacy) && matches!(found, Found::Foreign | Found::Unknown);
+        let adopts = prior < Some(Standing::Legacy) && found == Found::Unknown;
         match step {
             Step::Write(_) if self.keeps && prior == Some(Standing::Legacy) && found == Found::Unknown => {
                 Step::Skip(Standing::Legacy)

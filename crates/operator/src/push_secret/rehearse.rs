@@ -152,8 +152,9 @@ impl Rehearsal<'_> {
         record.location = Some(location.clone());
         // Unlike the controller, the plan reads even where it has a receipt, to report whether the value changes.
         let found = remote.inspect(source, write).await;
-        if found.as_ref().is_ok_and(|found| rules.yields(prior, *found))
-            && let Some(detail) = conflict::held(self.cache, self.survey.object, &location)
+        if let Ok(found) = found
+            && let Some(detail) =
+                conflict::obstacle(self.cache, self.survey.object, &location, (rules, prior, found))
         {
             return self.add(Action::Blocked, &record, &detail);
         }
@@ -165,6 +166,11 @@ impl Rehearsal<'_> {
             (None, Ok(found)) => rules.after_reading(prior, *found),
             (None, Err(error)) => return self.add(Action::Unknown, &record, error),
         };
+        if let (None, Ok(found)) = (&self.survey.object.origin, &found)
+            && let Err(detail) = write.check_content(step, *found)
+        {
+            return self.add(Action::Blocked, &record, &detail);
+        }
         let is_equal = matches!(found, Ok(Found::Equal | Found::Marked { equal: true }));
         let (action, detail) = match step {
             Step::Block => {

@@ -287,19 +287,21 @@ impl<'a> Attempt<'a> {
         let unchanged = self.survey.object.origin.clone().map(|origin| origin.continuing(earlier));
         let prior = prior.map(|prior| prior.standing);
         let (controller, object) = (self.controller, self.survey.object);
-        let step = match rules.without_reading(prior) {
+        let step = match rules.without_reading(prior).filter(|_| !write.is_empty()) {
             Some(step) => step,
             None => {
                 let found = remote.inspect(source, write).await?;
-                if rules.yields(prior, found)
-                    && let Some(message) = conflict::held(&controller.cache, object, location)
+                if let Some(message) =
+                    conflict::obstacle(&controller.cache, object, location, (rules, prior, found))
                 {
                     // The record shows that the address is wanted, so the other PushSecret hands it over.
                     let standing = prior.unwrap_or(Standing::Skipped);
                     self.survey.ledger.put(Record { standing, origin: unchanged, ..record });
                     return Err(message);
                 }
-                rules.after_reading(prior, found)
+                let step = rules.after_reading(prior, found);
+                write.check_content(step, found)?;
+                step
             }
         };
         remote.check().map_err(|error| remote.write_failed(write, &error))?;

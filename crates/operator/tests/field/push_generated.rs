@@ -255,3 +255,19 @@ async fn a_label_in_the_template_replaces_no_value() {
     test.edit("p", "template", template("2")).await;
     assert_eq!(test.backends.shown(), "main/t=1");
 }
+
+#[tokio::test]
+async fn a_foreign_value_stops_all_generated_ones_and_adoption_alone_replaces_none() {
+    let test = setting();
+    test.store("s", json!({}));
+    test.backends.set("main/u", "", "theirs");
+    test.start().await;
+    test.apply("p", once(&["token>t", "token>u"])).await;
+    test.expect_message("p", "u at main exists and was not written by this PushSecret");
+    annotate(&test, json!({"coffer.dev/adopt": "true"})).await;
+    test.expect_message("p", "a new force-sync annotation");
+    assert_eq!(test.backends.shown(), "main/u=theirs");
+    annotate(&test, json!({"coffer.dev/adopt": "true", "force-sync": "now"})).await;
+    let objects = test.backends.objects.lock();
+    assert_eq!(objects["main/t"].fields, objects["main/u"].fields);
+}

@@ -187,3 +187,16 @@ async fn an_unreadable_value_with_a_receipt_can_be_deleted() {
     test.backends.fail(|call| if call.verb == Verb::Read { Fault::Rejected } else { Fault::None });
     assert_eq!(test.finalize("p").await, "");
 }
+
+#[tokio::test]
+async fn a_whole_secret_erases_neither_a_neighbours_property_nor_itself() {
+    let test = Pushing::new();
+    test.start().await;
+    test.apply("whole", push_secret(&[">k"])).await;
+    test.apply("part", push_secret(&["a>k#extra"])).await;
+    test.expect_message("part", "would be erased by PushSecret whole");
+    test.world.api.put(SECRETS, "ns", "source", json!({}));
+    test.world.pass(seconds(60)).await;
+    test.expect_message("whole", "the source has no data");
+    assert_eq!(test.backends.shown(), "main/k#a=1 main/k#b=2");
+}

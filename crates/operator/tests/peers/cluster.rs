@@ -130,7 +130,7 @@ async fn push_secrets_are_renamed_and_survive_an_invalid_selector() {
     world.secret("copy", &[("k", "v")]).await;
     world.patch(&PUSH_PARENTS, "app", json!({"spec": {"pushSecretName": "renamed"}})).await;
     world.field(&PUSH_PARENTS, "app", "/status/pushSecretName", json!("renamed")).await;
-    assert!(world.get(&PUSH_SECRETS, "app").await.is_none());
+    world.field(&PUSH_SECRETS, "app", "", Json::Null).await;
 
     let invalid = json!([{"matchExpressions": [{"key": "a", "operator": "Near"}]}]);
     world.patch(&PUSH_PARENTS, "app", json!({"spec": {"namespaceSelectors": invalid}})).await;

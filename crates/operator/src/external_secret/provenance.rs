@@ -55,6 +55,8 @@ pub(crate) struct Refresh<'a> {
     pub(crate) time: Timestamp,
     /// The values of each generator entry.
     pub(crate) generated: BTreeMap<&'a str, &'a SecretMap>,
+    /// The entries whose values were recovered from a Secret.
+    pub(crate) kept: Vec<&'a str>,
     pub(crate) revocable: &'a BTreeSet<String>,
 }
 
@@ -188,6 +190,11 @@ impl Provenance {
     /// Whether an ExternalSecret with the same spec wrote it, as after a restore from a backup.
     pub(crate) fn has_spec(&self, spec: &Spec) -> bool {
         spec.digest.as_deref() == Some(&self.spec)
+    }
+
+    /// Whether it has the positions of all values that `refresh` recovered.
+    pub(crate) fn carries(&self, refresh: &Refresh<'_>) -> bool {
+        refresh.kept.iter().all(|key| self.generated.contains_key(*key))
     }
 
     /// Whether it has the positions of the values of every generator of `spec`.

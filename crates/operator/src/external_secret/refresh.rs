@@ -272,6 +272,7 @@ impl Controller {
         let refresh = Refresh {
             time: run.oldest().unwrap_or_else(|| self.shared.clock.now()),
             generated: run.values(),
+            kept: run.kept(),
             revocable: run.revocable(),
         };
         self.sync_secret(object, spec, Fetched { content, stored, is_empty, is_partial, refresh }).await

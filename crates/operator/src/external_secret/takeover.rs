@@ -67,7 +67,7 @@ impl Write<'_> {
             Some(value) => old.get(key) != Some(value) && self.stored.get(key) != Some(value),
             None => !dropped.contains(key),
         });
-        for key in self.neighbours_values().into_iter().chain(self.hand_made_values()) {
+        for key in self.neighbours_values().into_iter().chain(self.others_values()) {
             if old.get(&key) != new.get(&key) && !dropped.contains(&key) && !replaced.contains(&key) {
                 replaced.push(key);
             }
@@ -115,11 +115,17 @@ impl Write<'_> {
         })
     }
 
-    /// The values of a Secret that no ExternalSecret has written, if this one would own all of it.
-    fn hand_made_values(&self) -> Vec<String> {
+    /// The values of a Secret that a person or a living ExternalSecret wrote, if this one would own all of it.
+    fn others_values(&self) -> Vec<String> {
+        let target = self.owner.target();
+        let has_writer = || {
+            let writes =
+                |other: &ExternalSecret| other.is_bound() && other.target() == target && !other.deleting;
+            !self.living.select(&target.namespace, |_, other| writes(other).then_some(())).is_empty()
+        };
         let applies = !self.spec.target.creation.keeps_foreign_keys()
-            && self.existing.annotation(target::HASH_ANNOTATION).is_none()
-            && self.is_takeover();
+            && self.is_takeover()
+            && (self.existing.annotation(target::HASH_ANNOTATION).is_none() || has_writer());
         let filled = self.existing.data.iter().filter(|(_, value)| applies && !value.expose().is_empty());
         filled.map(|(key, _)| key.clone()).collect()
     }
@@ -212,6 +218,16 @@ pub(super) fn blocked_rename(owner: &ExternalSecret, spec: &Spec, previous: &Sec
     })
 }
 
+/// Why a write must not happen if its template leaves out a generated value that a Secret has.
+pub(super) fn blocked_omission(owner: &ExternalSecret, spec: &Spec) -> Option<String> {
+    (generates_once(spec) && !is_adopted(owner)).then(|| {
+        format!(
+            "the template omits or encodes a generated value, which could be lost. Correct the template, or \
+             annotate the ExternalSecret with {ADOPT}: \"true\" to apply it"
+        )
+    })
+}
+
 /// Whether the generated values are meant to last.
 pub(super) fn generates_once(spec: &Spec) -> bool {
     spec.has_generators() && (spec.target.immutable || !spec.is_periodic())
@@ -267,12 +283,11 @@ impl fmt::Display for Blocked {
                 let losses = losses.into_iter().filter(|(keys, _)| !keys.is_empty());
                 let losses: Vec<String> =
                     losses.map(|(keys, fate)| format!("{} would be {fate}", named(keys))).collect();
-                let merge = if replaced.is_empty() { format!("{MERGE}, ") } else { String::new() };
-                let keep =
-                    if replaced.is_empty() { "" } else { ". To keep the values, use creationPolicy None" };
+                let keep = if replaced.is_empty() { MERGE } else { "use creationPolicy None" };
                 write!(
                     formatter,
-                    "{}. Remove those keys, {merge}or annotate the ExternalSecret with {ADOPT}: \"true\"{keep}",
+                    "{}. To keep the values, undo the edit or {keep}. To give them up, remove those keys or \
+                     annotate the ExternalSecret with {ADOPT}: \"true\"",
                     losses.join(", and ")
                 )
             }

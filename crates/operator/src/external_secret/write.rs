@@ -79,6 +79,10 @@ impl Controller {
                 )
             }
             Step::Leave(ending) => ending.into(),
+            Step::Delete if object.previous_target().is_some() => failed(
+                Ending::DeletionRefused,
+                "the store returned no values for the renamed target, so the earlier secret stays",
+            ),
             Step::Delete => self.delete_target(object, &key).await,
             Step::Write { create, sweep } => {
                 let (end, delivery) = match self.write(object, spec, fetched, version, create).await {
@@ -140,15 +144,21 @@ impl Controller {
         if !object.spec.as_deref().is_ok_and(keeps_target) {
             return Ok(());
         }
-        let (api, key) = (&self.shared.api, object.target());
-        if self.shared.caches.secrets.get(&key).is_some_and(|meta| meta.controller == object.uid)
-            && let Some(mut secret) = api.get::<Secret>(&SECRETS, &key).await?
-            && target::is_controlled_by(&secret, object)
-        {
-            secret.metadata.owner_references.get_or_insert_default().retain(|owner| owner.uid != object.uid);
-            secret.metadata.labels.get_or_insert_default().remove(target::OWNER_LABEL);
-            let manager = target::field_manager(object, Some(&secret));
-            api.update::<wire::Object>(&SECRETS, &key, &secret, &manager).await?;
+        let api = &self.shared.api;
+        for key in object.previous_target().into_iter().chain([object.target()]) {
+            if self.shared.caches.secrets.get(&key).is_some_and(|meta| meta.controller == object.uid)
+                && let Some(mut secret) = api.get::<Secret>(&SECRETS, &key).await?
+                && target::is_controlled_by(&secret, object)
+            {
+                secret
+                    .metadata
+                    .owner_references
+                    .get_or_insert_default()
+                    .retain(|owner| owner.uid != object.uid);
+                secret.metadata.labels.get_or_insert_default().remove(target::OWNER_LABEL);
+                let manager = target::field_manager(object, Some(&secret));
+                api.update::<wire::Object>(&SECRETS, &key, &secret, &manager).await?;
+            }
         }
         Ok(())
     }
@@ -187,6 +197,11 @@ impl Controller {
         }
         let record = content.as_ref().ok().filter(|_| provenance::is_needed(spec));
         let record = record.map(|content| Provenance::new(object, spec, &refresh, &content.data));
+        if record.as_ref().is_some_and(|record| !record.carries(&refresh))
+            && let Some(text) = takeover::blocked_omission(object, spec)
+        {
+            return Err(failed(Ending::SpecRefused, &text).saying(text));
+        }
         let kept = current.as_ref().filter(|_| spec.target.immutable).and_then(|current| match &content {
             Ok(content) if target::holds(object, spec, current, &content.data) => None,
             Ok(_) => Some(End::kept(&key.name)),

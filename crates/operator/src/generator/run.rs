@@ -171,6 +171,11 @@ impl Run {
         issued.chain(self.kept.iter().map(|(key, (_, data))| (key.as_str(), data))).collect()
     }
 
+    /// The keys whose values come from the destination.
+    pub(crate) fn kept(&self) -> Vec<&str> {
+        self.kept.keys().map(String::as_str).collect()
+    }
+
     /// The keys whose values are credentials that get revoked.
     pub(crate) fn revocable(&self) -> &BTreeSet<String> {
         &self.revocable

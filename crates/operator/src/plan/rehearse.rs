@@ -19,7 +19,7 @@ use crate::external_secret::generic::{self, Kinds, render::Inputs};
 use crate::external_secret::machine::{self, Ending, Snapshot, Step, Why};
 use crate::external_secret::provenance::Provenance;
 use crate::external_secret::sources::TemplateSources;
-use crate::external_secret::spec::{ExternalSecret, Spec};
+use crate::external_secret::spec::{CreationPolicy, ExternalSecret, Spec};
 use crate::external_secret::takeover::{self, Blocked};
 use crate::external_secret::target;
 use crate::generator::Unresolved;
@@ -181,6 +181,9 @@ impl Case<'_> {
         }
         let out_of_date = self.is_out_of_date();
         if !out_of_date && !self.spec.is_periodic() {
+            if !exists && target.creation == CreationPolicy::Orphan && self.object.is_bound() {
+                return Err(unknown("the target was deleted, and no refresh is due to create it again"));
+            }
             return Ok(finding(
                 Verdict::Unchanged,
                 "not compared: it is synced and does not refresh periodically",

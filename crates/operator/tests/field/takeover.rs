@@ -652,3 +652,82 @@ async fn a_pruned_external_secret_leaves_its_password_to_a_waiting_successor() {
     assert_eq!(state(&world, "new"), SYNCED);
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_template_that_omits_a_lasting_password_is_not_applied() {
+    for case in ["created again", "renamed", "repaired"] {
+        let world = setting();
+        let omitting = json!({"data": {"user": "app"}});
+        world.api.put(
+            ES,
+            "ns",
+            "es",
+            password(json!({"template": {"mergePolicy": "Merge", "data": omitting["data"]}})),
+        );
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("es").unwrap()["password"].clone();
+        let edited =
+            password(json!({"template": omitting, "name": if case == "renamed" { "new" } else { "es" }}));
+        if case == "created again" {
+            delete_orphaning(&world, "es", "es").await;
+            world.api.put(ES, "ns", "es", edited);
+        } else {
+            world.api.edit(ES, "ns", "es", |es| es["spec"] = edited["spec"].clone());
+            world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["user"] = encode("x").into());
+        }
+        world.pass(seconds(5)).await;
+        assert!(world.secret("es").unwrap()["password"] == before, "{case}");
+        assert!(message(&world, "es").contains("the template omits"), "{case}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn the_orphan_of_a_living_external_secret_is_not_overwritten() {
+    let world = setting();
+    world.remote.set("other", "w");
+    world.api.put(ES, "ns", "es", reading(json!({"creationPolicy": "Orphan"})));
+    let operator = world.start("operator", |_| {}).await;
+    world.api.put(
+        ES,
+        "ns",
+        "typo",
+        with(external_secret("s", "1h", &["k=other"]), "target", json!({"name": "es"})),
+    );
+    world.settle().await;
+    assert_eq!((shown(world.secret("es")).as_str(), state(&world, "typo").as_str()), ("k=v", FAILED));
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn leaving_the_owner_policy_also_releases_an_earlier_target() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", password(json!({})));
+    let operator = world.start("operator", |_| {}).await;
+    world
+        .api
+        .edit(ES, "ns", "es", |es| es["spec"]["target"] = json!({"name": "new", "creationPolicy": "None"}));
+    world.settle().await;
+    world.api.delete_object(ES, "ns", "es");
+    world.pass_collecting(seconds(5)).await;
+    assert!(world.secret("es").is_some());
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn neither_a_plan_nor_a_condition_takes_an_absent_target_for_success() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", password(json!({"creationPolicy": "Orphan"})));
+    world.api.put(ES, "ns", "moved", reading(json!({"deletionPolicy": "Delete"})));
+    let operator = world.start("operator", |_| {}).await;
+    world.api.delete_object(SECRETS, "ns", "es");
+    world.api.edit(ES, "ns", "moved", |es| {
+        es["spec"]["target"]["name"] = "new".into();
+        es["spec"]["data"][0]["remoteRef"]["key"] = "typo".into();
+    });
+    world.settle().await;
+    assert_eq!((state(&world, "moved").as_str(), shown(world.secret("moved")).as_str()), (FAILED, "k=v"));
+    let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+    assert_eq!(report.items[0].verdict.to_string(), "unknown");
+    operator.end().await;
+}

@@ -114,7 +114,7 @@ async fn o25_an_owner_that_goes_away_lets_it_heal() {
     world.ready("b", SYNCED).await;
     world.create(&EXTERNAL_SECRETS, "c", external_secret("store", "2s", &[("k", "k")])).await;
     world.ready("c", "False SecretSyncedError target is owned by another ExternalSecret").await;
-    world.patch(&SECRETS, "a", json!({"metadata": {"ownerReferences": null}})).await;
+    world.patch(&SECRETS, "a", json!({"metadata": {"ownerReferences": null}, "data": null})).await;
     world.ready("a", SYNCED).await;
     world.secret("a", &[("k", "v")]).await;
     world.stop().await;

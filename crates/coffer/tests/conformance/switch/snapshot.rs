@@ -96,6 +96,11 @@ impl Snapshot {
         if let Some(annotations) = secret.pointer_mut("/metadata/annotations").and_then(Json::as_object_mut) {
             annotations.retain(|key, _| !key.starts_with("coffer.dev/provenance-"));
         }
+        // Only ESO copies the source's manifest, and it does so at its next push.
+        if id.ends_with("/pushed") {
+            secret["metadata"]["annotations"]["kubectl.kubernetes.io/last-applied-configuration"].take();
+            secret["metadata"]["resourceVersion"].take();
+        }
         // ESO removes that record at its first refresh of a Secret that Coffer generated.
         if id.ends_with("/several-sources") {
             secret["metadata"]["resourceVersion"].take();

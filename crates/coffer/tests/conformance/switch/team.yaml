@@ -8,7 +8,8 @@ v1 Secret:
   source: {metadata: {labels: {push: "yes"}}, stringData: {user: app, password: 'p<a>&"s', a_U002f_b: slash}}
   templates: {stringData: {dsn: "postgres://{{ .user }}:{{ .password | urlquery }}@db"}}
   merge: {stringData: {foreign: kept}}
-  adopted: {stringData: {user: old}}
+  # Coffer does not take over another value without an annotation.
+  adopted: {stringData: {user: ""}}
 v1 ConfigMap:
   templates:
     data:

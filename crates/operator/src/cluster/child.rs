@@ -6,6 +6,7 @@ use serde_json::{Value as Json, json};
 use super::Kind;
 use super::spec::Spec;
 use crate::external_secret::machine::SYNCED;
+use crate::external_secret::template::names_random_function;
 use crate::external_secret::versions::ANNOTATION as SOURCE_VERSIONS;
 use crate::object::{Meta, merge_diff};
 
@@ -81,14 +82,19 @@ impl Child {
         if kind.is_external_secret() {
             let mut entries = spec["dataFrom"].as_array().into_iter().flatten();
             let is_periodic = matches!(spec["refreshPolicy"].as_str(), None | Some("" | "Periodic"));
-            entries.any(|entry| entry["sourceRef"]["generatorRef"].is_object())
-                && matches!(spec["target"]["creationPolicy"].as_str(), None | Some("" | "Owner"))
+            (entries.any(|entry| entry["sourceRef"]["generatorRef"].is_object())
+                || names_random_function(&spec["target"]["template"]))
+                && destroys(kind, spec)
                 && (spec["target"]["immutable"] == true || !(is_periodic && has_interval))
         } else {
             spec["selector"]["generatorRef"].is_object()
-                && spec["deletionPolicy"] == "Delete"
+                && destroys(kind, spec)
                 && (spec["updatePolicy"] == "IfNotExists" || !has_interval)
         }
+    }
+
+    pub(super) fn destroys(&self, kind: &Kind) -> bool {
+        destroys(kind, &self.spec)
     }
 
     pub(super) fn target(&self, kind: &Kind, name: &str) -> Option<String> {
@@ -116,6 +122,15 @@ impl Child {
             patch["spec"] = merge_diff(&self.spec, &desired["spec"]);
         }
         Some(patch)
+    }
+}
+
+/// Whether deleting a child with `spec` deletes what it has delivered.
+pub(super) fn destroys(kind: &Kind, spec: &Json) -> bool {
+    if kind.is_external_secret() {
+        matches!(spec["target"]["creationPolicy"].as_str(), None | Some("" | "Owner"))
+    } else {
+        spec["deletionPolicy"] == "Delete"
     }
 }
 

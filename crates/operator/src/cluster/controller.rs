@@ -158,7 +158,7 @@ impl Controller {
         };
         let started = self.shared.clock.monotonic();
         let result = match &parent.spec {
-            _ if parent.meta.is_deleting() => self.finalize(&parent.meta).await,
+            _ if parent.meta.is_deleting() => self.finalize(&parent).await,
             Ok((spec, refresh)) => self.provision(&parent, spec, *refresh).await,
             Err(error) => self.reject(&parent, error).await,
         };
@@ -167,13 +167,14 @@ impl Controller {
     }
 
     /// The children of a ClusterPushSecret are left to the garbage collector, as upstream.
-    async fn finalize(&self, parent: &Meta) -> Result<Outcome, ApiError> {
+    async fn finalize(&self, object: &Parent) -> Result<Outcome, ApiError> {
+        let parent = &object.meta;
         if !parent.has_finalizer(FINALIZER) {
             return Ok(Outcome::Done);
         }
         let mut report = Report::default();
         if !parent.has_finalizer("orphan") {
-            for removal in removal::decide(Goal::NoChildren, self.children_of(parent)).removals {
+            for removal in removal::decide(Goal::NoChildren, self.children_of(object)).removals {
                 self.delete_child(removal, &mut report).await;
             }
         }
@@ -237,7 +238,7 @@ impl Controller {
             target: target.as_deref(),
             written: &written,
         };
-        let decision = removal::decide(goal, self.children_of(meta));
+        let decision = removal::decide(goal, self.children_of(parent));
         for (key, hold) in &decision.held {
             report.held(self.kind, key, hold);
         }
@@ -299,15 +300,24 @@ impl Controller {
         (!deleting).then_some(readiness)
     }
 
-    fn children_of(&self, parent: &Meta) -> Vec<Existing> {
-        let is_own = |child: &Child| child.parent == parent.name && !child.deleting;
+    fn children_of(&self, parent: &Parent) -> Vec<Existing> {
+        let keeps = parent.spec.as_ref().is_ok_and(|(spec, _)| !child::destroys(self.kind, &spec.child));
+        let is_own = |child: &Child| child.parent == parent.meta.name && !child.deleting;
         let keys = self.children.select("", |key, child| is_own(child.as_deref()?).then(|| key.clone()));
         let existing = keys.into_iter().filter_map(|key| {
             let (resource_version, cached) = self.children.get_versioned(&key)?;
             let child = cached.as_deref().filter(|child| is_own(child))?;
             let has_only_copy = child.has_only_copy(self.kind);
             let target = child.target(self.kind, &key.name);
-            Some(Existing { key, uid: child.uid.clone(), resource_version, has_only_copy, target })
+            let is_too_destructive = keeps && child.destroys(self.kind);
+            Some(Existing {
+                key,
+                uid: child.uid.clone(),
+                resource_version,
+                has_only_copy,
+                is_too_destructive,
+                target,
+            })
         });
         existing.collect()
     }

@@ -15,7 +15,7 @@ pub(super) const SELECTORS: &str = "coffer.dev/selectors";
 /// The proof that one version of a child may be deleted. Only [`decide`] constructs it.
 pub(super) struct Removal {
     child: Existing,
-    /// Its successor takes over its Secret, which must not be missing in between.
+    /// Its values stay, for a successor or because the parent's policy has changed.
     orphans: bool,
 }
 
@@ -40,6 +40,8 @@ pub(super) struct Existing {
     pub(super) uid: String,
     pub(super) resource_version: String,
     pub(super) has_only_copy: bool,
+    /// Its policy deletes its values, but the parent's current one would leave them.
+    pub(super) is_too_destructive: bool,
     /// The name of its Secret, if it is an ExternalSecret.
     pub(super) target: Option<String>,
 }
@@ -81,7 +83,8 @@ pub(super) enum Hold {
 
 pub(super) fn decide(goal: Goal<'_>, children: Vec<Existing>) -> Decision {
     let Goal::Children { spec, name, recorded, namespaces, target, written } = goal else {
-        let removals = children.into_iter().map(|child| Removal { child, orphans: false }).collect();
+        let removals =
+            children.into_iter().map(|child| Removal { orphans: child.is_too_destructive, child }).collect();
         return Decision { removals, ..Decision::default() };
     };
     let namespaces: BTreeMap<&str, &Meta> =
@@ -117,7 +120,7 @@ pub(super) fn decide(goal: Goal<'_>, children: Vec<Existing>) -> Decision {
         };
         match hold {
             Some(hold) => decision.held.push((child.key, hold)),
-            None => decision.removals.push(Removal { child, orphans }),
+            None => decision.removals.push(Removal { orphans: orphans || child.is_too_destructive, child }),
         }
     }
     if !decision.held.iter().any(|(_, hold)| matches!(hold, Hold::UnmatchedTerm(_))) {

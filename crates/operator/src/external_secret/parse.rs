@@ -106,7 +106,10 @@ pub(super) fn parse_spec(spec: &Json) -> Result<Spec, String> {
     raw.sync_windows.as_deref().map(SyncWindows::check).transpose()?;
     let generates =
         raw.data_from.iter().flat_map(|entry| &entry.source_ref).any(|source| source.generator_ref.is_some());
+    let is_periodic = refresh == RefreshPolicy::Periodic && !interval.is_zero();
+    let renders_random = !is_periodic && super::template::names_random_function(&spec["target"]["template"]);
     Ok(Spec {
+        renders_random,
         store: raw.secret_store_ref,
         refresh,
         interval,
@@ -114,7 +117,7 @@ pub(super) fn parse_spec(spec: &Json) -> Result<Spec, String> {
         data: raw.data.into_iter().map(RawData::parse).collect(),
         data_from: raw.data_from.into_iter().map(RawFrom::parse).collect::<Result<_, _>>()?,
         windows: raw.sync_windows,
-        digest: generates.then(|| crate::hash::json_hash(spec).into()),
+        digest: (generates || renders_random).then(|| crate::hash::json_hash(spec).into()),
         rewrite_digests: spec["dataFrom"]
             .as_array()
             .filter(|_| generates)

@@ -64,6 +64,7 @@ pub(crate) struct Refresh<'a> {
 /// Secret that is only written once.
 pub(crate) fn is_needed(spec: &Spec) -> bool {
     spec.has_generators()
+        || spec.renders_random
         || (spec.refresh == RefreshPolicy::CreatedOnce && spec.target.creation != CreationPolicy::Owner)
 }
 
@@ -183,6 +184,17 @@ impl Provenance {
         hash::data_hash(&own.collect()) == self.hash
     }
 
+    /// Whether it names credentials that get revoked.
+    pub(crate) fn is_revocable(&self) -> bool {
+        !self.revocable.is_empty()
+    }
+
+    /// Whether a later refresh of `owner` may have had its credentials revoked, as in a Secret from a backup.
+    pub(crate) fn is_superseded(&self, owner: &ExternalSecret, spec: &Spec) -> bool {
+        let is_older = self.time().zip(owner.status.refresh_time).is_some_and(|(own, last)| own < last);
+        is_older && self.is_revocable() && !spec.target.immutable
+    }
+
     pub(crate) fn is_by(&self, owner: &ExternalSecret) -> bool {
         self.uid == owner.uid
     }
@@ -199,15 +211,17 @@ impl Provenance {
 
     /// Whether it has the positions of the values of every generator of `spec`.
     pub(crate) fn locates(&self, spec: &Spec) -> bool {
-        spec.generators().all(|(index, reference)| self.entry(spec, index, reference).is_some())
+        !spec.renders_random
+            && spec.generators().all(|(index, reference)| self.entry(spec, index, reference).is_some())
     }
 
     /// Whether every generator of `spec` either has its values in `secret`, or has to issue new credentials.
     pub(crate) fn accounts_for(&self, spec: &Spec, secret: &Secret) -> bool {
-        spec.generators().all(|(index, reference)| {
-            self.revocable.contains(&identity(spec, index, reference))
-                || self.entry(spec, index, reference).is_some_and(|it| it.extract(&secret.data).is_some())
-        })
+        !spec.renders_random
+            && spec.generators().all(|(index, reference)| {
+                self.revocable.contains(&identity(spec, index, reference))
+                    || self.entry(spec, index, reference).is_some_and(|it| it.extract(&secret.data).is_some())
+            })
     }
 
     /// The values that the generators of `spec` gave and that `secret` still has.

@@ -94,7 +94,11 @@ impl Controller {
         let is_current = object.status.refresh_time <= record.time() && machine::observe(&snapshot).is_none();
         let keeps_values = is_current || why == Why::Drifted;
         // If its generated values can be recovered, a successor reads its stores again.
-        let needs_whole = || record.has_spec(spec) && !record.accounts_for(spec, &secret);
+        let needs_whole = || {
+            record.has_spec(spec)
+                && !record.accounts_for(spec, &secret)
+                && !(spec.renders_random && record.is_revocable())
+        };
         let is_complete = is_current
             && why != Why::Drifted
             && record.is_in(&secret)
@@ -133,7 +137,9 @@ impl Evidence {
             for Recovered { key, values, revocable } in record.recover(spec, secret) {
                 // A Secret from a backup can hold a credential that was revoked with the earlier ExternalSecret,
                 // and the record of a credential names the Secret that it was delivered to.
-                if !revocable || (record.is_by(object) && !self.renamed) {
+                if !revocable
+                    || (record.is_by(object) && !self.renamed && !record.is_superseded(object, spec))
+                {
                     run.keep(key, time, values, revocable);
                 }
             }

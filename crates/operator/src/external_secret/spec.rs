@@ -52,8 +52,10 @@ pub(crate) struct Spec {
     pub(crate) data: Box<[DataEntry]>,
     pub(crate) data_from: Box<[FromEntry]>,
     pub(crate) windows: Option<Box<SyncWindows>>,
-    /// A hash of the whole spec, if it has generators.
+    /// A hash of the whole spec, if it has generators or renders random values.
     pub(crate) digest: Option<Box<str>>,
+    /// Whether it is rendered once, with random values that no record can locate.
+    pub(crate) renders_random: bool,
     /// The hash of the `rewrite` of each entry of `data_from`, if the spec has generators.
     pub(crate) rewrite_digests: Box<[String]>,
 }

@@ -167,7 +167,10 @@ impl Write<'_> {
     /// Whether anything stronger than a label shows an earlier write under this ExternalSecret's name.
     fn has_written(&self) -> bool {
         let (owner, metadata) = (self.owner, &self.existing.metadata);
-        self.has_synced()
+        // Nothing restores a deleted Orphan at once, so a person may have made another of its name.
+        let is_replaced = self.spec.target.creation == CreationPolicy::Orphan
+            && self.existing.annotation(target::HASH_ANNOTATION).is_none();
+        self.has_synced() && !is_replaced
             || target::manages_content(owner, self.existing)
             || metadata.owner_references.iter().flatten().any(|reference| target::names(reference, owner))
             || Provenance::of(self.existing, owner).is_some()
@@ -230,7 +233,7 @@ pub(super) fn blocked_omission(owner: &ExternalSecret, spec: &Spec) -> Option<St
 
 /// Whether the generated values are meant to last.
 pub(super) fn generates_once(spec: &Spec) -> bool {
-    spec.has_generators() && (spec.target.immutable || !spec.is_periodic())
+    spec.renders_random || spec.has_generators() && (spec.target.immutable || !spec.is_periodic())
 }
 
 /// The values of `fetched` that are known to come from a store. It is empty if no check needs them.

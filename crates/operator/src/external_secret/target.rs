@@ -96,7 +96,7 @@ pub(crate) fn is_intact(
         }
     };
     match Provenance::of(secret, owner) {
-        Some(record) if record.is_in(secret) => true,
+        Some(record) if record.is_in(secret) => !record.is_superseded(owner, spec),
         record if spec.target.creation.keeps_foreign_keys() && were_dropped(&record) => false,
         _ if stored == Some(&hash::data_hash(&secret.data)) => true,
         _ if stored.is_some() && stored == written_hash(owner, secret).as_deref() => true,

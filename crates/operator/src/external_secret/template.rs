@@ -328,3 +328,22 @@ fn invalid_target(target: &str) -> String {
         "templateFrom target={target:?} is not allowed when targeting a Secret, must be one of \"Data\", \"Annotations\" or \"Labels\""
     )
 }
+
+/// Whether the inline text of a template names a function that makes a credential. A salted hash is none.
+pub(crate) fn names_random_function(template: &serde_json::Value) -> bool {
+    const PREFIXES: [&str; 9] = [
+        "randAlpha",
+        "randAscii",
+        "randBytes",
+        "randNumeric",
+        "uuidv4",
+        "genPrivateKey",
+        "genCA",
+        "genSelfSignedCert",
+        "genSignedCert",
+    ];
+    let data = template["data"].as_object().into_iter().flat_map(|data| data.values());
+    let literals = template["templateFrom"].as_array().into_iter().flatten().map(|from| &from["literal"]);
+    let mut texts = data.chain(literals).filter_map(serde_json::Value::as_str);
+    texts.any(|text| PREFIXES.iter().any(|prefix| text.contains(prefix)))
+}

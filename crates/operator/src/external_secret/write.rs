@@ -131,7 +131,7 @@ impl Controller {
             let succeeds = |other: &ExternalSecret| {
                 !other.deleting
                     && other.target() == object.target()
-                    && other.spec.as_deref().is_ok_and(Spec::has_generators)
+                    && other.spec.as_deref().is_ok_and(|spec| spec.has_generators() || spec.renders_random)
             };
             let living = &self.shared.caches.external_secrets;
             !living.select(&object.key.namespace, |_, other| succeeds(other).then_some(())).is_empty()

@@ -35,9 +35,8 @@ impl Origin {
         let (spec, digest) =
             (&object["spec"], |json: Json| hash::text_hash(&json.to_string())[..12].to_owned());
         let forced = FORCE_SYNC.map(|key| &object["metadata"]["annotations"][key]);
-        // A chart's version is often a label here, and it does not change the values.
-        let mut template = spec["template"].as_object().cloned().unwrap_or_default();
-        template.remove("metadata");
+        // The rest of a template, such as a chart's version in a label, does not change the values.
+        let template = ["data", "templateFrom"].map(|field| &spec["template"][field]);
         spec["selector"]["generatorRef"].is_object().then(|| Self {
             recipe: digest(json!([spec["selector"], template])),
             forced: if forced.iter().all(|value| value.is_null()) {

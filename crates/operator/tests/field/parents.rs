@@ -400,3 +400,18 @@ async fn a_successor_that_is_ready_without_a_secret_replaces_no_child() {
     assert_eq!(shown(family.test.world.secret("app")), "token=1");
     family.expect_listed("its successor has delivered nothing yet");
 }
+
+#[tokio::test]
+async fn a_policy_that_changes_with_the_selection_applies_to_the_removed_child() {
+    let mut family = Family::running(PULL, &json!({})).await;
+    family.test.world.namespace("other", json!({"team": "b"}));
+    family.test.world.api.edit(PULL.parents, "", "app", |parent| {
+        parent["spec"][PULL.spec_field]["target"] = json!({"creationPolicy": "Orphan"});
+        parent["spec"]["namespaceSelectors"] = json!([team("b")]);
+    });
+    family.restart().await;
+    assert_eq!(
+        (family.child("app"), shown(family.test.world.secret("app")).as_str()),
+        (Json::Null, "token=1")
+    );
+}

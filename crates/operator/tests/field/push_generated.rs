@@ -249,9 +249,10 @@ async fn a_rename_does_not_hide_a_replacement_that_stopped_halfway() {
 #[tokio::test]
 async fn a_label_in_the_template_replaces_no_value() {
     let test = setting();
-    let template = |version: &str| json!({"metadata": {"labels": {"chart": version}}});
+    let template = |version: &str| json!({"engineVersion": "v2", "metadata": {"labels": {"chart": version}}});
     test.start().await;
-    test.apply("p", with(once(&["token>t"]), "template", template("1"))).await;
+    test.apply("p", once(&["token>t"])).await;
+    test.edit("p", "template", template("1")).await;
     test.edit("p", "template", template("2")).await;
     assert_eq!(test.backends.shown(), "main/t=1");
 }

@@ -731,3 +731,52 @@ async fn neither_a_plan_nor_a_condition_takes_an_absent_target_for_success() {
     assert_eq!(report.items[0].verdict.to_string(), "unknown");
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_secret_that_a_person_made_in_place_of_an_orphan_is_a_takeover() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", reading(json!({"creationPolicy": "Orphan"})));
+    let operator = world.start("operator", |_| {}).await;
+    world.api.delete_object(SECRETS, "ns", "es");
+    let theirs = hand_made(&world, "es", &["k", "more"]);
+    world.pass(seconds(8000)).await;
+    assert_eq!((world.api.get(SECRETS, "ns", "es"), state(&world, "es").as_str()), (theirs, FAILED));
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_random_value_of_a_template_lasts_like_a_generated_one() {
+    let world = setting();
+    let template = json!({"mergePolicy": "Merge", "data": {"salt": "{{ randAlphaNum 16 }}"}});
+    let object = once(reading(json!({"template": template})));
+    world.api.put(ES, "ns", "es", object.clone());
+    let operator = world.start("operator", |_| {}).await;
+    let before = world.secret("es").unwrap()["salt"].clone();
+    delete_orphaning(&world, "es", "es").await;
+    world.api.put(ES, "ns", "es", object);
+    world.pass(seconds(5)).await;
+    assert_eq!(state(&world, "es"), SYNCED);
+    world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["k"] = encode("x").into());
+    world.pass(seconds(5)).await;
+    assert!(world.secret("es").unwrap()["salt"] == before);
+    assert!(message(&world, "es").contains("salt would be replaced"), "{}", message(&world, "es"));
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_backup_does_not_bring_back_a_revoked_token() {
+    let mut world = setting();
+    let tokens = Tokens::install(&mut world);
+    world.api.put(ES, "ns", "es", generated("Token", "t", "1h"));
+    let operator = world.start("operator", |_| {}).await;
+    let backup = world.api.get(SECRETS, "ns", "es").unwrap();
+    world.pass(seconds(3 * 3600 + 600)).await;
+    world.api.edit(SECRETS, "ns", "es", |secret| {
+        secret["data"] = backup["data"].clone();
+        secret["metadata"]["annotations"] = backup["metadata"]["annotations"].clone();
+    });
+    world.settle().await;
+    let token: u64 = world.secret("es").unwrap()["token"].parse().unwrap();
+    assert!(tokens.0.lock().live.contains(&token), "{token}");
+    operator.end().await;
+}

@@ -73,7 +73,7 @@ impl Controller {
                 && target::is_intact(object, spec, &secret, None);
             // If only its labels or annotations are gone, as after `kubectl replace`, no value was lost.
             let stripped = why == Why::Drifted
-                && spec.has_generators()
+                && (spec.has_generators() || spec.renders_random)
                 && secret
                     .annotation(target::HASH_ANNOTATION)
                     .is_none_or(|it| it == hash::data_hash(&secret.data))

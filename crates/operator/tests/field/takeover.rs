@@ -780,3 +780,20 @@ async fn a_backup_does_not_bring_back_a_revoked_token() {
     assert!(tokens.0.lock().live.contains(&token), "{token}");
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_random_value_of_a_template_outlasts_the_loss_of_the_metadata() {
+    let world = setting();
+    let template = json!({"data": {"salt": "{{ randAlphaNum 16 }}"}});
+    world.api.put(ES, "ns", "es", once(reading(json!({"template": template}))));
+    let operator = world.start("operator", |_| {}).await;
+    let before = world.secret("es");
+    world.api.edit(SECRETS, "ns", "es", |secret| {
+        secret["metadata"]["labels"] = json!({});
+        secret["metadata"]["annotations"] = json!({});
+    });
+    world.pass(seconds(5)).await;
+    assert!(world.secret("es") == before);
+    assert_eq!(state(&world, "es"), SYNCED);
+    operator.end().await;
+}

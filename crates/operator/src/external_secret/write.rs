@@ -65,6 +65,8 @@ impl Controller {
     ) -> End {
         let key = object.target();
         let version = self.shared.caches.secrets.get_versioned(&key).map(|(version, _)| version);
+        let has_earlier =
+            || object.previous_target().is_some_and(|key| self.shared.caches.secrets.get(&key).is_some());
         match machine::fetched(
             fetched.is_empty,
             spec.target.deletion,
@@ -79,7 +81,7 @@ impl Controller {
                 )
             }
             Step::Leave(ending) => ending.into(),
-            Step::Delete if object.previous_target().is_some() => failed(
+            Step::Delete if has_earlier() => failed(
                 Ending::DeletionRefused,
                 "the store returned no values for the renamed target, so the earlier secret stays",
             ),

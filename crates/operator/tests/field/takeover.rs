@@ -797,3 +797,17 @@ async fn a_random_value_of_a_template_outlasts_the_loss_of_the_metadata() {
     assert_eq!(state(&world, "es"), SYNCED);
     operator.end().await;
 }
+
+#[tokio::test]
+async fn renaming_a_target_that_the_deletion_policy_removed_is_no_failure() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", reading(json!({"deletionPolicy": "Delete"})));
+    let operator = world.start("operator", |_| {}).await;
+    world.api.edit(ES, "ns", "es", |es| es["spec"]["data"][0]["remoteRef"]["key"] = "gone".into());
+    world.pass(seconds(5)).await;
+    assert!(world.secret("es").is_none());
+    world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "new".into());
+    world.pass(seconds(5)).await;
+    assert_eq!(state(&world, "es"), "True SecretDeleted");
+    operator.end().await;
+}

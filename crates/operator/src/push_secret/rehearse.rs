@@ -153,6 +153,7 @@ impl Rehearsal<'_> {
         // Unlike the controller, the plan reads even where it has a receipt, to report whether the value changes.
         let found = remote.inspect(source, write).await;
         if let Ok(found) = found
+            && (rules.without_reading(prior).is_none() || write.is_empty())
             && let Some(detail) =
                 conflict::obstacle(self.cache, self.survey.object, &location, (rules, prior, found))
         {

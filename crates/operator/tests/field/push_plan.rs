@@ -171,3 +171,18 @@ async fn a_store_that_requires_its_marker_is_not_promised_to_the_annotation() {
     let effect = planned(&test, "p").await;
     assert!(effect.starts_with("blocked") && effect.contains(advice), "{effect}");
 }
+
+#[tokio::test]
+async fn a_plan_does_not_block_an_adopted_property_of_a_whole_secret() {
+    let test = Pushing::new();
+    let (stop, operator) = test.start().await;
+    test.apply("whole", push_secret(&[">k"])).await;
+    stop.cancel();
+    test.world.pass(seconds(30)).await;
+    operator.await.unwrap();
+    let mut part = push_secret(&["a>k#extra"]);
+    part["metadata"]["annotations"] = json!({"coffer.dev/adopt": "true"});
+    test.world.api.put(PUSHES, "ns", "part", part);
+    let effect = planned(&test, "part").await;
+    assert!(effect.starts_with("create"), "{effect}");
+}

@@ -12,7 +12,7 @@ use coffer_types::go::quote::go_quote;
 use regex::{Captures, Regex};
 
 use super::ownership::Step;
-use super::spec::{BUNDLE_REWRITE, Conversion, DataTo, Destination, Entry, Rewrite, Route, Spec, StoreRef};
+use super::spec::{BUNDLE_REWRITE, Conversion, DataTo, Entry, Rewrite, Route, Spec, StoreRef};
 
 /// An entry, with the data in which its `secretKey` is looked up.
 pub(super) struct Write<'a> {
@@ -63,6 +63,15 @@ impl<'d> Write<'d> {
             Ok(())
         } else {
             Err(format!("secret key {key} does not exist"))
+        }
+    }
+
+    pub(super) fn has_value_of(&self, other: &Write<'_>) -> bool {
+        let (key, other_key) = (&self.entry.route.secret_key, &other.entry.route.secret_key);
+        if key.is_empty() || other_key.is_empty() {
+            key == other_key && *self.data == *other.data
+        } else {
+            self.data.get(key) == other.data.get(other_key)
         }
     }
 
@@ -156,8 +165,7 @@ pub(super) fn matching<'a>(
 }
 
 fn expand_rule<'a>(rule: &DataTo, data: &'a SecretMap, engine: &Engine) -> Result<Vec<Write<'a>>, String> {
-    let is_bundle = !rule.remote_key.is_empty();
-    if is_bundle && !rule.rewrite.is_empty() {
+    if !rule.remote_key.is_empty() && !rule.rewrite.is_empty() {
         return Err(BUNDLE_REWRITE.to_owned());
     }
     let meter = &engine.meter();
@@ -165,18 +173,8 @@ fn expand_rule<'a>(rule: &DataTo, data: &'a SecretMap, engine: &Engine) -> Resul
     if keys.is_empty() {
         return Ok(Vec::new());
     }
-    let entry = |secret_key: &str, remote_key| Entry {
-        route: Route {
-            secret_key: secret_key.to_owned(),
-            remote_ref: Destination { remote_key, property: String::new() },
-        },
-        metadata: rule.metadata.clone(),
-        conversion_strategy: Conversion::None,
-    };
-    if is_bundle {
-        return Ok(vec![
-            Write { entry: entry("", rule.remote_key.clone()), data: select(data, keys) }.charged(meter)?,
-        ]);
+    if let Some(entry) = rule.bundle() {
+        return Ok(vec![Write { entry, data: select(data, keys) }.charged(meter)?]);
     }
     let mut remote_keys: Vec<String> = keys.keys().cloned().collect();
     for (index, operation) in rule.rewrite.iter().enumerate() {
@@ -187,7 +185,7 @@ fn expand_rule<'a>(rule: &DataTo, data: &'a SecretMap, engine: &Engine) -> Resul
         if remote_key.is_empty() {
             return Err(format!("empty remote key produced for source key {}", go_quote(&converted)));
         }
-        Ok(Write { entry: entry(original, remote_key), data: Cow::Borrowed(data) }.charged(meter)?)
+        Ok(Write { entry: rule.entry(original, remote_key), data: Cow::Borrowed(data) }.charged(meter)?)
     });
     writes.collect()
 }

@@ -108,6 +108,7 @@ impl PushSecret {
     /// Whether the ledger has the address of everything that the current spec wants.
     fn is_recorded(&self) -> bool {
         self.status.synced_resource_version == self.version()
+            && !self.ledger.is_empty()
             && self.ledger.records().all(|record| record.location.is_some())
     }
 

@@ -115,9 +115,12 @@ impl Rehearsal<'_> {
         }
         let fails =
             self.effects.iter().any(|effect| matches!(effect.action, Action::Blocked | Action::Unknown));
-        if object.deletes() && !fails && !sources.is_empty() {
+        if !fails && !sources.is_empty() {
             if let Err(mistake) = self.survey.check_selectors(spec, &sources, &self.wanted).await {
                 self.note(Action::Blocked, "", &mistake);
+                return Ok(());
+            }
+            if !object.deletes() {
                 return Ok(());
             }
             if let Some(detail) = self.survey.only_copy(rules, &self.wanted) {

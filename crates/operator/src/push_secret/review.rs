@@ -15,7 +15,7 @@ use super::ledger::{Location, Record};
 use super::ownership::{self, Fate, Holder, Proof, Reason, Standing};
 use super::remote::{KUBERNETES, Remote};
 use super::source::{self, Peeked};
-use super::spec::{Entry, store_id};
+use super::spec::{DataTo, Entry, store_id};
 use super::survey::Survey;
 
 pub(super) enum Verdict {
@@ -80,10 +80,18 @@ impl<'a> Review<'a> {
             let is_pending = !keys.is_empty() && is_rival(survey.object, other) && !other.is_recorded();
             (is_pending && is_related(other)).then(|| other.clone())
         });
+        // A successor whose source is unknown probably has the same keys.
+        let own_keys =
+            stale.iter().map(|record| &record.entry.route.secret_key).filter(|key| !key.is_empty());
+        let data = own_keys.map(|key| (key.clone(), Vec::new().into())).collect();
+        let stand_in = SourceSecret { data, ..SourceSecret::default() };
         let mut unrecorded = Vec::new();
         for owner in pending {
             let is_neighbour = owner.meta.namespace == meta.namespace;
-            let records = Box::pin(intentions(Survey::new(survey.shared, &owner, survey.stop), is_neighbour));
+            let records = Box::pin(intentions(
+                Survey::new(survey.shared, &owner, survey.stop),
+                is_neighbour.then_some(&stand_in),
+            ));
             let records = predict(&Budget::current().for_rehearsal(), records).await?;
             // A broken store in another namespace must not hold up this one.
             let records = records.into_iter().filter(|record| is_neighbour || record.location.is_some());
@@ -264,14 +272,14 @@ async fn bundles<'s>(survey: &Survey<'_>, stale: &[Record], sources: &'s [Source
 }
 
 /// What the next push of another PushSecret would record. Its source and template are used only for a neighbour
-/// in the same namespace; without them, only `data` and legacy entries are known.
-async fn intentions(mut survey: Survey<'_>, is_neighbour: bool) -> Result<Vec<Record>, String> {
+/// in the same namespace, which gets a `stand_in` for a source that is unknown.
+async fn intentions(mut survey: Survey<'_>, stand_in: Option<&SourceSecret>) -> Result<Vec<Record>, String> {
     let (shared, object) = (survey.shared, survey.object);
     let unresolved = survey.ledger.records().filter(|record| record.location.is_none() && !record.stale);
     let mut records: Vec<Record> = unresolved.cloned().collect();
     if let Ok(spec) = &object.spec {
-        let mut sources = vec![SourceSecret::default()];
-        if is_neighbour {
+        let mut sources = vec![stand_in.cloned().unwrap_or_default()];
+        if stand_in.is_some() {
             // The keys of dataTo depend on what is read, so a failed read leaves them unknown.
             let unread = |error: String| {
                 let is_final = spec.data_to.is_empty() || Budget::current().exceeded().is_some();
@@ -294,6 +302,12 @@ async fn intentions(mut survey: Survey<'_>, is_neighbour: bool) -> Result<Vec<Re
         let (stores, missing) = survey.stores(spec);
         for store in stores {
             let id = store_id(&store.key);
+            let bundles = spec
+                .data_to
+                .iter()
+                .filter(|rule| rule.store_ref.as_ref().is_some_and(|it| it.means(&store)))
+                .filter_map(DataTo::bundle);
+            records.extend(bundles.map(|entry| Record::new(&id, &entry, None, Standing::Intended)));
             for source in &sources {
                 let intended: Vec<Record> = {
                     let _charge = Budget::current().temporary();
@@ -310,8 +324,9 @@ async fn intentions(mut survey: Survey<'_>, is_neighbour: bool) -> Result<Vec<Re
             }
         }
         // A store that does not exist yet may lead anywhere. It gives no address below.
-        let unplaced = spec.data.iter().filter(|_| !missing.is_empty());
-        records.extend(unplaced.map(|entry| Record::new("", entry, None, Standing::Intended)));
+        let named = spec.data.iter().cloned().chain(spec.data_to.iter().filter_map(DataTo::bundle));
+        let unplaced = named.filter(|_| !missing.is_empty());
+        records.extend(unplaced.map(|entry| Record::new("", &entry, None, Standing::Intended)));
     }
     for record in &mut records {
         record.location = survey.locate(&record.store, record).await.ok();

@@ -192,9 +192,33 @@ impl Entry {
     }
 }
 
+impl DataTo {
+    /// The entry that pushes `secret_key` to `remote_key`.
+    pub(super) fn entry(&self, secret_key: &str, remote_key: String) -> Entry {
+        Entry {
+            route: Route {
+                secret_key: secret_key.to_owned(),
+                remote_ref: Destination { remote_key, property: String::new() },
+            },
+            metadata: self.metadata.clone(),
+            conversion_strategy: Conversion::None,
+        }
+    }
+
+    /// Its one entry, if it pushes all keys together.
+    pub(super) fn bundle(&self) -> Option<Entry> {
+        (!self.remote_key.is_empty()).then(|| self.entry("", self.remote_key.clone()))
+    }
+}
+
 impl StoreRef {
     pub(super) fn is_cluster(&self) -> bool {
         self.kind == StoreKind::ClusterSecretStore
+    }
+
+    /// Whether a dataTo rule with this reference writes to `store`.
+    pub(super) fn means(&self, store: &Store) -> bool {
+        if self.name.is_some() { self.matches_name(store) } else { self.matches_labels(store) }
     }
 
     pub(super) fn matches_name(&self, store: &Store) -> bool {

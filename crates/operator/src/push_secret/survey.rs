@@ -87,13 +87,7 @@ impl<'a> Survey<'a> {
         let (spec, store, engine) = (self.object.spec.clone()?, store.clone(), self.shared.engine.clone());
         let data = source.data.clone();
         let expand = move |meter: &Meter| -> Result<Vec<(Entry, Option<SecretMap>)>, String> {
-            let is_target = |target: &StoreRef| {
-                if target.name.is_some() {
-                    target.matches_name(&store)
-                } else {
-                    target.matches_labels(&store)
-                }
-            };
+            let is_target = |target: &StoreRef| target.means(&store);
             let writes = entries::expand(&spec, &data, &is_target, &engine.with_meter(meter))?;
             Ok(writes.into_iter().map(Write::detach).collect())
         };
@@ -186,17 +180,20 @@ impl<'a> Survey<'a> {
         })
     }
 
-    /// Fails if values other than `wanted` would be deleted while a selector matches nothing, as after a typo.
+    /// Fails if a selector matches nothing, as after a typo, while values would be deleted or none is `wanted`.
     pub(super) async fn check_selectors(
         &self,
         spec: &Spec,
         sources: &[SourceSecret],
         wanted: &BTreeSet<Key>,
     ) -> Result<(), String> {
-        if !self.object.deletes() || self.dropped(wanted).next().is_none() {
+        let deletes = self.object.deletes() && self.dropped(wanted).next().is_some();
+        if !deletes && !wanted.is_empty() {
             return Ok(());
         }
-        let mistake = |what: String| Err(format!("{what}, so nothing is deleted; correct it or remove it"));
+        let mistake = |what: String| {
+            Err(format!("{what}, so the push is incomplete and deletes nothing; correct it or remove it"))
+        };
         for (index, reference) in spec.secret_store_refs.iter().enumerate() {
             if self.resolve(reference)?.is_empty() {
                 return mistake(format!("secretStoreRefs[{index}] matches no store"));

@@ -168,8 +168,10 @@ impl<'a> Attempt<'a> {
                 Ok(remote) => {
                     let _charge = Budget::current().temporary();
                     let items = self.items(store, &remote, secrets, &mut errors).await;
-                    self.warn(colliding_sources(&items));
-                    self.push_to(&remote, &items, rules, &mut errors).await;
+                    match colliding_sources(&items) {
+                        Some(message) => errors.push(message),
+                        None => self.push_to(&remote, &items, rules, &mut errors).await,
+                    }
                 }
                 Err(error) => errors.push(error),
             }
@@ -395,17 +397,19 @@ fn set_failed(error: &str) -> String {
     format!("set secret failed: {error}")
 }
 
-/// A warning about the first address to which two sources lead.
+/// The first address to which two sources bring different values. One may be a pushed copy of the other.
 fn colliding_sources(items: &[Item<'_>]) -> Option<String> {
     let mut by_object = HashMap::<&str, Vec<&Item<'_>>>::new();
     for item in items {
         let earlier = by_object.entry(item.location.address.object.as_str()).or_default();
-        let other = earlier
-            .iter()
-            .find(|other| other.source.name != item.source.name && other.location.overlaps(&item.location));
+        let other = earlier.iter().find(|other| {
+            other.source.name != item.source.name
+                && other.location.overlaps(&item.location)
+                && !other.write.has_value_of(&item.write)
+        });
         if let Some(other) = other {
             return Some(format!(
-                "the Secrets {} and {} both lead to {}, so only one of their values is kept",
+                "the Secrets {} and {} both lead to {} with different values; select only one of them",
                 other.source.name, item.source.name, item.location.address
             ));
         }

@@ -319,7 +319,7 @@ async fn two_writers_of_one_address_get_a_warning_if_their_values_can_differ() {
 }
 
 #[tokio::test]
-async fn two_sources_with_one_address_get_a_warning() {
+async fn two_sources_with_one_address_and_different_values_fail() {
     let test = Pushing::new();
     // The test's API server ignores label selectors.
     test.world.api.delete_object(SECRETS, "ns", "source");
@@ -330,7 +330,8 @@ async fn two_sources_with_one_address_get_a_warning() {
     test.start().await;
     let selector = json!({"secret": {"selector": {"matchLabels": {"push": "yes"}}}});
     test.apply("p", with(push_secret(&["a>k"]), "selector", selector)).await;
-    test.expect_event("p", "the Secrets one and two both lead to k at main");
+    test.expect_message("p", "the Secrets one and two both lead to k at main");
+    assert_eq!(test.backends.shown(), "");
 }
 
 #[tokio::test]

@@ -200,3 +200,21 @@ async fn a_whole_secret_erases_neither_a_neighbours_property_nor_itself() {
     test.expect_message("whole", "the source has no data");
     assert_eq!(test.backends.shown(), "main/k#a=1 main/k#b=2");
 }
+
+#[tokio::test]
+async fn a_successor_that_selects_nothing_is_not_ready_and_still_gets_the_value() {
+    let rule = |key: &str, regexp: &str| json!([{"storeRef": {"name": "s"}, "remoteKey": key, "match": {"regexp": regexp}}]);
+    for (key, regexp, source) in [("k", "^z", "source"), ("k", "^a", "typo"), ("", "^a", "typo")] {
+        let test = Pushing::new();
+        test.start().await;
+        test.apply("old", with(push_secret(&[]), "dataTo", rule(key, "^a"))).await;
+        let before = test.backends.shown();
+        let new = with(push_secret(&[]), "dataTo", rule(key, regexp));
+        test.apply("new", with(new, "selector", json!({"secret": {"name": source}}))).await;
+        assert_eq!(crate::world::ready(&test.get("new")), "False Errored");
+        assert_eq!(test.finalize("old").await, before, "{key} {regexp}");
+        test.world.pass(seconds(60)).await;
+        assert_eq!(test.backends.shown(), before, "{key} {regexp}");
+        assert_eq!(test.finalize("new").await, "");
+    }
+}

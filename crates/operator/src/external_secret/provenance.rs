@@ -204,6 +204,18 @@ impl Provenance {
         spec.digest.as_deref() == Some(&self.spec)
     }
 
+    /// The keys of `secret` with lasting values from generator entries that `spec` no longer has.
+    pub(crate) fn abandoned(&self, spec: &Spec, secret: &Secret) -> BTreeSet<String> {
+        let current: BTreeSet<String> =
+            spec.generators().map(|(index, reference)| identity(spec, index, reference)).collect();
+        let abandoned = self.generated.values().filter(|entry| {
+            !current.contains(&entry.generator)
+                && !self.revocable.contains(&entry.generator)
+                && entry.extract(&secret.data).is_some()
+        });
+        abandoned.flat_map(|entry| entry.values.values().map(|(key, ..)| key.clone())).collect()
+    }
+
     /// Whether it has the positions of all values that `refresh` recovered.
     pub(crate) fn carries(&self, refresh: &Refresh<'_>) -> bool {
         refresh.kept.iter().all(|key| self.generated.contains_key(*key))

@@ -101,7 +101,7 @@ impl Controller {
                     }
                 };
                 let evidence = self.evidence(object, spec, why).boxed().await?;
-                let end = match (evidence.completed, evidence.blocked_rename(object, spec)) {
+                let end = match (evidence.completed, evidence.obstacle(object, spec)) {
                     (_, Some(text)) => Some(failed(Ending::SpecRefused, &text).saying(text)),
                     (since @ Some(_), None) => {
                         Some(End { since, ..self.complete(object, spec, evidence).boxed().await })

@@ -44,8 +44,15 @@ impl Controller {
         }
         let is_controlled =
             || self.shared.caches.secrets.get(&key).is_some_and(|meta| meta.controller == object.uid);
+        // An earlier spec may have had generators.
+        let was_written = || {
+            let mut keys = object.previous_target().into_iter().chain([key.clone()]);
+            keys.any(|key| self.shared.caches.secrets.get(&key).is_some_and(|meta| meta.managed))
+        };
         if spec.target.creation == CreationPolicy::None
-            || !(provenance::is_needed(spec) || is_once && is_controlled())
+            || !(provenance::is_needed(spec)
+                || is_once && is_controlled()
+                || never_refreshes && was_written())
         {
             return Ok(Evidence::default());
         }
@@ -123,9 +130,12 @@ impl Controller {
 }
 
 impl Evidence {
-    /// See [`takeover::blocked_rename`].
-    pub(super) fn blocked_rename(&self, object: &ExternalSecret, spec: &Spec) -> Option<String> {
-        takeover::blocked_rename(object, spec, self.secret.as_ref().filter(|_| self.renamed)?)
+    /// Why the refresh must not happen, because it would lose generated values.
+    pub(super) fn obstacle(&self, object: &ExternalSecret, spec: &Spec) -> Option<String> {
+        let secret = self.secret.as_ref()?;
+        let abandonment =
+            takeover::blocked_abandonment(object, spec, secret).filter(|_| self.completed.is_none());
+        abandonment.or_else(|| takeover::blocked_rename(object, spec, secret).filter(|_| self.renamed))
     }
 
     /// Makes `run` use the generated values that the Secret still has.

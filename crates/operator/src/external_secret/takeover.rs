@@ -221,6 +221,19 @@ pub(super) fn blocked_rename(owner: &ExternalSecret, spec: &Spec, previous: &Sec
     })
 }
 
+/// Why `secret` must not be written again: an edit that caused no refresh has removed a generator.
+pub(super) fn blocked_abandonment(owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> Option<String> {
+    let is_dormant = spec.refresh != RefreshPolicy::OnChange && !spec.is_periodic() && !is_adopted(owner);
+    let keys = Vec::from_iter(Provenance::of(secret, owner).filter(|_| is_dormant)?.abandoned(spec, secret));
+    (!keys.is_empty()).then(|| {
+        format!(
+            "the spec no longer generates {}, which would be lost. Restore its dataFrom entry, remove that key \
+             from the secret, or annotate the ExternalSecret with {ADOPT}: \"true\"",
+            named(&keys)
+        )
+    })
+}
+
 /// Why a write must not happen if its template leaves out a generated value that a Secret has.
 pub(super) fn blocked_omission(owner: &ExternalSecret, spec: &Spec) -> Option<String> {
     (generates_once(spec) && !is_adopted(owner)).then(|| {

@@ -510,7 +510,7 @@ async fn a_password_stays_with_its_key_when_entries_move() {
     for (edited, expected) in [
         (&["admin", "db"][..], SYNCED),
         (&["cache", "db", "admin"], SYNCED),
-        (&["admin"], SYNCED),
+        (&["admin"], FAILED),
         (&["database", "admin"], FAILED),
     ] {
         let world = setting();
@@ -523,7 +523,7 @@ async fn a_password_stays_with_its_key_when_entries_move() {
         world.pass(seconds(5)).await;
         let after = world.secret("es").unwrap();
         assert!(after["admin"] == before["admin"], "{edited:?}");
-        assert!(edited.len() == 1 || after["db"] == before["db"], "{edited:?}");
+        assert!(after["db"] == before["db"], "{edited:?}");
         assert_eq!(state(&world, "es"), expected, "{edited:?}");
         operator.end().await;
     }
@@ -809,5 +809,28 @@ async fn renaming_a_target_that_the_deletion_policy_removed_is_no_failure() {
     world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "new".into());
     world.pass(seconds(5)).await;
     assert_eq!(state(&world, "es"), "True SecretDeleted");
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_removed_generator_loses_no_password_at_a_later_repair() {
+    let world = setting();
+    let plain = once(reading(json!({})));
+    world.api.put(
+        ES,
+        "ns",
+        "es",
+        with(plain.clone(), "dataFrom", password(json!({}))["spec"]["dataFrom"].clone()),
+    );
+    let operator = world.start("operator", |_| {}).await;
+    let before = world.secret("es").unwrap()["password"].clone();
+    world.api.edit(ES, "ns", "es", |es| es["spec"] = plain["spec"].clone());
+    world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["k"] = encode("x").into());
+    world.pass(seconds(5)).await;
+    assert!(world.secret("es").unwrap()["password"] == before);
+    assert!(message(&world, "es").contains("no longer generates password"), "{}", message(&world, "es"));
+    world.api.edit(SECRETS, "ns", "es", |secret| secret["data"] = json!({}));
+    world.pass(seconds(5)).await;
+    assert_eq!((shown(world.secret("es")).as_str(), state(&world, "es").as_str()), ("k=v", SYNCED));
     operator.end().await;
 }

@@ -133,8 +133,11 @@ impl Evidence {
     /// Why the refresh must not happen, because it would lose generated values.
     pub(super) fn obstacle(&self, object: &ExternalSecret, spec: &Spec) -> Option<String> {
         let secret = self.secret.as_ref()?;
-        let abandonment =
-            takeover::blocked_abandonment(object, spec, secret).filter(|_| self.completed.is_none());
+        // A rename deletes only a Secret that the ExternalSecret owns.
+        let is_owned =
+            spec.target.creation == CreationPolicy::Owner && target::is_controlled_by(secret, object);
+        let is_at_risk = self.completed.is_none() && (is_owned || !self.renamed);
+        let abandonment = takeover::blocked_abandonment(object, spec, secret).filter(|_| is_at_risk);
         abandonment.or_else(|| takeover::blocked_rename(object, spec, secret).filter(|_| self.renamed))
     }
 

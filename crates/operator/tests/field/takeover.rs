@@ -834,3 +834,20 @@ async fn a_removed_generator_loses_no_password_at_a_later_repair() {
     assert_eq!((shown(world.secret("es")).as_str(), state(&world, "es").as_str()), ("k=v", SYNCED));
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_removed_generator_blocks_only_a_rename_that_deletes_its_password() {
+    for (policy, expected) in [("Owner", FAILED), ("Orphan", SYNCED)] {
+        let world = setting();
+        world.api.put(ES, "ns", "es", password(json!({"creationPolicy": policy})));
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("es").unwrap()["password"].clone();
+        let renamed = once(reading(json!({"creationPolicy": policy, "name": "new"})));
+        world.api.edit(ES, "ns", "es", |es| es["spec"] = renamed["spec"].clone());
+        world.pass(seconds(5)).await;
+        assert!(world.secret("es").unwrap()["password"] == before, "{policy}");
+        assert_eq!(state(&world, "es"), expected, "{policy}");
+        assert_eq!(world.secret("new").is_some(), expected == SYNCED, "{policy}");
+        operator.end().await;
+    }
+}

@@ -400,7 +400,8 @@ fn set_failed(error: &str) -> String {
 /// The first address to which two sources bring different values. One may be a pushed copy of the other.
 fn colliding_sources(items: &[Item<'_>]) -> Option<String> {
     let mut by_object = HashMap::<&str, Vec<&Item<'_>>>::new();
-    for item in items {
+    // A source without the key brings no value, and gets an error of its own.
+    for item in items.iter().filter(|item| item.write.check_key().is_ok()) {
         let earlier = by_object.entry(item.location.address.object.as_str()).or_default();
         let other = earlier.iter().find(|other| {
             other.source.name != item.source.name

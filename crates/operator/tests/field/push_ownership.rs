@@ -335,6 +335,21 @@ async fn two_sources_with_one_address_and_different_values_fail() {
 }
 
 #[tokio::test]
+async fn a_source_without_the_key_does_not_hold_up_the_one_that_has_it() {
+    let test = Pushing::new();
+    test.world.api.delete_object(SECRETS, "ns", "source");
+    for (name, data) in [("one", json!({"a": encode("1")})), ("two", json!({"b": encode("2")}))] {
+        let secret = json!({"metadata": {"labels": {"push": "yes"}}, "data": data});
+        test.world.api.put(SECRETS, "ns", name, secret);
+    }
+    test.start().await;
+    let selector = json!({"secret": {"selector": {"matchLabels": {"push": "yes"}}}});
+    test.apply("p", with(push_secret(&["a>k"]), "selector", selector)).await;
+    test.expect_message("p", "secret key a does not exist");
+    assert_eq!(test.backends.shown(), "main/k=1");
+}
+
+#[tokio::test]
 async fn a_mistyped_data_to_pattern_deletes_nothing() {
     let rules = |pattern: &str| json!([{"storeRef": {"name": "s"}, "match": {"regexp": pattern}}]);
     let pushing = Pushing::new();

@@ -1,6 +1,7 @@
 //! What a push and a deletion of one PushSecret would do, with the controller's own decisions. It writes nothing.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Found, SourceSecret};
@@ -17,10 +18,12 @@ use super::review::{self, Review, Verdict};
 use super::source::{self, Peeked};
 use super::spec::{Spec, store_id};
 use super::survey::Survey;
+use super::sync::{Item, colliding_sources};
 use super::{PushSecret, UNPUSHED_SOURCE, interval, remedy, unverifiable};
 use crate::generator;
 use crate::plan::{Action, Effect, PushEntry};
 use crate::shared::Shared;
+use crate::store::spec::Store;
 
 const NOT_MANAGED: &str = "no store or generator of this operator's class is involved";
 
@@ -96,6 +99,12 @@ impl Rehearsal<'_> {
         let rules = object.rules(spec);
         for store in &stores {
             let id = store_id(&store.key);
+            if 1 < sources.len()
+                && let Some(detail) = Box::pin(self.collision(store, &sources)).await
+            {
+                self.note(Action::Blocked, &id, &detail);
+                continue;
+            }
             let _charge = Budget::current().temporary();
             for source in &sources {
                 match (self.survey.open(&id).await, self.survey.writes(store, source).await) {
@@ -131,6 +140,21 @@ impl Rehearsal<'_> {
             self.retract(&stale, &sources).await;
         }
         Ok(())
+    }
+
+    /// Why nothing would be written to `store`. Other errors are reported with their entries.
+    async fn collision(&mut self, store: &Arc<Store>, sources: &[SourceSecret]) -> Option<String> {
+        let remote = self.survey.open(&store_id(&store.key)).await.ok()?;
+        let _charge = Budget::current().temporary();
+        let mut items = Vec::new();
+        for source in sources {
+            for write in self.survey.writes(store, source).await.unwrap_or_default() {
+                if let Ok(location) = remote.locate(&write.entry).await {
+                    items.push(Item { source, write, location });
+                }
+            }
+        }
+        colliding_sources(&items)
     }
 
     async fn owns_generator(&self, spec: &Spec) -> Result<bool, String> {

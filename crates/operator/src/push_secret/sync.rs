@@ -61,10 +61,10 @@ pub(super) struct Attempt<'a> {
 }
 
 /// One write, with its address.
-struct Item<'s> {
-    source: &'s SourceSecret,
-    write: Write<'s>,
-    location: Location,
+pub(super) struct Item<'s> {
+    pub(super) source: &'s SourceSecret,
+    pub(super) write: Write<'s>,
+    pub(super) location: Location,
 }
 
 impl<'a> Attempt<'a> {
@@ -398,7 +398,7 @@ fn set_failed(error: &str) -> String {
 }
 
 /// The first address to which two sources bring different values. One may be a pushed copy of the other.
-fn colliding_sources(items: &[Item<'_>]) -> Option<String> {
+pub(super) fn colliding_sources(items: &[Item<'_>]) -> Option<String> {
     let mut by_object = HashMap::<&str, Vec<&Item<'_>>>::new();
     // A source without the key brings no value, and gets an error of its own.
     for item in items.iter().filter(|item| item.write.check_key().is_ok()) {

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::generators::Tokens;
 use crate::push_world::{PUSHES, Pushing, entries, legacy, push_secret};
-use crate::world::{STORES, seconds, with};
+use crate::world::{SECRETS, STORES, encode, seconds, with};
 use crate::writable::{Fault, Verb};
 
 fn shown(effects: &[Effect]) -> String {
@@ -185,4 +185,18 @@ async fn a_plan_does_not_block_an_adopted_property_of_a_whole_secret() {
     test.world.api.put(PUSHES, "ns", "part", part);
     let effect = planned(&test, "part").await;
     assert!(effect.starts_with("create"), "{effect}");
+}
+
+#[tokio::test]
+async fn a_plan_predicts_that_two_sources_collide() {
+    let test = Pushing::new();
+    test.world.api.delete_object(SECRETS, "ns", "source");
+    for name in ["one", "two"] {
+        let secret = json!({"metadata": {"labels": {"push": "yes"}}, "data": {"a": encode(name)}});
+        test.world.api.put(SECRETS, "ns", name, secret);
+    }
+    let selector = json!({"secret": {"selector": {"matchLabels": {"push": "yes"}}}});
+    test.apply("p", with(push_secret(&["a>k"]), "selector", selector)).await;
+    let effect = planned(&test, "p").await;
+    assert!(effect.starts_with("blocked: the Secrets one and two both lead to k"), "{effect}");
 }

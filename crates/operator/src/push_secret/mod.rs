@@ -86,12 +86,15 @@ impl PushSecret {
         Self { meta, spec, deletion_policy, status, ledger, origin: Origin::of(object), created }
     }
 
+    fn adopts(&self) -> bool {
+        self.meta.annotations.get(ADOPT).is_some_and(|value| value == "true")
+    }
+
     fn rules(&self, spec: &Spec) -> Rules {
-        let adopt = self.meta.annotations.get(ADOPT).is_some_and(|value| value == "true");
         let keeps = self
             .generated_once(spec)
             .is_some_and(|origin| !self.ledger.records().any(|record| origin.replaces(record)));
-        Rules { policy: spec.update_policy, adopt, keeps }
+        Rules { policy: spec.update_policy, adopt: self.adopts(), keeps }
     }
 
     /// The origin of the values, if they are generated, and replaced only on request.

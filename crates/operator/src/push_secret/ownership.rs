@@ -27,7 +27,7 @@
 //! | Its address overlaps a wanted one | keep, or hand over to the PushSecret that wants it |
 //! | A wanted address may be the same under another server name | leave |
 //! | It may be the source Secret | leave |
-//! | The provider requires its marker, and that is gone | leave |
+//! | The provider requires its marker, and that is gone or was all that permitted the first write | leave |
 //! | It is a receipt | delete |
 //! | The value is marked or equal | delete |
 //! | The value is absent | forget |
@@ -165,6 +165,10 @@ pub(super) enum Reason {
     NotWritten,
     #[error("it has no receipt, no marker and no equal value")]
     Unproven,
+    #[error(
+        "it existed before, and only the annotation coffer.dev/adopt permits deleting its earlier versions"
+    )]
+    Predates,
     #[error("its marker was removed")]
     Unmarked,
     #[error("it may be a value that is still pushed under another server name")]
@@ -226,6 +230,12 @@ impl Unwanted<'_> {
     /// A provider that requires its marker would leave a value without one, and report no error.
     pub(super) fn needs_reading(&self) -> bool {
         !self.record.standing.is_receipt() || self.location.requires_marker()
+    }
+
+    /// Whether the marker may be all that permitted its first write. Such providers keep versions, and a deletion
+    /// would also destroy those of an earlier PushSecret.
+    pub(super) fn rests_on_marker(&self) -> bool {
+        self.record.standing == Standing::Adopted && self.location.requires_marker()
     }
 
     /// The proof, or `None` if there is nothing to delete.

@@ -132,6 +132,9 @@ impl<'a> Review<'a> {
             Fate::Wanted(index) => return Ok(Verdict::Shared(Box::new(others[index - own].clone()))),
             Fate::Unwanted(unwanted) => unwanted,
         };
+        if unwanted.rests_on_marker() && !survey.object.adopts() {
+            return Ok(Verdict::Leave(Reason::Predates));
+        }
         let routes = routes.as_ref().map_err(String::clone)?;
         let Some(remote) = routes.first() else { return Ok(Verdict::Leave(Reason::Moved)) };
         let may_want = |want: &&Want| {

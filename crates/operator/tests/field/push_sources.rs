@@ -218,3 +218,19 @@ async fn a_successor_that_selects_nothing_is_not_ready_and_still_gets_the_value(
         assert_eq!(test.finalize("new").await, "");
     }
 }
+
+#[tokio::test]
+async fn a_secret_that_only_its_marker_let_us_overwrite_is_deleted_only_if_adopted() {
+    for (adopt, left) in [("false", "main/k=2"), ("true", "")] {
+        let test = Pushing::new();
+        test.world.api.put(STORES, "ns", "s", json!({"spec": {"provider": {"vault": {"marker": true}}}}));
+        test.start().await;
+        test.apply("theirs", with(push_secret(&["a>k"]), "deletionPolicy", json!("None"))).await;
+        test.finalize("theirs").await;
+        let mut typo = push_secret(&["b>k"]);
+        typo["metadata"]["annotations"] = json!({"coffer.dev/adopt": adopt});
+        test.apply("p", typo).await;
+        assert_eq!(test.finalize("p").await, left);
+        assert_eq!(test.world.events("p").contains("it existed before"), !left.is_empty());
+    }
+}

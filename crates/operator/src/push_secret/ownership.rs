@@ -165,9 +165,7 @@ pub(super) enum Reason {
     NotWritten,
     #[error("it has no receipt, no marker and no equal value")]
     Unproven,
-    #[error(
-        "it existed before, and only the annotation coffer.dev/adopt permits deleting its earlier versions"
-    )]
+    #[error("it may have earlier versions from another writer; delete it by hand")]
     Predates,
     #[error("its marker was removed")]
     Unmarked,

@@ -231,6 +231,6 @@ async fn a_secret_that_only_its_marker_let_us_overwrite_is_deleted_only_if_adopt
         typo["metadata"]["annotations"] = json!({"coffer.dev/adopt": adopt});
         test.apply("p", typo).await;
         assert_eq!(test.finalize("p").await, left);
-        assert_eq!(test.world.events("p").contains("it existed before"), !left.is_empty());
+        assert_eq!(test.world.events("p").contains("earlier versions"), !left.is_empty());
     }
 }

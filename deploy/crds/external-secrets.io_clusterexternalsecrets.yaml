@@ -771,7 +771,7 @@ spec:
             description: The namespaces that have the ExternalSecret.
             properties:
               conditions:
-                description: Ready is True when no namespace failed.
+                description: Ready is True when the object is ready in every namespace.
                 items:
                   properties:
                     message:
@@ -792,8 +792,8 @@ spec:
                 description: Current name of the ExternalSecrets.
                 type: string
               failedNamespaces:
-                description: Namespaces in which the object could not be written or
-                  deleted.
+                description: Namespaces in which the object is not ready, is held
+                  back, or could not be written or deleted.
                 items:
                   properties:
                     namespace:
@@ -807,7 +807,7 @@ spec:
                   type: object
                 type: array
               provisionedNamespaces:
-                description: Namespaces in which the object is current.
+                description: Namespaces in which the object is current or held back.
                 items:
                   type: string
                 type: array

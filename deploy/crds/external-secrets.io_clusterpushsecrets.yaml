@@ -586,7 +586,7 @@ spec:
             description: The namespaces that have the PushSecret.
             properties:
               conditions:
-                description: Ready is True when no namespace failed.
+                description: Ready is True when the object is ready in every namespace.
                 items:
                   properties:
                     lastTransitionTime:
@@ -611,8 +611,8 @@ spec:
                   type: object
                 type: array
               failedNamespaces:
-                description: Namespaces in which the object could not be written or
-                  deleted.
+                description: Namespaces in which the object is not ready, is held
+                  back, or could not be written or deleted.
                 items:
                   properties:
                     namespace:
@@ -626,7 +626,7 @@ spec:
                   type: object
                 type: array
               provisionedNamespaces:
-                description: Namespaces in which the object is current.
+                description: Namespaces in which the object is current or held back.
                 items:
                   type: string
                 type: array

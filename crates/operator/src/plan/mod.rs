@@ -7,7 +7,7 @@ mod difference;
 mod push;
 mod rehearse;
 
-use coffer_runtime::api::{Api, ApiError, NAMESPACES, ObjectKey, Resource, SECRETS};
+use coffer_runtime::api::{Api, ApiError, NAMESPACES, Resource, SECRETS};
 use coffer_runtime::events;
 use coffer_runtime::informer::{Informer, Kept, Source};
 use futures::future::BoxFuture;
@@ -95,7 +95,7 @@ impl Report {
 /// operator, a namespace does not exclude ClusterSecretStores.
 ///
 /// # Errors
-/// If ExternalSecrets, stores or Secrets cannot be listed, or the namespace does not exist.
+/// If ExternalSecrets, stores or Secrets cannot be listed.
 pub fn run(mut config: OperatorConfig, options: Options) -> BoxFuture<'static, Result<Report, ApiError>> {
     let namespace = std::mem::take(&mut config.namespace);
     // The stores' conditions are another operator's opinion. The rehearsal validates them itself.
@@ -105,7 +105,6 @@ pub fn run(mut config: OperatorConfig, options: Options) -> BoxFuture<'static, R
     let shared = crate::share(&config, options, api, recorder);
     async move {
         list_all(&shared, &namespace).await?;
-        check_namespace(&shared, &namespace).await?;
         let objects = shared.caches.external_secrets.select("", |_, object| Some(object.clone()));
         let rehearsal = rehearse::Rehearsal::new(&shared, validate_stores);
         let entries = futures::stream::iter(0..objects.len()).map(|index| rehearsal.entry(&objects[index]));
@@ -116,20 +115,6 @@ pub fn run(mut config: OperatorConfig, options: Options) -> BoxFuture<'static, R
         Ok(Report { items, push_secrets: pushes.unwrap_or_default(), push_secrets_unknown })
     }
     .boxed()
-}
-
-/// A mistyped namespace would give an empty report, which means that nothing changes.
-async fn check_namespace(shared: &Shared, name: &str) -> Result<(), ApiError> {
-    let is_empty = shared.caches.external_secrets.is_empty() && shared.caches.secret_stores.is_empty();
-    // A user without the permission to look still gets a plan.
-    if is_empty
-        && !name.is_empty()
-        && matches!(shared.look_up(&NAMESPACES, &ObjectKey::new("", name)).await, Ok(None))
-    {
-        let message = format!("the namespace {name:?} does not exist");
-        return Err(ApiError { code: 404, reason: "NotFound".to_owned(), message });
-    }
-    Ok(())
 }
 
 async fn list_all(shared: &Shared, namespace: &str) -> Result<(), ApiError> {

@@ -586,17 +586,6 @@ async fn the_password_of_an_immutable_target_moves_with_its_name() {
 }
 
 #[tokio::test]
-async fn a_plan_for_a_mistyped_namespace_fails() {
-    let world = setting();
-    world.namespace("empty", json!({}));
-    for (namespace, exists) in [("empty", true), ("typo", false)] {
-        let mut config = world.config("plan");
-        config.namespace = namespace.to_owned();
-        assert_eq!(coffer_operator::plan::run(config, world.options.clone()).await.is_ok(), exists);
-    }
-}
-
-#[tokio::test]
 async fn a_mistyped_target_claims_no_secret_with_other_values() {
     for immutable in [true, false] {
         let world = setting();

@@ -131,10 +131,12 @@ impl Outlook {
     }
 
     /// Also considers the values that an edit has left without an entry. A new address would not get them.
-    pub(super) fn among<'a>(mut self, records: impl Iterator<Item = &'a Record>) -> Self {
+    pub(super) fn among<'a>(mut self, rules: Rules, records: impl Iterator<Item = &'a Record>) -> Self {
         let held = records.filter(|record| !record.stale && Standing::Equal < record.standing);
         let mut addresses = held.filter_map(|record| record.location.as_ref());
-        if let Some(left) = addresses.find(|at| !self.wanted.contains(*at)) {
+        if rules.leaves_values()
+            && let Some(left) = addresses.find(|at| !self.wanted.contains(*at))
+        {
             (self.kept, self.settled) = (Some(left.clone()), true);
         }
         self

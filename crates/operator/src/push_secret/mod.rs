@@ -35,7 +35,7 @@ use crate::external_secret::spec::Condition;
 use crate::object::{ADOPT, Meta};
 use crate::store::spec::Store;
 use generated::Origin;
-use ledger::{Ledger, Location};
+use ledger::{Ledger, Location, Record};
 use ownership::{Rules, Standing};
 use spec::{DeletionPolicy, Pushed, Spec, StoreRef, UpdatePolicy, store_id};
 
@@ -103,9 +103,12 @@ impl PushSecret {
         self.origin.as_ref().filter(|_| is_once)
     }
 
-    /// Whether a push could keep some generated values and write others.
+    /// Whether a push could keep some generated values and write others. A value that was only found stays even
+    /// under Replace, unless it is adopted.
     fn may_mix(&self, rules: Rules) -> bool {
-        self.origin.is_some() && (rules.keeps || rules.policy == UpdatePolicy::IfNotExists)
+        let was_found = |record: &Record| matches!(record.standing, Standing::Skipped | Standing::Uncertain);
+        self.origin.is_some()
+            && (rules.leaves_values() || !rules.adopt && self.ledger.records().any(was_found))
     }
 
     /// Whether the ledger has the address of everything that the current spec wants.
@@ -180,11 +183,9 @@ fn blocked(location: &Location) -> String {
 
 /// How to overwrite a foreign value.
 fn remedy(location: &Location) -> String {
-    if location.requires_marker() {
-        "to overwrite it, add the marker managed-by=external-secrets to the remote secret".to_owned()
-    } else {
-        format!("to overwrite it, add the annotation {ADOPT}: \"true\"")
-    }
+    let marker = ", and add the marker managed-by=external-secrets to the remote secret if it has none";
+    let marker = if location.requires_marker() { marker } else { "" };
+    format!("to overwrite it, add the annotation {ADOPT}: \"true\"{marker}")
 }
 
 fn unverifiable(subject: impl std::fmt::Display) -> String {

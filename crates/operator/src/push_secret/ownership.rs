@@ -2,21 +2,23 @@
 //!
 //! A push, by the strongest record for the address and by what the store has there:
 //!
-//! | Policy | Record | Absent | Marked | Equal | Foreign | Unknown |
+//! | Policy | Record | Absent | Equal | Different and marked | Foreign | Unknown |
 //! |---|---|---|---|---|---|---|
 //! | Replace | a receipt or legacy | write | write | write | write | write |
-//! | Replace | intended or uncertain | create | write | write | block | block |
-//! | Replace | equal | create | write | skip | write | block |
-//! | Replace | skipped or none | create | write | skip | block | block |
+//! | Replace | intended | create | write | write | block | block |
+//! | Replace | uncertain | create | write | block | block | block |
+//! | Replace | equal | create | skip | write | write | block |
+//! | Replace | skipped or none | create | skip | block | block | block |
 //! | IfNotExists | a receipt | write | skip | skip | skip | skip |
 //! | IfNotExists | any other | create | skip | skip | skip | block |
 //!
 //! The first row needs no read, and the adopt annotation selects it for every record under Replace.
-//! Writing an equal value over a marked one gives no receipt, because any PushSecret may have left it there.
+//! A marker alone permits nothing, because every PushSecret in every cluster uses the same one. An equal value that
+//! is marked is written instead of skipped, so that its tags follow the spec, but this gives no receipt.
 //! While generated values are kept, Replace skips an existing value instead of writing it.
 //!
 //! Without a receipt, a legacy record or the annotation, Replace also blocks at a different value that overlaps a
-//! receipt of another PushSecret, even if it is marked.
+//! receipt of another PushSecret.
 //!
 //! A stale record, by the first row that applies:
 //!
@@ -27,7 +29,7 @@
 //! | Its address overlaps a wanted one | keep, or hand over to the PushSecret that wants it |
 //! | A wanted address may be the same under another server name | leave |
 //! | It may be the source Secret | leave |
-//! | The provider requires its marker, and that is gone or was all that permitted the first write | leave |
+//! | The provider requires its marker, and that is gone or the value predates the first write | leave |
 //! | It is a receipt | delete |
 //! | The value is marked or equal | delete |
 //! | The value is absent | forget |
@@ -94,6 +96,11 @@ impl Rules {
         (self.is_entitled(prior) && !self.keeps).then(|| write(prior))
     }
 
+    /// Whether existing values are meant to stay.
+    pub(super) fn leaves_values(self) -> bool {
+        self.keeps || self.policy == UpdatePolicy::IfNotExists
+    }
+
     /// Whether any value may be overwritten.
     fn is_entitled(self, prior: Option<Standing>) -> bool {
         self.policy == UpdatePolicy::Replace && (self.adopt || Some(Standing::Legacy) <= prior)
@@ -114,6 +121,10 @@ impl Rules {
                 Step::Skip(Standing::Legacy)
             }
             Step::Write(_) if self.keeps && !adopts => UpdatePolicy::IfNotExists.step(prior, found),
+            // Keeping what an earlier PushSecret generated destroys nothing.
+            Step::Block if self.keeps && matches!(found, Found::Marked { .. }) => {
+                UpdatePolicy::IfNotExists.step(prior, found)
+            }
             step => step,
         }
     }
@@ -132,9 +143,8 @@ impl UpdatePolicy {
             }
             (IfNotExists, _, _) => Step::Skip(prior.unwrap_or(Skipped)),
             (Replace, None | Some(Skipped | Equal), Found::Marked { equal: true }) => Step::Write(Equal),
-            (Replace, _, Found::Marked { .. }) | (Replace, Some(Intended | Uncertain), Found::Equal) => {
-                write(prior)
-            }
+            (Replace, Some(Intended | Uncertain), Found::Equal | Found::Marked { equal: true })
+            | (Replace, Some(Intended), Found::Marked { .. }) => write(prior),
             (Replace, _, Found::Equal) => Step::Skip(Equal),
             (Replace, Some(Equal), _) => write(prior),
             (Replace, _, _) => Step::Block,
@@ -230,9 +240,9 @@ impl Unwanted<'_> {
         !self.record.standing.is_receipt() || self.location.requires_marker()
     }
 
-    /// Whether the marker may be all that permitted its first write. Such providers keep versions, and a deletion
-    /// would also destroy those of an earlier PushSecret.
-    pub(super) fn rests_on_marker(&self) -> bool {
+    /// Whether a deletion would also destroy the versions of an earlier writer. The providers that require a marker
+    /// keep versions.
+    pub(super) fn has_earlier_versions(&self) -> bool {
         self.record.standing == Standing::Adopted && self.location.requires_marker()
     }
 

@@ -120,7 +120,7 @@ impl Rehearsal<'_> {
         }
         if object.may_mix(rules) {
             // Only a run of the generator would show whether the values that stay are equal after all.
-            std::mem::take(&mut self.outlook).among(self.survey.records()).rules(rules)?;
+            std::mem::take(&mut self.outlook).among(rules, self.survey.records()).rules(rules)?;
         }
         let fails =
             self.effects.iter().any(|effect| matches!(effect.action, Action::Blocked | Action::Unknown));

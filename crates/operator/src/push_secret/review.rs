@@ -132,7 +132,7 @@ impl<'a> Review<'a> {
             Fate::Wanted(index) => return Ok(Verdict::Shared(Box::new(others[index - own].clone()))),
             Fate::Unwanted(unwanted) => unwanted,
         };
-        if unwanted.rests_on_marker() && !survey.object.adopts() {
+        if unwanted.has_earlier_versions() && !survey.object.adopts() {
             return Ok(Verdict::Leave(Reason::Predates));
         }
         let routes = routes.as_ref().map_err(String::clone)?;
@@ -314,11 +314,12 @@ async fn intentions(mut survey: Survey<'_>, stand_in: Option<&SourceSecret>) -> 
             for source in &sources {
                 let intended: Vec<Record> = {
                     let _charge = Budget::current().temporary();
-                    let writes = survey.writes(&store, source).await.unwrap_or_default();
-                    writes
-                        .iter()
-                        .map(|write| Record::new(&id, &write.entry, None, Standing::Intended))
-                        .collect()
+                    let intend = |entry: &Entry| Record::new(&id, entry, None, Standing::Intended);
+                    match survey.writes(&store, source).await {
+                        Ok(writes) => writes.iter().map(|write| intend(&write.entry)).collect(),
+                        // A faulty dataTo rule does not make the entries of `data` unwanted.
+                        Err(_) => spec.data.iter().map(intend).collect(),
+                    }
                 };
                 let size: usize = intended.iter().map(Record::size).sum();
                 if Budget::current().keep(size).await.is_ok() {

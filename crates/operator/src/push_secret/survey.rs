@@ -165,7 +165,8 @@ impl<'a> Survey<'a> {
     pub(super) fn only_copy(&self, rules: Rules, wanted: &BTreeSet<Key>) -> Option<String> {
         let is_found =
             |record: &Record| record.standing == Standing::Skipped && wanted.contains(&record.key());
-        let is_unproven = self.object.deletes() && self.object.may_mix(rules) && self.records().any(is_found);
+        let is_kept = self.object.origin.is_some() && rules.leaves_values();
+        let is_unproven = self.object.deletes() && is_kept && self.records().any(is_found);
         let copy = self.dropped(wanted).next().filter(|_| is_unproven)?;
         Some(format!(
             "did not delete {}: it may be the only copy of a generated value; it goes with the PushSecret",

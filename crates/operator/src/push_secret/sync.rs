@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use coffer_providers::budget::Budget;
-use coffer_providers::contract::SourceSecret;
+use coffer_providers::contract::{Found, SourceSecret};
 use coffer_runtime::api::ApiError;
 use coffer_runtime::events::Severity;
 use serde_json::{Value as Json, json};
@@ -20,7 +20,7 @@ use super::ledger::{Key, Location, Record, SIZE_LIMIT};
 use super::locks::Claimant;
 use super::ownership::{Rules, Standing, Step};
 use super::remote::{Remote, STOPPING};
-use super::source::{self, Found};
+use super::source;
 use super::spec::{Spec, UpdatePolicy, store_id};
 use super::survey::Survey;
 use super::{PUSH_SECRETS, PushSecret, UNPUSHED_SOURCE, blocked, unverifiable};
@@ -113,9 +113,9 @@ impl<'a> Attempt<'a> {
             return Err(STOPPING.to_owned());
         }
         let mut secrets = match source::read(shared, meta, &spec.selector, &mut self.run).await {
-            Ok(Found::Secrets(secrets)) => secrets,
-            Ok(Found::OtherClass) => return Ok(Finished::Skipped),
-            Ok(Found::Absent) => return self.source_absent().await,
+            Ok(source::Found::Secrets(secrets)) => secrets,
+            Ok(source::Found::OtherClass) => return Ok(Finished::Skipped),
+            Ok(source::Found::Absent) => return self.source_absent().await,
             Err(error) => return Err(self.source_failed(&error)),
         };
         controller.followed.read(&meta.key(), secrets.iter().map(|secret| secret.name.clone()).collect());
@@ -188,7 +188,7 @@ impl<'a> Attempt<'a> {
         rules: Rules,
     ) -> Result<Outlook, String> {
         let (mut outlook, run) = (Outlook::default(), self.run_id());
-        if let Some(origin) = self.origin(String::new()) {
+        if let Some(origin) = self.origin(String::new()).filter(|_| rules.leaves_values()) {
             self.survey.ledger.attribute(&origin);
         }
         for store in stores {
@@ -210,7 +210,7 @@ impl<'a> Attempt<'a> {
                 }
             }
         }
-        Ok(outlook.among(self.survey.records()))
+        Ok(outlook.among(rules, self.survey.records()))
     }
 
     /// The time of the generator's run, which stays the same in the retries that deliver its values.
@@ -312,7 +312,7 @@ impl<'a> Attempt<'a> {
             Step::Unverifiable => return Err(unverifiable(&location.address)),
             Step::Skip(standing) => {
                 // Otherwise Replace skips only a value that is equal.
-                self.skipped |= rules.policy == UpdatePolicy::IfNotExists || rules.keeps;
+                self.skipped |= rules.leaves_values();
                 self.survey.ledger.put(Record { standing, origin: unchanged, ..record });
                 return Ok(None);
             }
@@ -328,8 +328,15 @@ impl<'a> Attempt<'a> {
         };
         self.warn(conflict::contested(&controller.cache, object, location, &write.entry));
         self.wrote = true;
-        let location = Some(remote.deliver(source, write).await?);
-        let receipt = Record { location, standing, ..record };
+        let delivered = remote.deliver(source, write).await;
+        // An intent that outlived its write would claim whatever someone else creates there later.
+        if delivered.is_err()
+            && step == Step::Create
+            && remote.inspect(source, write).await == Ok(Found::Absent)
+        {
+            self.survey.ledger.remove(&record);
+        }
+        let receipt = Record { location: Some(delivered?), standing, ..record };
         self.wanted.insert(receipt.key());
         self.survey.ledger.put(receipt);
         Ok(None)

@@ -137,6 +137,10 @@ async fn force_sync_replaces_kept_values_that_have_no_record_of_their_origin() {
 
         test.edit("p", "updatePolicy", json!("Replace")).await;
         annotate(&test, json!({"force-sync": "now"})).await;
+        // Nothing shows that the value is not that of another cluster.
+        test.expect_message("p", "t at main exists and was not written by this PushSecret");
+        assert_eq!(test.backends.shown(), "main/t=1");
+        test.adopt("p").await;
         test.expect_message("p", "synced successfully");
         let objects = test.backends.objects.lock();
         assert_eq!(objects["main/t"].fields, objects["main/u"].fields);

@@ -3,7 +3,7 @@
 use serde_json::{Value as Json, json};
 
 use crate::generators::Tokens;
-use crate::push_world::{PUSHES, Pushing, entries, legacy, push_secret};
+use crate::push_world::{Pushing, entries, legacy, push_secret};
 use crate::world::{SECRETS, STORES, encode, seconds, with};
 use crate::writable::{Fault, Verb};
 
@@ -37,10 +37,7 @@ async fn a_foreign_value_blocks_its_entry_until_it_is_adopted() {
     assert_eq!(test.backends.shown(), "main/ours=2 main/theirs=x");
 
     test.backends.fail(|call| if call.verb == Verb::Read { Fault::Rejected } else { Fault::None });
-    test.world
-        .api
-        .edit(PUSHES, "ns", "p", |p| p["metadata"]["annotations"] = json!({"coffer.dev/adopt": "true"}));
-    test.world.settle().await;
+    test.adopt("p").await;
     assert_eq!(test.standings("p"), "ours:created theirs:adopted");
     assert_eq!(test.finalize("p").await, "");
 }
@@ -69,6 +66,36 @@ async fn a_marked_value_that_another_push_secret_left_is_not_deleted() {
     test.apply("p", push_secret(&["a>k"])).await;
     test.world.pass(seconds(4000)).await;
     assert_eq!(test.finalize("p").await, "main/k=1");
+}
+
+#[tokio::test]
+async fn a_marker_alone_permits_no_overwrite() {
+    let test = Pushing::new();
+    test.store("s", json!({"marker": true}));
+    test.backends.set("main/k", "", "from another cluster");
+    test.backends.objects.lock().get_mut("main/k").unwrap().marked = true;
+    test.start().await;
+    test.apply("p", if_not_exists(&["a>k"])).await;
+    test.edit("p", "updatePolicy", json!("Replace")).await;
+    test.apply("q", push_secret(&["a>k"])).await;
+    for name in ["p", "q"] {
+        test.expect_message(name, "k at main exists and was not written by this PushSecret");
+        assert_eq!(test.finalize(name).await, "main/k=from another cluster");
+    }
+}
+
+#[tokio::test]
+async fn a_write_that_failed_gives_no_claim_to_what_appears_later() {
+    let test = Pushing::new();
+    test.store("s", json!({"marker": true}));
+    test.backends.fail(|call| if call.verb == Verb::Write { Fault::Rejected } else { Fault::None });
+    test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    test.backends.set("main/k", "", "from another cluster");
+    test.backends.objects.lock().get_mut("main/k").unwrap().marked = true;
+    test.backends.fail(|_| Fault::None);
+    test.world.pass(seconds(60)).await;
+    assert_eq!(test.finalize("p").await, "main/k=from another cluster");
 }
 
 #[tokio::test]
@@ -130,7 +157,12 @@ async fn gaining_or_losing_a_property_deletes_nothing_that_is_wanted() {
     test.store("s", json!({"marker": true}));
     test.start().await;
     test.apply("p", push_secret(&["a>k#a"])).await;
+    // The receipt for one property says nothing about the others.
+    test.backends.set("main/k", "theirs", "x");
     test.edit("p", "data", entries(&[">k"])).await;
+    test.expect_message("p", "k at main exists and was not written by this PushSecret");
+    assert_eq!(test.backends.shown(), "main/k#a=1 main/k#theirs=x");
+    test.adopt("p").await;
     assert_eq!(test.standings("p"), "k:adopted");
     test.edit("p", "data", entries(&["a>k#a"])).await;
     // Upstream would delete the key `k` after a hand-back, so its receipt is under the wanted key.
@@ -201,6 +233,16 @@ async fn a_rename_while_the_operator_is_down_keeps_a_generated_value() {
     test.world.pass(seconds(60)).await;
     assert_eq!((test.get("old"), test.backends.shown()), (Json::Null, "main/k=1".to_owned()));
     assert_eq!(test.finalize("renamed").await, "");
+}
+
+#[tokio::test]
+async fn a_successor_with_a_faulty_data_to_rule_still_wants_its_entries() {
+    let test = Pushing::new();
+    test.start().await;
+    test.apply("old", push_secret(&["a>k"])).await;
+    let rule = json!([{"storeRef": {"name": "s"}, "match": {"regexp": "("}}]);
+    test.apply("new", with(push_secret(&["a>k"]), "dataTo", rule)).await;
+    assert_eq!(test.finalize("old").await, "main/k=1");
 }
 
 #[tokio::test]

@@ -121,7 +121,8 @@ async fn the_value_of_another_push_secret_is_blocked_until_it_is_handed_over() {
         (true, "a>k", "b>k", "main/k=1", "main/k=2"),
         (false, "a>k", "b>k", "main/k=1", "main/k=2"),
         (true, "a>k#p", "b>k#p", "main/k#p=1", "main/k#p=2"),
-        (true, "a>k#p", ">k", "main/k#p=1", "main/k#a=1 main/k#b=2"),
+        // The receipt for a property does not cover the whole secret.
+        (true, "a>k#p", ">k", "main/k#p=1", "main/k#p=1"),
     ] {
         let test = Pushing::new();
         test.store("s", json!({"marker": marker}));

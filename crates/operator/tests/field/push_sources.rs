@@ -6,7 +6,7 @@ use coffer_operator::plan;
 use serde_json::json;
 
 use crate::api::{self, Interceptor};
-use crate::push_world::{PUSHES, Pushing, push_secret};
+use crate::push_world::{PUSHES, Pushing, entries, push_secret};
 use crate::world::{SECRETS, STORES, encode, seconds, with};
 use crate::writable::{Fault, Verb};
 
@@ -220,16 +220,17 @@ async fn a_successor_that_selects_nothing_is_not_ready_and_still_gets_the_value(
 }
 
 #[tokio::test]
-async fn a_secret_that_only_its_marker_let_us_overwrite_is_deleted_only_if_adopted() {
+async fn a_secret_with_versions_of_an_earlier_writer_is_deleted_only_if_adopted() {
     for (adopt, left) in [("false", "main/k=2"), ("true", "")] {
         let test = Pushing::new();
         test.world.api.put(STORES, "ns", "s", json!({"spec": {"provider": {"vault": {"marker": true}}}}));
         test.start().await;
         test.apply("theirs", with(push_secret(&["a>k"]), "deletionPolicy", json!("None"))).await;
         test.finalize("theirs").await;
-        let mut typo = push_secret(&["b>k"]);
-        typo["metadata"]["annotations"] = json!({"coffer.dev/adopt": adopt});
-        test.apply("p", typo).await;
+        let mut successor = push_secret(&["a>k"]);
+        successor["metadata"]["annotations"] = json!({"coffer.dev/adopt": adopt});
+        test.apply("p", successor).await;
+        test.edit("p", "data", entries(&["b>k"])).await;
         assert_eq!(test.finalize("p").await, left);
         assert_eq!(test.world.events("p").contains("earlier versions"), !left.is_empty());
     }

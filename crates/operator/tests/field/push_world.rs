@@ -61,6 +61,13 @@ impl Pushing {
         self.world.settle().await;
     }
 
+    pub(crate) async fn adopt(&self, name: &str) {
+        let annotate =
+            |object: &mut Json| object["metadata"]["annotations"]["coffer.dev/adopt"] = "true".into();
+        self.world.api.edit(PUSHES, "ns", name, annotate);
+        self.world.settle().await;
+    }
+
     pub(crate) async fn delete(&self, name: &str) {
         self.remove(&format!("/apis/external-secrets.io/v1alpha1/namespaces/ns/pushsecrets/{name}")).await;
     }

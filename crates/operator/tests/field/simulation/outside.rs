@@ -20,6 +20,9 @@ use crate::world::{SECRETS, data};
 /// The backend that marks what the operator writes. The others have only values.
 pub(super) const MARKED: &str = "marked";
 
+/// The key that a PushSecret in another cluster has written. It is foreign, but has the marker.
+pub(super) const ELSEWHERE: &str = "elsewhere";
+
 pub(super) struct Cell {
     pub(super) value: String,
     pub(super) foreign: bool,
@@ -183,7 +186,9 @@ impl SecretWriter for Client {
                 _ if cells.is_empty() || self.services.link.mistake == Some(Mistake::SkipsInspection) => {
                     Found::Absent
                 }
-                true if cells.iter().all(|(_, cell)| !cell.foreign) => Found::Marked { equal },
+                true if cells.iter().all(|(at, cell)| !cell.foreign || at.object == ELSEWHERE) => {
+                    Found::Marked { equal }
+                }
                 false if equal => Found::Equal,
                 _ => Found::Foreign,
             }

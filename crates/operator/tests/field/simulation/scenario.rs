@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
 use super::faults::{Link, Mistake, Weather};
-use super::outside::{Cell, MARKED, Outside, Services};
+use super::outside::{Cell, ELSEWHERE, MARKED, Outside, Services};
 use crate::generators::STATES;
 use crate::world::{
     ES, Operator, SECRETS, STORES, World, data, encode, external_secret, generated, ready, seconds, with,
@@ -74,7 +74,7 @@ impl Run {
         world.api.put(SECRETS, "ns", "theirs", json!({"data": {"password": encode("by hand")}}));
         for (name, backend) in BACKENDS {
             world.api.put(STORES, "ns", name, json!({"spec": {"provider": {backend: {"name": name}}}}));
-            for (key, part) in [("theirs", ""), ("shared", "theirs")] {
+            for (key, part) in [("theirs", ""), (ELSEWHERE, ""), ("shared", "theirs")] {
                 let cell = Cell { value: "by hand".to_owned(), foreign: true, doubtful: false };
                 outside.cells.insert(Address::new(backend, key, part), cell);
             }
@@ -198,11 +198,11 @@ impl Run {
                 let (selector, key) = match name {
                     "minted" => (
                         json!({"generatorRef": {"kind": "Token", "name": "t"}}),
-                        self.pick(&["t0", "t0", "t1", "theirs"]),
+                        self.pick(&["t0", "t0", "t0", "t1", "t1", "theirs", ELSEWHERE]),
                     ),
                     _ => (
                         json!({"secret": {"name": "source"}}),
-                        self.pick(&["k0", "k0", "k1", "theirs", "shared"]),
+                        self.pick(&["k0", "k0", "k0", "k1", "k1", "theirs", "shared", ELSEWHERE]),
                     ),
                 };
                 let property = if name == "minted" { "" } else { self.pick(&["", "", "p", "q"]) };

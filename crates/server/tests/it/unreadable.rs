@@ -212,11 +212,19 @@ async fn s45_every_failure_to_decrypt_reads_the_same() {
         let sealed = raw(&kv, "a").await.expect("stored");
         let prefix = format!("{}key1:", provider.prefix());
         let body = sealed.strip_prefix(prefix.as_bytes()).expect("under the key").to_vec();
-        let mut last = body.clone();
-        *last.last_mut().expect("bytes") ^= 1;
+        let flipped = |at: usize| {
+            let mut changed = body.clone();
+            changed[at] ^= 0x80;
+            changed
+        };
+        // Under CBC a bit flips the same bit of the next block, but garbles its own block, which then ends in
+        // valid padding once in 256 times. So the padding is changed through the block before it.
+        let end = body.len() - if provider == Provider::AesCbc { 17 } else { 1 };
         let under = |prefix: &str, body: &[u8]| [prefix.as_bytes(), body].concat();
         let cases = [
-            under(&prefix, &last),
+            under(&prefix, &flipped(end)),
+            // Under CBC the padding stays valid, and the first byte of the plaintext is wrong.
+            under(&prefix, &flipped(0)),
             under(&prefix, &body[..body.len() - 16]),
             under(&prefix, &body[..8]),
             under(&prefix, &body[..body.len() - 1]),

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use coffer_crypto::Provider;
 use coffer_types::meta::Meta;
 use coffer_types::{SecretBytes, Status, Value};
 
@@ -79,7 +80,13 @@ impl Objects {
             .from_storage(&kv.value, &kv.key)
             .map_err(|error| ReadError::Transform(error.to_string()))?;
         let stale = plain.stale;
-        let stored = self.stored(&kv.key, plain.bytes, kv.mod_revision)?;
+        let stored = self.stored(&kv.key, plain.bytes, kv.mod_revision).map_err(|error| {
+            // Under aescbc, damage with valid padding shows only here. Another message would reveal the padding.
+            match kv.value.starts_with(Provider::AesCbc.prefix().as_bytes()) {
+                true => ReadError::Transform(error.cause()),
+                false => error,
+            }
+        })?;
         Ok(Opened { stored, stale })
     }
 

@@ -45,7 +45,7 @@ pub(crate) async fn a_cache_that_differs_is_filled_anew(world: World) {
 pub(crate) async fn a_cache_is_checked_when_its_watch_broke_and_by_the_clock(world: World) {
     unheard(&world, world.create(&pod("ns", "a"))).await;
     let mut watching = world.watch(watch("", Some(world.current().await))).await;
-    world.probe.break_watches(KvError::Unavailable("as the test wants it".to_owned()));
+    world.probe.break_watches(KvError::Unavailable("as the test wants it".to_owned())).await;
     world.in_time(watching.ended()).await;
     assert_eq!(world.list("").await.items.len(), 1);
 

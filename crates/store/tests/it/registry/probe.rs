@@ -12,7 +12,9 @@ use coffer_store::kv::{
 };
 use futures::StreamExt;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
+
+use super::world::PATIENCE;
 
 pub(crate) struct Probe {
     inner: Arc<dyn Kv>,
@@ -21,8 +23,8 @@ pub(crate) struct Probe {
     reads: AtomicUsize,
     leases: AtomicUsize,
     held: watch::Sender<bool>,
-    /// Breaks all watches that there are when it is raised, with this error.
-    broken: watch::Sender<(u64, Option<KvError>)>,
+    /// For each watch, the channel that breaks it. It closes when the watch ends.
+    breakers: watch::Sender<Vec<mpsc::UnboundedSender<KvError>>>,
     /// Progress is not to be relied on.
     pub(crate) no_progress: AtomicBool,
     /// Watches tell of progress, and of no change.
@@ -45,7 +47,7 @@ impl Probe {
             reads: AtomicUsize::new(0),
             leases: AtomicUsize::new(0),
             held: watch::Sender::new(false),
-            broken: watch::Sender::new((0, None)),
+            breakers: watch::Sender::new(Vec::new()),
             no_progress: AtomicBool::new(false),
             loses_events: Arc::default(),
             unavailable: AtomicBool::new(false),
@@ -84,11 +86,20 @@ impl Probe {
         self.held.send_replace(hold);
     }
 
-    pub(crate) fn break_watches(&self, error: KvError) {
-        self.broken.send_modify(|(count, last)| {
-            *count += 1;
-            *last = Some(error);
-        });
+    /// Waits until a watch is open, breaks all open ones, and waits until they have ended. No break is missed,
+    /// and no later change arrives through a broken watch.
+    pub(crate) async fn break_watches(&self, error: KvError) {
+        let breaking = async {
+            let mut breakers = self.breakers.subscribe();
+            let open = breakers.wait_for(|all| all.iter().any(|breaker| !breaker.is_closed()));
+            let all = open.await.expect("the probe has the sender").to_vec();
+            for breaker in all {
+                if breaker.send(error.clone()).is_ok() {
+                    breaker.closed().await;
+                }
+            }
+        };
+        tokio::time::timeout(PATIENCE, breaking).await.expect("a watch is broken in time");
     }
 
     async fn admitted(&self) -> Result<(), KvError> {
@@ -131,15 +142,13 @@ impl Kv for Probe {
             )
         });
         let held = self.held.subscribe();
-        let broken = self.broken.subscribe();
+        let (breaker, broken) = mpsc::unbounded_channel::<KvError>();
+        self.breakers.send_modify(|all| all.push(breaker));
         let stream = futures::stream::unfold(Some((inner, held, broken)), |state| async move {
             let (mut inner, mut held, mut broken) = state?;
             tokio::select! {
                 biased;
-                _ = broken.changed() => {
-                    let error = broken.borrow().1.clone();
-                    error.map(|error| (Err(error), None))
-                }
+                Some(error) = broken.recv() => Some((Err(error), None)),
                 message = async {
                     let message = inner.next().await;
                     // What is under way when the watch is held stays under way.

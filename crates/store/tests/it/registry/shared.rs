@@ -44,7 +44,7 @@ pub(crate) async fn an_engine_that_panics_leaves_nobody_waiting(world: World) {
     assert_eq!(world.get(&object, ReadAt::Latest).await.expect("read").revision, created.revision);
     // Filling the cache anew.
     world.probe.panics.store(1, Ordering::SeqCst);
-    world.probe.break_watches(KvError::Compacted(0));
+    world.probe.break_watches(KvError::Compacted(0)).await;
     world
         .in_time(async {
             // One for the watch, one for the panic.

@@ -391,14 +391,14 @@ pub(crate) async fn a_broken_watch_of_the_engine_loses_nothing(world: World) {
     let first = world.create(&pod("ns", "a")).await;
     world.cached(first.revision).await;
     let mut watching = world.watch(watch("", Some(first.revision))).await;
-    world.probe.break_watches(KvError::Unavailable("as the test wants it".to_owned()));
+    world.probe.break_watches(KvError::Unavailable("as the test wants it".to_owned())).await;
     let second = world.create(&pod("ns", "b")).await;
     // What was cached is served meanwhile.
     assert!(world.store.ready());
     let shown = world.in_time(watching.shown(1)).await;
     assert_eq!(shown, [format!("ADDED {}", show_stored(&second))]);
     // When the engine no longer knows what happened, watches end and the cache is filled anew.
-    world.probe.break_watches(KvError::Compacted(second.revision));
+    world.probe.break_watches(KvError::Compacted(second.revision)).await;
     world.in_time(watching.ended()).await;
     world.in_time(world.wait_ready()).await;
     let third = world.create(&pod("ns", "c")).await;

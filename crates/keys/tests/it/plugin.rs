@@ -1,5 +1,6 @@
 //! A KMS plugin within the test, of both versions.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -11,6 +12,11 @@ use coffer_crypto::kms::{
 };
 use coffer_sim::{SeededRandom, SimClock};
 use coffer_types::SecretBytes;
+
+thread_local! {
+    /// The next seed. Each test has its own thread, so its seeds do not depend on other tests.
+    static SEED: Cell<u64> = const { Cell::new(0) };
+}
 
 /// "Encrypts" by turning the bytes around.
 #[derive(Clone, Default)]
@@ -75,7 +81,7 @@ impl KmsPlugins for Plugin {
     fn connect(&mut self, kms: &Kms) -> Result<Arc<dyn Layer>, String> {
         let (service, clock) = (Arc::new(self.clone()), Arc::new(SimClock::default()));
         // Another seed each time, as another server would have.
-        let random = Arc::new(SeededRandom::new(Arc::as_ptr(&service) as u64));
+        let random = Arc::new(SeededRandom::new(SEED.replace(SEED.get() + 1)));
         if kms.api_version == "v1" {
             return Ok(Arc::new(KmsV1::new(service, 10, clock, random, Arc::new(Unobserved))));
         }

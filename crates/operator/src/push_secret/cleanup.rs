@@ -144,7 +144,8 @@ impl Attempt<'_> {
                 let mut errors = Vec::new();
                 for remote in routes? {
                     match remote.retract(&proof).await {
-                        Ok(()) => {
+                        Ok(Some(left)) => return Ok(Some((LEFT, left.to_string()))),
+                        Ok(None) => {
                             errors.clear();
                             break;
                         }

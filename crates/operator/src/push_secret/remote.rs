@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use coffer_providers::contract::{
-    Address, Destination, Found, ProviderError, Push, PushRef, Receipt, SecretWriter, SourceSecret,
+    Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Receipt, SecretWriter, SourceSecret,
 };
 use serde_json::Value as Json;
 use tokio_util::sync::CancellationToken;
@@ -92,7 +92,7 @@ impl Remote {
         format!("could not write remote ref {key} to target secretstore {}: {error}", self.name)
     }
 
-    pub(super) async fn retract(&self, proof: &Proof) -> Result<(), String> {
+    pub(super) async fn retract(&self, proof: &Proof) -> Result<Option<Leftover>, String> {
         self.check()?;
         let mut address = proof.location().address.clone();
         if address.backend == self.identity {

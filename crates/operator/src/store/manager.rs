@@ -13,8 +13,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use coffer_providers::client::Pauses;
 use coffer_providers::contract::{
-    Address, Ambient, Calls, Context, Destination, Found, Provider, ProviderContext, ProviderError, Push,
-    PushRef, RetrySettings, Scope, SecretWriter, SecretsClient,
+    Address, Ambient, Calls, Context, Destination, Found, Leftover, Provider, ProviderContext, ProviderError,
+    Push, PushRef, RetrySettings, Scope, SecretWriter, SecretsClient,
 };
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::queue::core::backoff;
@@ -474,7 +474,7 @@ impl SecretWriter for InvalidatingWriter {
         self.writer.inspect(push).await
     }
 
-    async fn delete_at(&self, destination: &Destination) -> Result<(), ProviderError> {
+    async fn delete_at(&self, destination: &Destination) -> Result<Option<Leftover>, ProviderError> {
         self.write(self.writer.delete_at(destination)).await
     }
 }

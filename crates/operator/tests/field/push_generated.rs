@@ -204,6 +204,19 @@ async fn a_kept_value_of_another_key_is_a_failure() {
 }
 
 #[tokio::test]
+async fn a_value_that_the_provider_leaves_gets_an_event_and_stays_valid() {
+    let mut test = Pushing::new();
+    let tokens = Tokens::install(&mut test.world);
+    test.start().await;
+    test.apply("p", once(&["token>t"])).await;
+    test.backends.objects.lock().get_mut("main/t").unwrap().controlled = true;
+    assert_eq!(test.finalize("p").await, "main/t=1");
+    test.expect_event("p", "did not delete t at main: an ExternalSecret or another controller manages");
+    test.world.pass_collecting(seconds(600)).await;
+    assert_eq!(tokens.0.lock().live, [1]);
+}
+
+#[tokio::test]
 async fn a_value_that_lost_its_marker_stays_with_an_event_and_stays_valid() {
     let mut test = Pushing::new();
     let tokens = Tokens::install(&mut test.world);

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_providers::contract::{
-    Address, Capabilities, Clients, Context, Destination, Found, Provider, ProviderContext, ProviderError,
-    Push, PushRef, Scope, SecretWriter, SecretsClient,
+    Address, Capabilities, Clients, Context, Destination, Found, Leftover, Provider, ProviderContext,
+    ProviderError, Push, PushRef, Scope, SecretWriter, SecretsClient,
 };
 use coffer_types::time::Clock;
 use parking_lot::Mutex;
@@ -18,6 +18,8 @@ use serde_json::Value as Json;
 pub(crate) struct Object {
     pub(crate) fields: BTreeMap<String, String>,
     pub(crate) marked: bool,
+    /// Whether the writer refuses to delete it.
+    pub(crate) controlled: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -213,7 +215,7 @@ impl SecretWriter for Writer {
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<(), ProviderError> {
-        self.delete_at(&Destination::new(remote.clone(), "", None)).await
+        self.delete_at(&Destination::new(remote.clone(), "", None)).await.map(drop)
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool, ProviderError> {
@@ -243,10 +245,12 @@ impl SecretWriter for Writer {
         self.call(Verb::Read, &push.destination(), classify).await
     }
 
-    async fn delete_at(&self, to: &Destination) -> Result<(), ProviderError> {
+    async fn delete_at(&self, to: &Destination) -> Result<Option<Leftover>, ProviderError> {
         let property = &to.remote.property;
-        let delete =
-            |object: &mut Object| object.fields.retain(|key, _| !property.is_empty() && key != property);
+        let delete = |object: &mut Object| {
+            object.fields.retain(|key, _| object.controlled || !property.is_empty() && key != property);
+            object.controlled.then_some(Leftover::Controlled)
+        };
         self.call(Verb::Delete, to, delete).await
     }
 }

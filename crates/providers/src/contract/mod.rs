@@ -25,7 +25,7 @@ pub use context::ProviderContext;
 pub use error::ProviderError;
 pub(crate) use error::{Result, config, parse};
 pub use generator::{Generated, Generator, GeneratorBackend};
-pub use ownership::{Address, Destination, Found, Receipt};
+pub use ownership::{Address, Destination, Found, Leftover, Receipt};
 pub use provider::{Capabilities, Clients, Maintenance, Provider};
 pub use reader::{
     Document, Find, RemoteKey, RemoteRef, SecretMap, SecretsClient, Validation, fetched_version,

@@ -129,6 +129,26 @@ impl Found {
     }
 }
 
+/// Why a deletion left something in the store on purpose. Repeating the deletion would not change that.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Leftover {
+    /// The provider requires its marker, and the secret lacks it. Nothing was changed.
+    #[error("it lacks the marker managed-by=external-secrets; delete it by hand if nothing needs it")]
+    Unmarked,
+    /// Something else manages the Kubernetes Secret. Nothing was changed.
+    #[error(
+        "an ExternalSecret or another controller manages that Secret; delete it by hand if nothing needs it"
+    )]
+    Controlled,
+    /// The newest version is deleted and can be restored, and the earlier ones remain.
+    #[error(
+        "its versions may hold keys of another writer, so only the newest is deleted, and can be restored; \
+         delete the secret's metadata by hand to destroy them all"
+    )]
+    History,
+}
+
 /// The record of a write, which a deletion requires.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 
-use super::{Address, Destination, Found, Receipt, Result, SecretMap, config, lenient, parse};
+use super::{Address, Destination, Found, Leftover, Receipt, Result, SecretMap, config, lenient, parse};
 use crate::go_json;
 
 const METADATA_API_VERSION: &str = "kubernetes.external-secrets.io/v1alpha1";
@@ -41,10 +41,11 @@ pub trait SecretWriter: Send + Sync {
         Ok(if self.exists(push.remote).await? { Found::Foreign } else { Found::Absent })
     }
 
-    /// Deletes what a push to `destination` wrote, and nothing else. A writer overrides it if more than
-    /// the remote key and property decide the address.
-    async fn delete_at(&self, destination: &Destination) -> Result<()> {
-        self.delete(&destination.remote).await
+    /// Deletes what a push to `destination` wrote, and nothing else, and returns what it left on purpose.
+    /// A writer overrides it if it can leave something, or if more than the remote key and property decide
+    /// the address.
+    async fn delete_at(&self, destination: &Destination) -> Result<Option<Leftover>> {
+        self.delete(&destination.remote).await.map(|()| None)
     }
 
     /// Pushes, and returns the receipt.
@@ -55,8 +56,9 @@ pub trait SecretWriter: Send + Sync {
         Ok(Receipt::new(address, destination))
     }
 
-    /// Deletes what `receipt` records. Fails if its entry now resolves to another address.
-    async fn retract(&self, receipt: &Receipt) -> Result<()> {
+    /// Deletes what `receipt` records, as [`Self::delete_at`] does. Fails if its entry now resolves
+    /// to another address.
+    async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {
         receipt.confirm(&self.address_of(&receipt.destination).await?)?;
         self.delete_at(&receipt.destination).await
     }

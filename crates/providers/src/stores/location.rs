@@ -6,7 +6,7 @@ use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
 
 use crate::contract::{
-    Address, Destination, Found, ProviderError, Push, Receipt, Result, SecretWriter, SourceSecret,
+    Address, Destination, Found, Leftover, ProviderError, Push, Receipt, Result, SecretWriter, SourceSecret,
 };
 
 /// Enough bytes of a digest to tell settings apart.
@@ -67,7 +67,7 @@ pub(super) async fn retract_if_present(
     writer: &dyn SecretWriter,
     receipt: &Receipt,
     is_reachable: impl Fn(&Address) -> bool + Send,
-) -> Result<()> {
+) -> Result<Option<Leftover>> {
     let address = writer.address_of(&receipt.destination).await?;
     if address != receipt.address && is_reachable(&address) {
         let (Destination { remote, secret_key, metadata }, secret) =
@@ -75,7 +75,7 @@ pub(super) async fn retract_if_present(
         if writer.inspect(&Push { secret, secret_key, remote, metadata: metadata.as_ref() }).await?
             == Found::Absent
         {
-            return Ok(());
+            return Ok(None);
         }
     }
     receipt.confirm(&address)?;

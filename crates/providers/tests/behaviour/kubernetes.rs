@@ -1,7 +1,9 @@
 //! The `kubernetes` store against kube-apiserver.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use coffer_providers::contract::{Clients, Find, Found, ProviderError, Push, RemoteRef, SourceSecret};
+use coffer_providers::contract::{
+    Clients, Find, Found, Leftover, ProviderError, Push, RemoteRef, SourceSecret,
+};
 use coffer_providers::registry;
 use coffer_sim::peers::{ApiserverOptions, Etcd, KubeApiserver};
 use serde_json::{Value as Json, json};
@@ -31,6 +33,7 @@ async fn passes_the_suite_and_follows_esos_rules() {
     the_namespace_of_the_metadata_applies_to_every_operation(&remote).await;
     a_whole_secret_is_equal_only_to_the_same_data(&remote, &clients).await;
     a_property_leaks_no_other_key_and_leaves_a_foreign_secret_as_it_was(&remote, &clients).await;
+    a_secret_that_something_else_manages_is_left(&remote, &clients).await;
     find_pages_past_large_secrets(&remote, &clients).await;
     #[cfg(feature = "crd")]
     crate::crd::passes_the_suite_and_follows_esos_rules(&remote.server).await;
@@ -163,6 +166,35 @@ async fn a_property_leaks_no_other_key_and_leaves_a_foreign_secret_as_it_was(
         writer.delete(&to).await.unwrap();
         let left = remote.get(name);
         assert_eq!((left.is_object(), &left["metadata"]["annotations"]), (existed, &Json::Null), "{name}");
+    }
+}
+
+async fn a_secret_that_something_else_manages_is_left(remote: &Remote, clients: &Clients) {
+    let secret = SourceSecret {
+        labels: strings(&[("reconcile.external-secrets.io/managed", "true")]),
+        annotations: strings(&[("reconcile.external-secrets.io/data-hash", "copied")]),
+        data: [("value".to_owned(), b"v".to_vec().into())].into(),
+        ..SourceSecret::default()
+    };
+    let owned = |controller: bool| {
+        let owner = json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "o", "uid": "1", "controller": controller});
+        json!({"metadata": {"ownerReferences": [owner]}})
+    };
+    let merged = json!({"data": {"value": "dw=="}});
+    for (name, manager, patch, expected) in [
+        ("controlled", "person", owned(true), Some(Leftover::Controlled)),
+        ("merged", "externalsecrets.external-secrets.io/app", merged, Some(Leftover::Controlled)),
+        ("dependent", "person", owned(false), None),
+    ] {
+        let entry = Entry::new(clients, name, "value");
+        entry.writer.deliver(&entry.push(&secret)).await.unwrap();
+        remote.kubectl(&format!("patch secret {name} --type=merge --field-manager={manager} -p {patch}"));
+        let before = remote.get(name);
+        for property in ["value", ""] {
+            let destination = Entry::new(clients, name, property).destination;
+            assert_eq!(entry.writer.delete_at(&destination).await, Ok(expected), "{name}");
+        }
+        assert_eq!(remote.get(name), expected.map_or(Json::Null, |_| before), "{name}");
     }
 }
 

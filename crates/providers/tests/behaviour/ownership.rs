@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use coffer_providers::contract::{Address, Clients, Found, Receipt, SourceSecret};
+use coffer_providers::contract::{Address, Clients, Found, Leftover, Receipt, SourceSecret};
 
 use super::{MIN_CREDENTIAL_LENGTH, Suite, VALUE};
 use crate::subject::Feature;
@@ -29,6 +29,10 @@ impl Suite<'_> {
         assert_eq!(entry.inspect(OURS).await, Ok(Found::Foreign));
         assert_eq!(entry.writer.inspect(&entry.push(&SourceSecret::default())).await, Ok(Found::Foreign));
         self.under_each_fault("inspect", async || entry.inspect(OURS).await).await;
+        if self.has(Feature::Ownership) && matches!(self.subject.key(), "aws" | "azurekv" | "gcpsm" | "vault")
+        {
+            assert_eq!(entry.writer.delete_at(&entry.destination).await, Ok(Some(Leftover::Unmarked)));
+        }
     }
 
     async fn a_receipt_removes_its_own_value(&self, clients: &Clients) {
@@ -63,7 +67,7 @@ impl Suite<'_> {
         // A crash can repeat a retraction.
         for _ in 0..2 {
             let result = entry.writer.retract(&receipt).await;
-            assert!(result.is_ok() || !self.can_retract(), "{result:?}");
+            assert!(result == Ok(None) || !self.can_retract(), "{result:?}");
             assert_eq!(self.subject.stored(name).as_deref(), (!self.can_retract()).then_some(OURS));
         }
     }
@@ -91,7 +95,7 @@ impl Suite<'_> {
         let entry = self.property(clients, name, PROPERTIES[0]);
         if entry.inspect(OURS).await.unwrap() == Found::Absent {
             match entry.deliver(OURS).await {
-                Ok(receipt) => entry.writer.retract(&receipt).await.unwrap(),
+                Ok(receipt) => assert_eq!(entry.writer.retract(&receipt).await, Ok(None)),
                 Err(error) => assert!(self.has(Feature::Ownership), "{error}"),
             }
         }

@@ -11,7 +11,7 @@ use serde_json::{Value as Json, json};
 use super::client::{Client, Kind, Object};
 use super::jwk;
 use crate::client::Method;
-use crate::contract::{Address, Destination, Found, Push, PushRef, Result, SecretWriter, config};
+use crate::contract::{Address, Destination, Found, Leftover, Push, PushRef, Result, SecretWriter, config};
 use crate::credentials::azure::certificates;
 use crate::stores::cloud::{self, Tags};
 use crate::stores::location::backend;
@@ -58,17 +58,20 @@ impl SecretWriter for Client {
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
-        let object = Object::parse(&remote.key)?;
-        match self.get(object, "").await? {
-            Some(current) if is_managed(&current) => self
-                .call(object.names().delete, self.request(Method::DELETE, &object.path()?))
-                .await
-                .map(drop),
-            Some(_) if !self.spec.use_azure_sdk => {
-                Err(config(format!("error getting {} {}: {NOT_MANAGED}", object.names().noun, object.name)))
-            }
-            _ => Ok(()),
+        if self.delete_at(&remote.destination()).await?.is_none() || self.spec.use_azure_sdk {
+            return Ok(());
         }
+        let object = Object::parse(&remote.key)?;
+        Err(config(format!("error getting {} {}: {NOT_MANAGED}", object.names().noun, object.name)))
+    }
+
+    async fn delete_at(&self, Destination { remote, .. }: &Destination) -> Result<Option<Leftover>> {
+        let object = Object::parse(&remote.key)?;
+        let Some(current) = self.get(object, "").await? else { return Ok(None) };
+        if !is_managed(&current) {
+            return Ok(Some(Leftover::Unmarked));
+        }
+        self.call(object.names().delete, self.request(Method::DELETE, &object.path()?)).await.map(|_| None)
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {

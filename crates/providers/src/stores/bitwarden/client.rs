@@ -8,8 +8,8 @@ use serde_json::{Value as Json, json};
 use super::{Spec, extract};
 use crate::client::{HttpClient, Method, Request, Response, Tls};
 use crate::contract::{
-    Address, Destination, Document, Find, Found, ProviderContext, ProviderError, Push, PushRef, Receipt,
-    RemoteKey, RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
+    Address, Destination, Document, Find, Found, Leftover, ProviderContext, ProviderError, Push, PushRef,
+    Receipt, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
 use crate::credentials::Trust;
 use crate::stores::cloud::{or, utf8};
@@ -219,8 +219,8 @@ impl SecretWriter for Client {
         self.remove(self.unique(secret.into_iter().chain(others).collect(), &remote.key)?).await
     }
 
-    async fn delete_at(&self, destination: &Destination) -> Result<()> {
-        self.remove(self.target(destination).await?.0).await
+    async fn delete_at(&self, destination: &Destination) -> Result<Option<Leftover>> {
+        self.remove(self.target(destination).await?.0).await.map(|()| None)
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
@@ -258,7 +258,7 @@ impl SecretWriter for Client {
         Ok(Found::by_value(push, secret.map(|secret| secret.value.as_bytes())))
     }
 
-    async fn retract(&self, receipt: &Receipt) -> Result<()> {
+    async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {
         let by_id = is_uuid(&receipt.destination.remote.key);
         retract_if_present(self, receipt, |address| by_id && address.backend == receipt.address.backend).await
     }

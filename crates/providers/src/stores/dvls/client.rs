@@ -7,8 +7,8 @@ use serde_json::{Value as Json, json};
 use super::api::{Api, Location, uuid};
 use crate::client::Method;
 use crate::contract::{
-    Address, Destination, Document, Find, Found, ProviderError, Push, PushRef, Receipt, RemoteKey, RemoteRef,
-    Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
+    Address, Destination, Document, Find, Found, Leftover, ProviderError, Push, PushRef, Receipt, RemoteKey,
+    RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
 use crate::https::segment;
 use crate::stores::cloud::{malformed, or, string, utf8};
@@ -174,7 +174,7 @@ impl SecretWriter for Api {
         Ok(Found::by_value(push, password.map(str::as_bytes)))
     }
 
-    async fn retract(&self, receipt: &Receipt) -> Result<()> {
+    async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {
         retract_if_present(self, receipt, |address| address.backend == receipt.address.backend).await
     }
 }

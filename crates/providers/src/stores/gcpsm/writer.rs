@@ -9,7 +9,9 @@ use serde_json::{Value as Json, json};
 
 use super::client::{Client, is_missing, resource, succeeded};
 use crate::client::{Method, Request};
-use crate::contract::{Address, Destination, Found, Push, PushRef, RemoteRef, Result, SecretWriter, config};
+use crate::contract::{
+    Address, Destination, Found, Leftover, Push, PushRef, RemoteRef, Result, SecretWriter, config,
+};
 use crate::sjson::Rest;
 use crate::stores::cloud::{self, MANAGED_BY, MANAGER, Tags, tags_of};
 use crate::stores::location::backend;
@@ -59,28 +61,34 @@ impl SecretWriter for Client {
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
+        self.delete_at(&remote.destination()).await.map(drop)
+    }
+
+    async fn delete_at(&self, Destination { remote, .. }: &Destination) -> Result<Option<Leftover>> {
         let _writing = self.writing.lock().await;
-        let Some(secret) = self.secret(&remote.key).await? else { return Ok(()) };
+        let Some(secret) = self.secret(&remote.key).await? else { return Ok(None) };
         let marked = cloud::is_managed(&tags_of(&secret["labels"]));
         if !remote.property.is_empty() {
             let current = self.access(&remote.key, "latest", false).await?.map(|current| current.content);
             match cloud::without_property(current.as_deref(), &remote.property)? {
-                Rest::Unchanged => return Ok(()),
-                Rest::Document(rest) => return self.add_version(&remote.key, rest.into()).await,
+                Rest::Unchanged => return Ok(None),
+                Rest::Document(rest) => {
+                    return self.add_version(&remote.key, rest.into()).await.map(|()| None);
+                }
                 // A push may add a property to any secret, which then stays its author's.
                 Rest::Nothing if !marked => {
-                    return self.add_version(&remote.key, "{}".to_owned().into()).await;
+                    return self.add_version(&remote.key, "{}".to_owned().into()).await.map(|()| None);
                 }
                 Rest::Nothing => {}
             }
         }
         if !marked {
-            return Ok(());
+            return Ok(Some(Leftover::Unmarked));
         }
         let etag = secret["etag"].as_str().unwrap_or_default();
         let request = Request::new(Method::DELETE, self.url(&remote.key)?).query("etag", etag);
         let response = self.send("DeleteSecret", request).await?;
-        if is_missing(&response) { Ok(()) } else { succeeded(&response)?.json::<Json>().map(drop) }
+        if is_missing(&response) { Ok(None) } else { succeeded(&response)?.json::<Json>().map(|_| None) }
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {

@@ -10,7 +10,7 @@ use super::client::{Client, secret_path, secrets_path};
 use super::secret::{Secret, Strings};
 use crate::client::Method;
 use crate::contract::{
-    Address, Destination, Found, ProviderError, Push, PushRef, Result, SecretWriter, config,
+    Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Result, SecretWriter, config,
 };
 use crate::stores::location::{backend, server};
 
@@ -61,25 +61,28 @@ impl SecretWriter for Client {
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
-        self.delete_at(&remote.destination()).await
+        self.delete_at(&remote.destination()).await.map(drop)
     }
 
-    async fn delete_at(&self, destination: &Destination) -> Result<()> {
+    async fn delete_at(&self, destination: &Destination) -> Result<Option<Leftover>> {
         let (PushRef { key, property }, (_, namespace)) = (&destination.remote, &self.resolve(destination)?);
-        let Some(mut secret) = self.get(namespace, key).await? else { return Ok(()) };
-        if !property.is_empty() {
-            if secret.data.remove(property).is_none() {
-                return Ok(());
-            }
-            if !secret.data.is_empty() || secret.metadata.annotations.remove(FOUND_EMPTY).is_some() {
-                return self.update(namespace, &secret).await;
-            }
+        let Some(mut secret) = self.get(namespace, key).await? else { return Ok(None) };
+        if !property.is_empty() && secret.data.remove(property).is_none() {
+            return Ok(None);
+        }
+        if secret.is_controlled() {
+            return Ok(Some(Leftover::Controlled));
+        }
+        if !property.is_empty()
+            && (!secret.data.is_empty() || secret.metadata.annotations.remove(FOUND_EMPTY).is_some())
+        {
+            return self.update(namespace, &secret).await.map(|()| None);
         }
         // A key that was added since the read must not be deleted with the Secret.
         let options = json!({"preconditions": {"resourceVersion": secret.metadata.resource_version}});
         let request = self.api.request(Method::DELETE, &secret_path(namespace, key)?).json(&options);
         match self.api.send("DeleteSecret", request, &["Status", "Secret"]).await {
-            Ok(_) | Err(ProviderError::NotFound) => Ok(()),
+            Ok(_) | Err(ProviderError::NotFound) => Ok(None),
             Err(error) => Err(error),
         }
     }

@@ -13,6 +13,9 @@ use crate::{go_json, property};
 
 pub(super) type Strings = BTreeMap<String, String>;
 
+/// How the field manager of every ExternalSecret starts.
+const EXTERNAL_SECRET_MANAGER: &str = "externalsecrets.external-secrets.io/";
+
 /// A Secret that keeps its other fields through an update. No `Debug`: it holds values.
 #[derive(Deserialize, Serialize, Default, Clone, PartialEq)]
 #[serde(default)]
@@ -46,6 +49,16 @@ impl Secret {
 
     pub(super) fn parse(body: &SecretBytes) -> Result<Self> {
         serde_json::from_slice(body.expose()).map_err(|_| malformed())
+    }
+
+    /// Whether it has a controller, or an ExternalSecret has written it under any creation policy. ESO's label
+    /// and annotation prove nothing, because a push copies them from its source.
+    pub(super) fn is_controlled(&self) -> bool {
+        let list = |name: &str| self.metadata.other.get(name).and_then(Json::as_array).into_iter().flatten();
+        list("ownerReferences").any(|owner| owner["controller"] == true)
+            || list("managedFields")
+                .filter_map(|entry| entry["manager"].as_str())
+                .any(|manager| manager.starts_with(EXTERNAL_SECRET_MANAGER))
     }
 
     pub(super) fn values(&self) -> Result<SecretMap> {

@@ -11,7 +11,8 @@ use super::api::{Connect, is_id};
 use super::item::{Item, Vault, label};
 use crate::client::{Method, Response};
 use crate::contract::{
-    Address, Destination, Found, ProviderError, Push, PushRef, Receipt, Result, SecretWriter, config,
+    Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Receipt, Result, SecretWriter,
+    config,
 };
 use crate::stores::cloud::utf8;
 use crate::stores::location::{backend, retract_if_present};
@@ -99,7 +100,7 @@ impl SecretWriter for Connect {
         Ok(Found::by_value(push, value.as_ref().map(SecretBytes::expose)))
     }
 
-    async fn retract(&self, receipt: &Receipt) -> Result<()> {
+    async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {
         let mut is_searched = false;
         for name in &self.vaults {
             is_searched |= vault_backend(&self.vault(name).await?.id) == receipt.address.backend;

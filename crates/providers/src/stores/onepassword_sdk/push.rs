@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 use super::client::{Client, Freshness, ambiguous, is_id};
 use super::item::{Field, Item};
 use crate::contract::{
-    Address, Destination, Found, Push, PushRef, Receipt, Result, SecretMap, SecretWriter, config,
+    Address, Destination, Found, Leftover, Push, PushRef, Receipt, Result, SecretMap, SecretWriter, config,
 };
 use crate::stores::cloud::or;
 use crate::stores::location::{backend, retract_if_present};
@@ -98,8 +98,11 @@ impl SecretWriter for Client {
         self.remove(remote, Some(or(&remote.property, DEFAULT_LABEL))).await
     }
 
-    async fn delete_at(&self, Destination { remote, secret_key, .. }: &Destination) -> Result<()> {
-        self.remove(remote, label(secret_key, remote)).await
+    async fn delete_at(
+        &self,
+        Destination { remote, secret_key, .. }: &Destination,
+    ) -> Result<Option<Leftover>> {
+        self.remove(remote, label(secret_key, remote)).await.map(|()| None)
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
@@ -128,7 +131,7 @@ impl SecretWriter for Client {
         Ok(Found::by_value(push, value.filter(|value| !value.is_empty())))
     }
 
-    async fn retract(&self, receipt: &Receipt) -> Result<()> {
+    async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {
         retract_if_present(self, receipt, |address| address.backend == receipt.address.backend).await
     }
 }

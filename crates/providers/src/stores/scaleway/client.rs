@@ -8,8 +8,8 @@ use serde_json::json;
 use super::api::{Api, Secret, revision_of};
 use crate::client::Method;
 use crate::contract::{
-    Address, Destination, Document, Find, Found, ProviderError, Push, PushRef, Receipt, RemoteKey, RemoteRef,
-    Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
+    Address, Destination, Document, Find, Found, Leftover, ProviderError, Push, PushRef, Receipt, RemoteKey,
+    RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
 use crate::sjson::Rest;
 use crate::stores::cloud::{
@@ -168,7 +168,7 @@ impl SecretWriter for Api {
         inspect_property(push, self.latest(&secret.id).await?.1.as_ref(), push.value())
     }
 
-    async fn retract(&self, receipt: &Receipt) -> Result<()> {
+    async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {
         retract_if_present(self, receipt, |address| address.backend == receipt.address.backend).await
     }
 }

@@ -10,7 +10,9 @@ use super::api::Api;
 use super::reader::{Duplicates, folder_prefix};
 use super::secret::{content, encode, is_named, member, normalize, text};
 use crate::client::{Method, Request, Response};
-use crate::contract::{Address, Destination, Found, Push, PushRef, Receipt, Result, SecretWriter, config};
+use crate::contract::{
+    Address, Destination, Found, Leftover, Push, PushRef, Receipt, Result, SecretWriter, config,
+};
 use crate::https::segment;
 use crate::stores::cloud::{list, or, utf8};
 use crate::stores::location::{backend, retract_if_present};
@@ -70,19 +72,20 @@ impl SecretWriter for Api {
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
-        self.delete_at(&remote.destination()).await
+        self.delete_at(&remote.destination()).await.map(drop)
     }
 
-    async fn delete_at(&self, destination: &Destination) -> Result<()> {
-        let Some(secret) = self.target(destination).await?.secret else { return Ok(()) };
+    async fn delete_at(&self, destination: &Destination) -> Result<Option<Leftover>> {
+        let Some(secret) = self.target(destination).await?.secret else { return Ok(None) };
         let (property, items) = (&destination.remote.property, list(&secret, "Items")?);
-        let Some(index) = position(items, property) else { return Ok(()) };
+        let Some(index) = position(items, property) else { return Ok(None) };
         if items.iter().enumerate().any(|(other, item)| other != index && has_value(item)) {
-            return self.update(secret, property, "").await;
+            return self.update(secret, property, "").await.map(|()| None);
         }
         confirm(
             self.send("DeleteSecret", Method::DELETE, &format!("secrets/{}", secret["ID"]), identity).await?,
         )
+        .map(|()| None)
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
@@ -117,7 +120,7 @@ impl SecretWriter for Api {
         Ok(Found::by_value(push, Some(content(&item).expose())))
     }
 
-    async fn retract(&self, receipt: &Receipt) -> Result<()> {
+    async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {
         retract_if_present(self, receipt, |address| address.backend == receipt.address.backend).await
     }
 }

@@ -3,6 +3,7 @@
 mod api;
 mod auth;
 mod client;
+mod history;
 pub(crate) mod kv;
 mod paths;
 mod push;

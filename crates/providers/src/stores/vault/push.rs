@@ -5,33 +5,34 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 
+use super::history::{CHECKPOINT, Pushed};
 use super::{Client, kv};
 use crate::client::Method;
 use crate::contract::{
-    Address, Destination, Found, ProviderError, Push, PushRef, RemoteKey, Result, SecretWriter,
+    Address, Destination, Found, Leftover, ProviderError, Push, PushRef, RemoteKey, Result, SecretWriter,
     SecretsClient as _, config,
 };
 use crate::stores::location::backend;
 use crate::{go_json, json};
 
 /// Holds the ownership marker. KV v1 has no metadata, so there it is a field of the secret.
-const METADATA: &str = "custom_metadata";
+pub(super) const METADATA: &str = "custom_metadata";
 const MARKER: &str = "managed-by";
 const OWNER: &str = "external-secrets";
 
 /// The fields of a secret as JSON text, so that numbers keep their precision.
-type Fields = BTreeMap<String, String>;
+pub(super) type Fields = BTreeMap<String, String>;
 
 /// A secret before a write.
 #[derive(Default)]
-struct Current {
+pub(super) struct Current {
     /// `None` if it is absent or deleted.
-    fields: Option<Fields>,
+    pub(super) fields: Option<Fields>,
     /// The version for check-and-set; 0 if there never was one.
-    version: u64,
+    pub(super) version: u64,
     managed: bool,
-    /// The custom metadata of KV v2, if it lacks the marker.
-    unmarked: Option<serde_json::Map<String, Json>>,
+    /// The metadata of KV v2, or null.
+    pub(super) metadata: Json,
     /// The path of a marker that ESO wrote beside the secret instead of on it.
     stray_marker: Option<String>,
 }
@@ -57,34 +58,40 @@ impl SecretWriter for Client {
             return Ok(());
         }
         // The marker comes first: data without it could never be updated again.
-        if let Some(mut custom) = current.unmarked {
-            custom.insert(MARKER.to_owned(), OWNER.into());
-            self.put(&self.history(key)?, json!({METADATA: custom}).to_string()).await?;
+        if self.mount.versioned && current.metadata[METADATA][MARKER] != OWNER {
+            self.mark(key, &current, None).await?;
+        }
+        if property.is_empty() && current.fields.as_ref().is_some_and(|old| old.keys().ne(fields.keys())) {
+            self.checkpoint(key, &current, Pushed::Whole, &fields).await?;
         }
         self.store(key, fields, current.version).await
     }
 
-    async fn delete(&self, PushRef { key, property }: &PushRef) -> Result<()> {
+    async fn delete(&self, remote: &PushRef) -> Result<()> {
+        self.delete_at(&remote.destination()).await.map(drop)
+    }
+
+    async fn delete_at(&self, destination: &Destination) -> Result<Option<Leftover>> {
+        let PushRef { key, property } = &destination.remote;
         let _writing = self.writing.lock().await;
-        let Current { fields, version, managed: true, stray_marker, .. } = self.current(key).await? else {
-            return Ok(());
-        };
-        if !property.is_empty() {
-            let mut fields = fields.unwrap_or_default();
+        let current = self.current(key).await?;
+        if !current.managed {
+            return Ok(current.is_foreign().then_some(Leftover::Unmarked));
+        }
+        let pushed = if property.is_empty() { Pushed::Whole } else { Pushed::Properties };
+        if pushed == Pushed::Properties {
+            let Some(mut fields) = current.fields.clone() else {
+                return Ok((current.version > 0).then_some(Leftover::History));
+            };
             if fields.remove(property).is_none() {
-                return Ok(());
+                return Ok(None);
             }
             if !fields.is_empty() {
-                return self.store(key, fields, version).await;
+                self.checkpoint(key, &current, pushed, &fields).await?;
+                return self.store(key, fields, current.version).await.map(|()| None);
             }
         }
-        self.remove(&self.mount.data(key)?, &format!("could not delete secret {key}")).await?;
-        if self.mount.versioned {
-            for path in [self.history(key)?].into_iter().chain(stray_marker) {
-                self.remove(&path, &format!("could not delete secret metadata {key}")).await?;
-            }
-        }
-        Ok(())
+        self.remove_secret(key, &current, pushed).await
     }
 
     async fn exists(&self, PushRef { key, property }: &PushRef) -> Result<bool> {
@@ -149,9 +156,7 @@ impl Client {
             metadata => metadata?,
         };
         current.managed = metadata[METADATA][MARKER] == OWNER;
-        if !current.managed {
-            current.unmarked = Some(metadata[METADATA].as_object().cloned().unwrap_or_default());
-        }
+        current.metadata = metadata;
         // If a key repeats the mount path, ESO marks another path. One with versions is another secret.
         if let Some(stray) = self.mount.metadata(key).ok().filter(|stray| exists && *stray != path) {
             let metadata = match self.read_metadata(&stray).await {
@@ -175,6 +180,46 @@ impl Client {
     /// The path of the metadata and versions of the secret at `key`.
     fn history(&self, key: &str) -> Result<String> {
         self.mount.versions(key).ok_or_else(|| config("provided Path isn't a valid kv v2 path"))
+    }
+
+    /// Writes the marker and `checkpoint`, and keeps the other custom metadata.
+    async fn mark(&self, key: &str, current: &Current, checkpoint: Option<String>) -> Result<()> {
+        let mut custom = current.metadata[METADATA].as_object().cloned().unwrap_or_default();
+        custom.insert(MARKER.to_owned(), OWNER.into());
+        if let Some(checkpoint) = checkpoint {
+            custom.insert(CHECKPOINT.to_owned(), checkpoint.into());
+        }
+        self.put(&self.history(key)?, json!({METADATA: custom}).to_string()).await
+    }
+
+    /// Preserves the proof about the history before `next` changes the secret's keys.
+    async fn checkpoint(&self, key: &str, current: &Current, pushed: Pushed, next: &Fields) -> Result<()> {
+        if !self.mount.versioned || !self.owns_history(key, current, pushed).await? {
+            return Ok(());
+        }
+        match self.mark(key, current, Some(pushed.checkpoint(current.version, next))).await {
+            // The policy may deny it, or the metadata may be full. The history then outlasts the secret.
+            Err(ProviderError::Auth(_) | ProviderError::Config(_)) => Ok(()),
+            result => result,
+        }
+    }
+
+    async fn remove_secret(&self, key: &str, current: &Current, pushed: Pushed) -> Result<Option<Leftover>> {
+        let (data, failure) = (self.mount.data(key)?, format!("could not delete secret {key}"));
+        if !self.mount.versioned || !self.owns_history(key, current, pushed).await? {
+            self.remove(&data, &failure).await?;
+            return Ok(self.mount.versioned.then_some(Leftover::History));
+        }
+        // The newest version is not deleted first, because a retry could not read it for its proof.
+        for path in [self.history(key)?].into_iter().chain(current.stray_marker.clone()) {
+            let removed = self.remove(&path, &format!("could not delete secret metadata {key}")).await;
+            if matches!(removed, Err(ProviderError::Auth(_))) {
+                // A policy that protects the history may still allow this.
+                self.remove(&data, &failure).await?;
+            }
+            removed?;
+        }
+        Ok(None)
     }
 
     async fn store(&self, key: &str, mut fields: Fields, version: u64) -> Result<()> {
@@ -212,7 +257,7 @@ fn updated(current: Option<&Fields>, property: &str, value: &[u8]) -> Result<Fie
     }
 }
 
-fn parse_fields(object: &[u8]) -> Option<Fields> {
+pub(super) fn parse_fields(object: &[u8]) -> Option<Fields> {
     let object = kv::canonical(std::str::from_utf8(object).ok()?).ok()?;
     Some(json::members(&object)?.into_iter().map(|(name, value)| (name, value.get().to_owned())).collect())
 }

@@ -8,8 +8,8 @@ use super::endpoint::{Endpoint, Operation};
 use super::select;
 use crate::budget::{self, Budget};
 use crate::contract::{
-    Address, Destination, Document, Find, Found, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result,
-    SecretMap, SecretWriter, SecretsClient, Validation, config,
+    Address, Destination, Document, Find, Found, Leftover, ProviderError, Push, PushRef, RemoteKey,
+    RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
 use crate::stores::cloud::utf8;
 use crate::stores::location::backend;
@@ -107,11 +107,11 @@ impl SecretWriter for Client {
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
-        self.delete_at(&remote.destination()).await
+        self.delete_at(&remote.destination()).await.map(drop)
     }
 
-    async fn delete_at(&self, destination: &Destination) -> Result<()> {
-        found(self.endpoint.call(Operation::Delete, location(destination)?).await).map(drop)
+    async fn delete_at(&self, destination: &Destination) -> Result<Option<Leftover>> {
+        found(self.endpoint.call(Operation::Delete, location(destination)?).await).map(|_| None)
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {

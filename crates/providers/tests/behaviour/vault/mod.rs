@@ -1,6 +1,7 @@
 //! `vault`, `openBao` and `VaultDynamicSecret` against a real server.
 
 mod dynamic;
+mod history;
 mod kv;
 mod leases;
 mod logins;

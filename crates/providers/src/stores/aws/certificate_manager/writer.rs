@@ -10,11 +10,12 @@ use serde_json::{Value as Json, json};
 
 use super::{CertificateManager, UNIX_LINES, cache, resource};
 use crate::contract::{
-    Address, Destination, Found, Push, PushRef, Result, SecretWriter, SourceSecret, config,
+    Address, Destination, Found, Leftover, Push, PushRef, Result, SecretWriter, SourceSecret, config,
 };
 use crate::stores::aws::{listed, tags};
 use crate::stores::cloud::{self, MANAGED_BY, MANAGER, Tags, string};
 
+const NOT_MANAGED: &str = "certificate not managed by external-secrets";
 const REMOTE_KEY_TAG: &str = "external-secrets-remote-key";
 const TAG_ACTIONS: tags::Actions =
     tags::Actions { add: "AddTagsToCertificate", remove: "RemoveTagsFromCertificate", removes_pairs: true };
@@ -40,7 +41,9 @@ impl SecretWriter for CertificateManager {
             cache(&mut imported, key, string(&output, "CertificateArn")?.to_owned());
             return Ok(());
         };
-        require_managed(&current)?;
+        if !cloud::is_managed(&current) {
+            return Err(config(NOT_MANAGED));
+        }
         if self.chain(&arn).await? != chain {
             input["CertificateArn"] = json!(arn);
             self.api.call("ImportCertificate", &input).await?;
@@ -52,13 +55,19 @@ impl SecretWriter for CertificateManager {
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
+        self.delete_at(&remote.destination()).await?.map_or(Ok(()), |_| Err(config(NOT_MANAGED)))
+    }
+
+    async fn delete_at(&self, Destination { remote, .. }: &Destination) -> Result<Option<Leftover>> {
         let mut imported = self.imported.lock().await;
         if let Some((arn, tags)) = self.locate(&remote.key, imported.get(&remote.key)).await? {
-            require_managed(&tags)?;
+            if !cloud::is_managed(&tags) {
+                return Ok(Some(Leftover::Unmarked));
+            }
             self.api.look_up("DeleteCertificate", &resource(&arn)).await?;
         }
         imported.remove(&remote.key);
-        Ok(())
+        Ok(None)
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {
@@ -106,10 +115,6 @@ impl CertificateManager {
         }
         Ok(None)
     }
-}
-
-fn require_managed(tags: &Tags) -> Result<()> {
-    if cloud::is_managed(tags) { Ok(()) } else { Err(config("certificate not managed by external-secrets")) }
 }
 
 /// The Secret's certificates and the input of `ImportCertificate`.

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::{ParameterStore, resource};
-use crate::contract::{Address, Destination, Found, Push, PushRef, Result, SecretWriter, config};
+use crate::contract::{Address, Destination, Found, Leftover, Push, PushRef, Result, SecretWriter, config};
 use crate::go_json;
 use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, tags};
 use crate::stores::cloud::{self, Tags};
@@ -63,11 +63,19 @@ impl SecretWriter for ParameterStore {
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
+        self.delete_at(&remote.destination()).await.map(drop)
+    }
+
+    async fn delete_at(&self, Destination { remote, .. }: &Destination) -> Result<Option<Leftover>> {
         let name = self.names.of(&remote.key);
-        if self.exists(remote).await? && cloud::is_managed(&self.tags(&name).await?) {
-            self.api.look_up("DeleteParameter", &json!({"Name": name})).await?;
+        if !self.exists(remote).await? {
+            return Ok(None);
         }
-        Ok(())
+        if !cloud::is_managed(&self.tags(&name).await?) {
+            return Ok(Some(Leftover::Unmarked));
+        }
+        self.api.look_up("DeleteParameter", &json!({"Name": name})).await?;
+        Ok(None)
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {

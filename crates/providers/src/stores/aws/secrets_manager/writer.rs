@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 
 use super::{SecretsManager, payload, secret_name};
 use crate::contract::{
-    Address, Destination, Found, ProviderError, Push, PushRef, Result, SecretWriter, config,
+    Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Result, SecretWriter, config,
 };
 use crate::sjson::Rest;
 use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, check_deletion, names, tags};
@@ -82,15 +82,22 @@ impl SecretWriter for SecretsManager {
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
+        self.delete_at(&remote.destination()).await.map(drop)
+    }
+
+    async fn delete_at(&self, Destination { remote, .. }: &Destination) -> Result<Option<Leftover>> {
         check_deletion(self.deletion)?;
         let _writing = self.writing.lock().await;
         let name = self.names.of(&remote.key);
-        let Some(secret) = self.describe(&name).await? else { return Ok(()) };
-        if !cloud::is_managed(&tags::decode(&secret["Tags"])) || !secret["DeletedDate"].is_null() {
-            return Ok(());
+        let Some(secret) = self.describe(&name).await? else { return Ok(None) };
+        if !secret["DeletedDate"].is_null() {
+            return Ok(None);
+        }
+        if !cloud::is_managed(&tags::decode(&secret["Tags"])) {
+            return Ok(Some(Leftover::Unmarked));
         }
         if !remote.property.is_empty() && !self.remove_property(&name, &remote.property).await? {
-            return Ok(());
+            return Ok(None);
         }
         self.replicate(&name, &secret, &[]).await?;
         let mut input = json!({"SecretId": secret["ARN"]});
@@ -100,7 +107,7 @@ impl SecretWriter for SecretsManager {
             input["RecoveryWindowInDays"] = json!(self.deletion.recovery_window_in_days);
         }
         self.api.look_up("DeleteSecret", &input).await?;
-        Ok(())
+        Ok(None)
     }
 
     async fn exists(&self, remote: &PushRef) -> Result<bool> {

@@ -1,0 +1,94 @@
+//! The proof that destroying the versions of a KV v2 secret loses no key of another writer.
+//!
+//! Vault does not record who wrote a version, so the proof compares the keys of each version with those of the
+//! newest. Where a PushSecret itself is about to break that comparison, it checks the history first and records
+//! a checkpoint, at which later checks stop. Other pushes leave the custom metadata as ESO writes it. A lost or
+//! outdated checkpoint can only keep a history, never destroy one.
+
+use serde_json::json;
+
+use super::push::{Current, Fields, METADATA, parse_fields};
+use super::{Client, kv};
+use crate::contract::{ProviderError, Result};
+use crate::stores::location::fingerprint;
+
+/// The key of the checkpoint in the custom metadata.
+pub(super) const CHECKPOINT: &str = "coffer.dev/checked-history";
+/// The most versions that one proof reads. Vault keeps 10 by default.
+const MAX_VERSIONS: usize = 100;
+
+/// How a secret is pushed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pushed {
+    /// Any change of the keys without a checkpoint is another writer's.
+    Whole,
+    /// Keys are added and deleted one by one, so one that vanished without a checkpoint is another writer's.
+    Properties,
+}
+
+impl Pushed {
+    /// States that the versions up to `checked` passed, and which keys the next one gets. It is written before
+    /// that version, so that no crash loses the proof.
+    pub(super) fn checkpoint(self, checked: u64, next: &Fields) -> String {
+        let keys = json!(Vec::from_iter(next.keys())).to_string();
+        format!("{}{}", self.prefix(checked), fingerprint(keys.as_bytes()))
+    }
+
+    fn prefix(self, checked: u64) -> String {
+        match self {
+            Self::Whole => format!("whole {checked} "),
+            Self::Properties => format!("properties {checked} "),
+        }
+    }
+
+    fn explains(self, older: &Fields, newest: &Fields) -> bool {
+        match self {
+            Self::Whole => older.keys().eq(newest.keys()),
+            Self::Properties => older.keys().all(|key| newest.contains_key(key)),
+        }
+    }
+}
+
+impl Client {
+    /// Whether pushes explain the keys of every version that can still be read or restored.
+    pub(super) async fn owns_history(&self, key: &str, current: &Current, pushed: Pushed) -> Result<bool> {
+        if current.metadata["current_version"] != current.version {
+            return Err(ProviderError::Retryable(format!("secret {key} was written while it was read")));
+        }
+        let checkpoint = current.metadata[METADATA][CHECKPOINT].as_str().unwrap_or_default();
+        if current.version == 0 || checkpoint.starts_with(&pushed.prefix(current.version)) {
+            return Ok(true);
+        }
+        let mut versions = Vec::new();
+        for (version, state) in current.metadata["versions"].as_object().ok_or_else(kv::unreadable)? {
+            if state["destroyed"] != true {
+                versions.push(version.parse::<u64>().map_err(|_| kv::unreadable())?);
+            }
+        }
+        versions.sort_unstable();
+        let Some(newest) = &current.fields else { return Ok(versions.is_empty()) };
+        for &version in versions.iter().rev().take(MAX_VERSIONS) {
+            let fields = if version == current.version {
+                Some(newest.clone())
+            } else {
+                self.fields_at(key, version).await?
+            };
+            // A deleted version cannot be read, but its author can restore it.
+            let Some(fields) = fields.filter(|fields| pushed.explains(fields, newest)) else {
+                return Ok(false);
+            };
+            if checkpoint == pushed.checkpoint(version.saturating_sub(1), &fields) {
+                return Ok(true);
+            }
+        }
+        Ok(versions.len() <= MAX_VERSIONS)
+    }
+
+    async fn fields_at(&self, key: &str, version: u64) -> Result<Option<Fields>> {
+        let Some(body) = self.read(&self.mount.data(key)?, &version.to_string()).await? else {
+            return Ok(None);
+        };
+        let object = kv::entry(&body, true)?.object;
+        object.map(|object| parse_fields(object.expose()).ok_or_else(kv::unreadable)).transpose()
+    }
+}

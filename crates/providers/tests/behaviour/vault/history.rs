@@ -1,0 +1,99 @@
+//! Which deletions destroy the versions of a KV v2 secret.
+
+use coffer_providers::contract::Leftover;
+use coffer_sim::mocks::Response;
+use serde_json::{Value as Json, json};
+
+use self::Step::{Delete, Person, PersonDeletes, PersonDestroys, Property, Whole};
+use super::Server;
+use crate::world::{Entry, World, push, push_ref};
+
+/// One change of a secret. Each letter is a key.
+#[derive(Debug, Clone, Copy)]
+enum Step {
+    Property(&'static str),
+    Whole(&'static str),
+    Delete(&'static str),
+    Person(&'static str),
+    PersonDeletes(u64),
+    PersonDestroys(u64),
+}
+
+fn data(keys: &str, value: usize) -> Json {
+    keys.chars().map(|key| (key.to_string(), value.to_string())).collect()
+}
+
+#[tokio::test]
+async fn versions_are_destroyed_only_if_pushes_explain_their_keys() {
+    let (world, server) = (World::default(), Server::shared());
+    server.mount("history", 2);
+    let clients = world.open("vault", &server.spec(&world, "history", 2)).await.unwrap();
+    let (gone, kept) = (None, Some(Leftover::History));
+    let cases: [(&[Step], &str, Option<Leftover>); 12] = [
+        (&[Property("a"), Property("a")], "a", gone),
+        (&[Property("a"), Property("b"), Property("c"), Delete("a"), Property("b"), Delete("c")], "b", gone),
+        (&[Property("a"), Person("ax"), Person("a")], "a", kept),
+        (&[Property("a"), Property("b"), Person("abx"), Delete("a"), Person("b")], "b", kept),
+        (&[Property("a"), Property("b"), Person("abx"), Person("ab"), Delete("a")], "b", kept),
+        (&[Property("a"), Person("ax"), PersonDeletes(2), Property("a")], "a", kept),
+        (&[Property("a"), Person("ax"), Person("a"), PersonDestroys(2)], "a", gone),
+        (&[Whole("a"), Whole("ab"), Whole("ab"), Whole("c")], "", gone),
+        (&[Whole("a"), Person("ax")], "", kept),
+        (&[Whole("a"), Person("ax"), Whole("a")], "", kept),
+        (&[Whole("a"), Whole("ab"), Person("abx"), Whole("c")], "", kept),
+        (&[Whole("a"), Person("ax"), Property("b"), Delete("b")], "", kept),
+    ];
+    for (index, (steps, last, expected)) in cases.into_iter().enumerate() {
+        let key = &format!("case{index}");
+        let path = |kind: &str| format!("history/{kind}/{key}");
+        let delete = async |property: &str| {
+            let entry = Entry::new(&clients, key, property);
+            entry.writer.delete_at(&entry.destination).await
+        };
+        for (value, step) in steps.iter().enumerate() {
+            match *step {
+                Property(name) => {
+                    push(&clients, &push_ref(key, name), value.to_string().as_bytes()).await.unwrap();
+                }
+                Whole(keys) => {
+                    push(&clients, &push_ref(key, ""), data(keys, value).to_string().as_bytes())
+                        .await
+                        .unwrap();
+                }
+                Delete(name) => assert_eq!(delete(name).await, Ok(None)),
+                Person(keys) => drop(server.put(&path("data"), json!({"data": data(keys, value)}))),
+                PersonDeletes(version) => drop(server.put(&path("delete"), json!({"versions": [version]}))),
+                PersonDestroys(version) => drop(server.put(&path("destroy"), json!({"versions": [version]}))),
+            }
+        }
+        // A crash can repeat a deletion.
+        for _ in 0..2 {
+            assert_eq!(delete(last).await, Ok(expected), "{steps:?}");
+        }
+        assert_eq!(server.get(&path("data")), Json::Null, "{steps:?}");
+        assert_eq!(server.get(&path("metadata")).is_object(), expected.is_some(), "{steps:?}");
+        assert_eq!(server.get(&(path("data") + "?version=1")).is_object(), expected.is_some(), "{steps:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_interrupted_deletion_keeps_its_proof() {
+    let (world, server) = (World::default(), Server::shared());
+    server.mount("interrupted", 2);
+    let clients = world.open("vault", &server.spec(&world, "interrupted", 2)).await.unwrap();
+    // Each deletion sends at most five requests.
+    for position in 0..5 {
+        let key = &format!("at{position}");
+        let entries = ["a", "b"].map(|property| Entry::new(&clients, key, property));
+        for entry in &entries {
+            entry.deliver(b"v").await.unwrap();
+        }
+        for entry in &entries {
+            world.network.inject(position..usize::MAX, Ok(Response::new(503, "")));
+            assert_ne!(entry.writer.delete_at(&entry.destination).await, Ok(Some(Leftover::History)));
+            world.network.reset();
+            assert_eq!(entry.writer.delete_at(&entry.destination).await, Ok(None));
+        }
+        assert_eq!(server.get(&format!("interrupted/metadata/{key}")), Json::Null);
+    }
+}

@@ -29,6 +29,14 @@ pub(super) fn is_managed(tags: &Tags) -> bool {
     tags.get(MANAGED_BY).is_some_and(|manager| manager == MANAGER)
 }
 
+/// The error for a secret without the marker. `message` is upstream's.
+pub(super) fn not_managed(message: &str, key: &str) -> ProviderError {
+    config(format!(
+        "{message}; to hand {key:?} over, add {MANAGED_BY}={MANAGER} to its tags, labels or custom metadata, \
+         or else use another remote key"
+    ))
+}
+
 /// The tags of a PushSecret's metadata, with the ownership tag.
 pub(super) fn managed_tags(tags: &Tags) -> Result<Tags> {
     let mut tags = tags.clone();

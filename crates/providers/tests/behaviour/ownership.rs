@@ -32,6 +32,8 @@ impl Suite<'_> {
         if self.has(Feature::Ownership) && matches!(self.subject.key(), "aws" | "azurekv" | "gcpsm" | "vault")
         {
             assert_eq!(entry.writer.delete_at(&entry.destination).await, Ok(Some(Leftover::Unmarked)));
+            let error = entry.deliver(OURS).await.unwrap_err().to_string();
+            assert!(error.contains("existing\" over, add managed-by=external-secrets"), "{error}");
         }
     }
 

@@ -34,7 +34,8 @@ impl SecretWriter for Client {
         let declared_tags = cloud::managed_tags(&metadata.tags)?;
         let current = self.get(object, "").await?;
         if !current.as_ref().is_none_or(is_managed) {
-            return Err(config(format!("cannot get {} {}: {NOT_MANAGED}", object.names().noun, object.name)));
+            let message = format!("cannot get {} {}: {NOT_MANAGED}", object.names().noun, object.name);
+            return Err(cloud::not_managed(&message, &push.remote.key));
         }
         let (current, path) = (current.unwrap_or_default(), object.path()?);
         let (call, method, path, change) = match object.kind {

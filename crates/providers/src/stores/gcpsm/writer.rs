@@ -140,7 +140,7 @@ impl Client {
     async fn update(&self, key: &str, secret: &Json, mut metadata: Metadata) -> Result<()> {
         let labels = tags_of(&secret["labels"]);
         if !cloud::is_managed(&labels) {
-            return Err(config(format!("secret {key} is not managed by external secrets")));
+            return Err(cloud::not_managed(&format!("secret {key} is not managed by external secrets"), key));
         }
         if metadata.merge_policy == "Merge" {
             metadata.labels.extend(labels.clone());

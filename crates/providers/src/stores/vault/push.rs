@@ -12,6 +12,7 @@ use crate::contract::{
     Address, Destination, Found, Leftover, ProviderError, Push, PushRef, RemoteKey, Result, SecretWriter,
     SecretsClient as _, config,
 };
+use crate::stores::cloud;
 use crate::stores::location::backend;
 use crate::{go_json, json};
 
@@ -51,7 +52,7 @@ impl SecretWriter for Client {
         let _writing = self.writing.lock().await;
         let current = self.current(key).await?;
         if current.is_foreign() {
-            return Err(config("secret not managed by external-secrets"));
+            return Err(cloud::not_managed("secret not managed by external-secrets", key));
         }
         let fields = updated(current.fields.as_ref(), property, value.expose())?;
         if current.fields.as_ref() == Some(&fields) {

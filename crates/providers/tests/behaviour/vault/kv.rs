@@ -126,7 +126,8 @@ async fn a_foreign_secret_stays_foreign_when_its_newest_version_is_deleted() {
         assert_eq!(entry.inspect(b"{}").await, Ok(Found::Foreign));
         assert_eq!(
             entry.deliver(b"{}").await.unwrap_err().to_string(),
-            "secret not managed by external-secrets"
+            "secret not managed by external-secrets; to hand \"db\" over, add managed-by=external-secrets to its \
+             tags, labels or custom metadata, or else use another remote key"
         );
         entry.writer.delete_at(&entry.destination).await.unwrap();
     }

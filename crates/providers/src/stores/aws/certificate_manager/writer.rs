@@ -42,7 +42,7 @@ impl SecretWriter for CertificateManager {
             return Ok(());
         };
         if !cloud::is_managed(&current) {
-            return Err(config(NOT_MANAGED));
+            return Err(cloud::not_managed(NOT_MANAGED, key));
         }
         if self.chain(&arn).await? != chain {
             input["CertificateArn"] = json!(arn);

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::{ParameterStore, resource};
-use crate::contract::{Address, Destination, Found, Leftover, Push, PushRef, Result, SecretWriter, config};
+use crate::contract::{Address, Destination, Found, Leftover, Push, PushRef, Result, SecretWriter};
 use crate::go_json;
 use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, tags};
 use crate::stores::cloud::{self, Tags};
@@ -49,7 +49,7 @@ impl SecretWriter for ParameterStore {
         };
         let current_tags = self.tags(&name).await?;
         if !cloud::is_managed(&current_tags) {
-            return Err(config(NOT_MANAGED));
+            return Err(cloud::not_managed(NOT_MANAGED, &name));
         }
         if *current.content == value {
             return Ok(());

@@ -66,7 +66,7 @@ impl SecretWriter for SecretsManager {
             return self.create(&desired, &cloud::with_property(None, &push.remote.property, value)?).await;
         };
         if !cloud::is_managed(&tags::decode(&secret["Tags"])) {
-            return Err(config(NOT_MANAGED));
+            return Err(cloud::not_managed(NOT_MANAGED, &desired.name));
         }
         let current = self.read(desired.name.clone(), "").await?.map(|document| document.content);
         let value = cloud::with_property(current.as_deref(), &push.remote.property, value)?;

@@ -14,6 +14,7 @@ mod response;
 mod retry;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use advice::{HANDSHAKE_ADVICE, ignored_variables};
 use coffer_http::{Answer, HttpsError, Transport};
@@ -23,6 +24,7 @@ pub use pause::Pauses;
 pub use request::Request;
 use request::{Redirect, Repeat};
 pub use response::Response;
+pub(crate) use retry::MAX_TIMEOUT;
 
 use crate::contract::{Ambient, Context, Environment, ProviderError, Result, config};
 
@@ -47,11 +49,12 @@ pub struct HttpClient {
 impl HttpClient {
     pub(crate) fn new(
         provider: &'static str,
-        options: Options,
+        mut options: Options,
         context: Context,
         ambient: &Ambient,
         pauses: Pauses,
     ) -> Result<Self> {
+        options.timeout = options.timeout.min(MAX_TIMEOUT);
         Ok(Self {
             provider,
             transport: ambient.network.transport(options).map_err(|error| config(error.to_string()))?,
@@ -77,14 +80,15 @@ impl HttpClient {
     }
 
     /// Sends `request` and returns the last response, whatever its status. A request that may have been executed
-    /// is retried only if it is idempotent. `call` labels the call metric.
+    /// is retried only if it is idempotent. `call` labels the call metric. It ends within ten minutes.
     pub async fn send(&self, call: &'static str, request: Request) -> Result<Response> {
+        let last_start = self.context.clock.monotonic().saturating_add(retry::START_WINDOW);
         let mut attempt = 0;
         loop {
             let built = request.build()?;
             let server = server(built.uri());
-            self.wait_for(&server, &request).await?;
-            let result = self.round_trip(&request, built).await;
+            self.wait_for(&server, &request, last_start).await?;
+            let result = self.round_trip(&request, built, last_start).await;
             let success = result.as_ref().is_ok_and(self.is_success);
             self.context.calls.observe(self.provider, call, success);
             let (unexecuted, transient) = match &result {
@@ -109,6 +113,7 @@ impl HttpClient {
             };
             if repeatable
                 && let Some(delay) = retry::delay(&self.context, attempt, requested.unwrap_or_default())
+                && self.context.clock.monotonic().saturating_add(delay) <= last_start
             {
                 self.context.clock.sleep(delay).await;
                 attempt += 1;
@@ -127,9 +132,9 @@ impl HttpClient {
     }
 
     /// Waits for the end of a short pause. A long one is an error, so that it occupies no worker.
-    async fn wait_for(&self, server: &str, request: &Request) -> Result<()> {
+    async fn wait_for(&self, server: &str, request: &Request, last_start: Duration) -> Result<()> {
         let clock = &self.context.clock;
-        let deadline = clock.monotonic().saturating_add(retry::MAX_DELAY);
+        let deadline = clock.monotonic().saturating_add(retry::MAX_DELAY).min(last_start);
         while let Some(end) = self.pauses.end(server, clock.monotonic()) {
             if deadline < end {
                 return Err(ProviderError::Retryable(format!(
@@ -146,6 +151,7 @@ impl HttpClient {
         &self,
         request: &Request,
         mut built: http::Request<Vec<u8>>,
+        last_start: Duration,
     ) -> Result<Answer, HttpsError> {
         if request.redirect != Redirect::Never {
             let answer = self.transport.round_trip(built.clone()).await?;
@@ -156,6 +162,9 @@ impl HttpClient {
                      put the current address into the store",
                     request.describe()
                 )));
+            }
+            if last_start < self.context.clock.monotonic() {
+                return Err(HttpsError::TimedOut(retry::START_WINDOW.as_secs()));
             }
             *built.uri_mut() = location;
         }

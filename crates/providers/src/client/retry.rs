@@ -9,6 +9,13 @@ use crate::contract::Context;
 
 /// Retries for a store without `retrySettings.maxRetries`.
 const DEFAULT_RETRIES: u32 = 2;
+/// The most retries, so that a short `retryInterval` cannot flood a server for all of [`START_WINDOW`].
+const MAX_RETRIES: u32 = 100;
+/// The longest time limit of one request, whatever the store sets. BeyondTrust's spec allows this much.
+pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long after the start of a call a retry or redirect may start. With [`MAX_TIMEOUT`], it limits a call to ten
+/// minutes, during which its reconcile keeps a worker and its memory.
+pub(super) const START_WINDOW: Duration = Duration::from_secs(300);
 /// The first delay without a `retryInterval`. It doubles with each retry.
 const FIRST_DELAY: Duration = Duration::from_millis(400);
 /// Longer waits are left to the work queue, where they do not occupy a worker.
@@ -18,7 +25,7 @@ pub(super) const MAX_DELAY: Duration = Duration::from_secs(10);
 /// `Retry-After`.
 pub(super) fn delay(context: &Context, attempt: u32, requested: Duration) -> Option<Duration> {
     let retries = context.retry.and_then(|retry| retry.max_retries).unwrap_or(DEFAULT_RETRIES);
-    if attempt >= retries || requested > MAX_DELAY {
+    if attempt >= retries.min(MAX_RETRIES) || requested > MAX_DELAY {
         return None;
     }
     let delay = context.retry.and_then(|retry| retry.interval).unwrap_or_else(|| {

@@ -1,17 +1,20 @@
 //! Which requests are repeated, and `Retry-After`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_http::HttpsError;
+use async_trait::async_trait;
+use coffer_http::{Answer, HttpsError, Network, Transport};
 use coffer_providers::client::{Options, Request};
-use coffer_providers::contract::RetrySettings;
+use coffer_providers::contract::{Ambient, Context, ProviderContext, RetrySettings};
 use coffer_providers::registry;
+use coffer_runtime::random::SystemRandom;
 use coffer_sim::mocks::Response;
 use coffer_types::time::Clock as _;
 use serde_json::json;
 
 use crate::subject::Subject;
-use crate::world::{World, push};
+use crate::world::{NAMESPACE, SkippingClock, World, push, scope};
 
 const URL: &str = "https://store.test/";
 
@@ -68,6 +71,66 @@ async fn retry_settings_without_a_count_keep_the_default() {
             (world.network.reset().len(), world.clock.monotonic().as_secs() + 1),
             (attempts, attempts as u64)
         );
+    }
+}
+
+#[tokio::test]
+async fn retries_end_after_five_minutes_or_a_hundred_of_them() {
+    for (seconds, attempts) in [(0, 101), (60, 6), (300, 2), (301, 1)] {
+        let world = World::default();
+        world.network.inject(0..usize::MAX, Ok(Response::new(503, "")));
+        let retry = RetrySettings { max_retries: Some(1000), interval: Some(Duration::from_secs(seconds)) };
+        let client = world.context().with_retry_settings(retry).http("Test", Options::default()).unwrap();
+        assert_eq!(client.send("Call", Request::get(URL)).await.unwrap().status, 503);
+        assert_eq!(world.network.reset().len(), attempts, "{seconds}");
+    }
+}
+
+/// A server that responds at the last moment of each request's time limit, with a 503 and then with redirects.
+struct Slow(Arc<SkippingClock>, Duration);
+
+impl Network for Slow {
+    fn transport(&self, options: Options) -> Result<Arc<dyn Transport>, HttpsError> {
+        Ok(Arc::new(Self(self.0.clone(), options.timeout)))
+    }
+}
+
+#[async_trait]
+impl Transport for Slow {
+    async fn round_trip(&self, _: http::Request<Vec<u8>>) -> Result<Answer, HttpsError> {
+        let status = if self.0.monotonic().is_zero() { 503 } else { 307 };
+        self.0.advance(self.1);
+        let Response { status, headers, body } = Response::new(status, "").header("location", URL);
+        Ok(Answer { status, headers, body: body.into() })
+    }
+}
+
+#[tokio::test]
+async fn a_call_ends_within_ten_minutes_whatever_its_timeout() {
+    let world = World::default();
+    let base = Context {
+        access: world.cluster.clone(),
+        clock: world.clock.clone(),
+        random: Arc::new(SystemRandom::default()),
+        calls: world.cluster.clone(),
+        retry: Some(RetrySettings { max_retries: Some(1000), interval: Some(Duration::ZERO) }),
+    };
+    let network = Arc::new(Slow(world.clock.clone(), Duration::ZERO));
+    let ambient = Ambient { network, environment: Arc::new(world.environment.clone()) };
+    let mut options = Options::default();
+    options.timeout = Duration::from_secs(86_400);
+    let client = ProviderContext::new(scope(false, NAMESPACE), base, ambient).http("Test", options).unwrap();
+    assert!(client.send("Call", Request::get(URL).follow_redirect()).await.is_err());
+    assert_eq!(world.clock.monotonic().as_secs(), 600);
+}
+
+#[cfg(feature = "webhook")]
+#[test]
+fn a_webhook_timeout_above_the_limit_gives_a_warning() {
+    for (timeout, warnings) in [("5m", 0), ("301s", 1)] {
+        let spec = json!({"url": URL, "timeout": timeout, "result": {}});
+        let checked = registry::store("webhook").unwrap().check(&spec, &scope(false, NAMESPACE)).unwrap();
+        assert_eq!(checked.iter().filter(|warning| warning.contains("limited to 300s")).count(), warnings);
     }
 }
 

@@ -10,6 +10,7 @@ pub(crate) mod spec;
 use async_trait::async_trait;
 pub use spec::Spec;
 
+use crate::client::MAX_TIMEOUT;
 use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend};
 
 /// The `webhook` provider.
@@ -27,7 +28,9 @@ impl StoreBackend for Webhook {
         for selector in spec.secrets.iter().map(|secret| &secret.secret_ref).chain(ntlm) {
             endpoint::check_namespace(selector, scope.cluster)?;
         }
-        endpoint::timeout(&spec.request).map(|_| Vec::new())
+        let excessive = endpoint::timeout(&spec.request)?.filter(|timeout| MAX_TIMEOUT < *timeout);
+        let limit = MAX_TIMEOUT.as_secs();
+        Ok(Vec::from_iter(excessive.map(|_| format!("timeout is limited to {limit}s; lower it"))))
     }
 
     fn endpoint(spec: &Spec) -> Option<String> {

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use super::rewrite;
 use super::spec::{DataEntry, DeletionPolicy, ExternalSecret, FromEntry, Source, Spec, StoreRef};
+use super::unmatched::Unmatched;
 use super::versions::SourceVersions;
 use crate::generator::{self, Resolved, Run, Unresolved};
 use crate::reads::{Answer, What};
@@ -34,6 +35,8 @@ pub(crate) struct Assembled {
     pub(crate) skipped: Vec<String>,
     /// The paths of the skipped entries.
     pub(crate) absent: Vec<String>,
+    /// Empty unless the deletion policy is `Retain`.
+    pub(crate) unmatched: Unmatched,
     pub(crate) versions: SourceVersions,
 }
 
@@ -62,12 +65,21 @@ pub(crate) async fn assemble(
     max_age: Duration,
     generate: Option<(&Generators, &mut Run)>,
 ) -> Result<Assembled, Failure> {
-    let reader =
-        Reader { shared, owner, spec, max_age, budget: Budget::current(), versions: Mutex::default() };
+    let reader = Reader {
+        shared,
+        owner,
+        spec,
+        max_age,
+        budget: Budget::current(),
+        versions: Mutex::default(),
+        unmatched: Mutex::default(),
+    };
     let mut absent = Absent::default();
     let mut maps = Vec::with_capacity(spec.data_from.len());
     for (index, entry) in spec.data_from.iter().enumerate() {
-        maps.push(absent.sort(Place::From(index, entry), reader.from(entry).await)?.unwrap_or_default());
+        maps.push(
+            absent.sort(Place::From(index, entry), reader.from(index, entry).await)?.unwrap_or_default(),
+        );
     }
     let mut values = SecretMap::new();
     for (index, entry) in spec.data.iter().enumerate() {
@@ -94,7 +106,13 @@ pub(crate) async fn assemble(
     }
     let skipped = absent.0.iter().map(Place::skipped).collect();
     let absent = absent.0.iter().map(Place::name).collect();
-    Ok(Assembled { data, skipped, absent, versions: reader.versions.into_inner() })
+    Ok(Assembled {
+        data,
+        skipped,
+        absent,
+        unmatched: reader.unmatched.into_inner(),
+        versions: reader.versions.into_inner(),
+    })
 }
 
 /// An entry of the spec, for messages.
@@ -183,6 +201,7 @@ struct Reader<'a> {
     budget: Budget,
     /// Of what was read so far.
     versions: Mutex<SourceVersions>,
+    unmatched: Mutex<Unmatched>,
 }
 
 impl Reader<'_> {
@@ -210,7 +229,7 @@ impl Reader<'_> {
         Ok(value)
     }
 
-    async fn from(&self, entry: &FromEntry) -> Result<SecretMap, Problem> {
+    async fn from(&self, index: usize, entry: &FromEntry) -> Result<SecretMap, Problem> {
         let map = match &entry.source {
             Source::Nothing | Source::Generator(_) => return Ok(SecretMap::new()),
             Source::Extract(remote) => {
@@ -237,6 +256,9 @@ impl Reader<'_> {
                 let Answer::Map(map) = answer else {
                     return Err(Problem::Failed("the search returned a single value".to_owned()));
                 };
+                if map.is_empty() && self.spec.target.deletion == DeletionPolicy::Retain {
+                    self.unmatched.lock().insert(index, find);
+                }
                 map
             }
         };

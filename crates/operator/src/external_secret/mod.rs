@@ -20,6 +20,7 @@ pub(crate) mod takeover;
 pub(crate) mod target;
 pub(crate) mod template;
 mod triggers;
+pub(crate) mod unmatched;
 pub(crate) mod validate;
 pub(crate) mod versions;
 mod windows;

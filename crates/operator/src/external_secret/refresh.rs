@@ -19,6 +19,7 @@ use super::provenance::Refresh;
 use super::resume::Evidence;
 use super::sources::TemplateSources;
 use super::spec::{CreationPolicy, DEFAULT_INTERVAL, ExternalSecret, Spec, Status};
+use super::unmatched::Unmatched;
 use super::write::Fetched;
 use super::{budgeted, status, takeover};
 use crate::generator::{Delivery, Holder, Run};
@@ -229,11 +230,11 @@ impl Controller {
     }
 
     async fn deliver(&self, object: &ExternalSecret, spec: &Spec, assembled: Assembled, run: &Run) -> End {
-        let Assembled { data, skipped, versions, .. } = assembled;
+        let Assembled { data, skipped, unmatched, versions, .. } = assembled;
         for skipped in &skipped {
             self.event(object, Severity::Normal, "MissingProviderSecret", skipped);
         }
-        let mut end = self.write_target(object, spec, data, !skipped.is_empty(), run).await;
+        let mut end = self.write_target(object, spec, data, !skipped.is_empty(), unmatched, run).await;
         if end.ending == Ending::Synced && !skipped.is_empty() {
             end.message = format!("; {} entries do not exist at the provider", skipped.len());
         }
@@ -254,6 +255,7 @@ impl Controller {
         spec: &Spec,
         data: SecretMap,
         is_partial: bool,
+        unmatched: Unmatched,
         run: &Run,
     ) -> End {
         let sources = match self.load_sources(object, spec).await {
@@ -275,7 +277,8 @@ impl Controller {
             kept: run.kept(),
             revocable: run.revocable(),
         };
-        self.sync_secret(object, spec, Fetched { content, stored, is_empty, is_partial, refresh }).await
+        self.sync_secret(object, spec, Fetched { content, stored, is_empty, is_partial, unmatched, refresh })
+            .await
     }
 
     /// The status with the Ready condition of `end`. A failure is also logged and recorded as an event.

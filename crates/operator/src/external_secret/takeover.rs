@@ -11,6 +11,7 @@ use coffer_runtime::informer::Informer;
 use super::provenance::Provenance;
 use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Rewrite, Spec};
 use super::target::{self, Wanted};
+use super::unmatched::Unmatched;
 use crate::hash;
 use crate::object::ADOPT;
 use crate::secret::Secret;
@@ -28,6 +29,7 @@ pub(crate) struct Write<'a> {
     /// All ExternalSecrets.
     pub(crate) living: &'a Informer<ExternalSecret>,
     pub(crate) lacks_entries: bool,
+    pub(crate) unmatched: &'a Unmatched,
     pub(crate) refuse_foreign_keys: bool,
 }
 
@@ -38,6 +40,8 @@ pub(crate) enum Blocked {
     Forbidden(Vec<String>),
     /// These keys may be the ones that the store lacks.
     LacksEntries(Vec<String>),
+    /// These keys may have had values from this `dataFrom` entry, whose search has no matches now.
+    Unmatched { index: usize, keys: Vec<String> },
     /// The Secret would be claimed and frozen, although it keeps other values.
     Immutable,
     /// The takeover needs the annotation.
@@ -58,6 +62,15 @@ impl Write<'_> {
         }
         if !dropped.is_empty() && self.lacks_entries {
             return Err(Blocked::LacksEntries(dropped));
+        }
+        if let Some(index) = self.newly_unmatched() {
+            // A template keeps its keys when a search gives it less.
+            let lost =
+                old.iter().filter(|(key, value)| new.get(*key).is_none_or(|next| next.len() < value.len()));
+            let keys: Vec<String> = lost.map(|(key, _)| key.clone()).collect();
+            if !keys.is_empty() {
+                return Err(Blocked::Unmatched { index, keys });
+            }
         }
         if is_adopted(self.owner) {
             return Ok(dropped);
@@ -82,6 +95,11 @@ impl Write<'_> {
     pub(crate) fn check_kept(&self) -> Result<(), Blocked> {
         let is_new = self.is_takeover() || self.owner.previous_target().is_some();
         if is_new && !is_adopted(self.owner) { Err(Blocked::Immutable) } else { Ok(()) }
+    }
+
+    /// The index of a `find` entry without matches that may have had some at the last write.
+    pub(crate) fn newly_unmatched(&self) -> Option<usize> {
+        self.unmatched.first_new(self.owner, self.existing).filter(|_| !self.is_takeover())
     }
 
     /// What may block the write, for a caller that cannot run the generators and so lacks their keys.
@@ -287,6 +305,12 @@ impl fmt::Display for Blocked {
                 formatter,
                 "{} would be dropped while the store lacks some entries. Check the remote keys, or remove \
                  those keys by hand",
+                named(keys)
+            ),
+            Self::Unmatched { index, keys } => write!(
+                formatter,
+                "spec.dataFrom[{index}].find matches nothing, and {} would be dropped or shortened. Correct or \
+                 remove that entry, or accept the loss with deletionPolicy Merge",
                 named(keys)
             ),
             Self::Immutable => write!(

@@ -9,9 +9,10 @@ use super::machine::{self, Ending, Step};
 use super::provenance::{self, Provenance, Refresh};
 use super::refresh::{End, failed};
 use super::spec::{CreationPolicy, ExternalSecret, Spec};
-use super::takeover;
+use super::takeover::{self, Blocked};
 use super::target::{self, Refusal, Wanted};
 use super::template::Rendered;
+use super::unmatched::Unmatched;
 use crate::generator::Delivery;
 use crate::secret::Secret;
 use crate::{hash, key_changes, wire};
@@ -25,6 +26,7 @@ pub(super) struct Fetched<'a> {
     pub(super) is_empty: bool,
     /// Whether the store lacks an entry.
     pub(super) is_partial: bool,
+    pub(super) unmatched: Unmatched,
     pub(super) refresh: Refresh<'a>,
 }
 
@@ -174,10 +176,10 @@ impl Controller {
         create: bool,
     ) -> Result<(End, Delivery), End> {
         let key = object.target();
-        let Fetched { content, stored, is_empty, is_partial, refresh } = fetched;
+        let Fetched { content, stored, is_empty, is_partial, unmatched, refresh } = fetched;
         let fingerprint = content.as_ref().ok().map(|content| {
             hash::fingerprint(
-                &(&object.uid, object.generation, &content.labels, &content.annotations),
+                &(&object.uid, object.generation, &content.labels, &content.annotations, &unmatched),
                 &content.data,
             )
         });
@@ -216,6 +218,7 @@ impl Controller {
             stored: &stored,
             living: &self.shared.caches.external_secrets,
             lacks_entries: is_empty || is_partial,
+            unmatched: &unmatched,
             refuse_foreign_keys: self.shared.settings.refuse_foreign_keys,
         });
         let mut wanted = self.build(object, spec, content, write.as_ref(), kept.is_some())?;
@@ -233,6 +236,9 @@ impl Controller {
                 current.as_ref(),
                 &mut wanted.secret,
             );
+        }
+        if takes_values {
+            unmatched.write(object, &mut wanted.secret);
         }
         let recorded = current.as_ref().filter(|_| self.shared.options.record_key_changes);
         if let Some(current) = recorded {
@@ -287,7 +293,11 @@ impl Controller {
         let Some(write) = write else { return Ok(wanted) };
         let checked = if keeps_values { write.check_kept() } else { Ok(()) };
         let dropped = checked.and_then(|()| write.check(&wanted)).map_err(|blocked| {
-            failed(Ending::Guarded, format!("refused to take over secret {name}: {blocked}"))
+            let (ending, verb) = match blocked {
+                Blocked::Unmatched { .. } => (Ending::FetchFailed, "update"),
+                _ => (Ending::Guarded, "take over"),
+            };
+            failed(ending, format!("refused to {verb} secret {name}: {blocked}"))
                 .saying(format!(": {blocked}"))
         })?;
         if !dropped.is_empty() {

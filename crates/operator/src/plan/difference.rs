@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value as Json;
 
 use crate::external_secret::target::{HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL};
-use crate::external_secret::versions;
+use crate::external_secret::{unmatched, versions};
 
 /// Metadata that only the operator reads.
 const BOOKKEEPING: [&str; 5] =
@@ -25,7 +25,9 @@ fn fields(object: &Json) -> BTreeMap<String, &Json> {
         [("", &object["data"]), ("labels/", &metadata["labels"]), ("annotations/", &metadata["annotations"])]
     {
         let entries =
-            map.as_object().into_iter().flatten().filter(|(key, _)| !BOOKKEEPING.contains(&key.as_str()));
+            map.as_object().into_iter().flatten().filter(|(key, _)| {
+                !BOOKKEEPING.contains(&key.as_str()) && !key.starts_with(unmatched::PREFIX)
+            });
         fields.extend(entries.map(|(key, value)| (format!("{prefix}{key}"), value)));
     }
     let others = object.as_object().into_iter().flatten();

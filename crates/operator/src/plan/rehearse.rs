@@ -22,6 +22,7 @@ use crate::external_secret::sources::TemplateSources;
 use crate::external_secret::spec::{CreationPolicy, ExternalSecret, Spec};
 use crate::external_secret::takeover::{self, Blocked};
 use crate::external_secret::target;
+use crate::external_secret::unmatched::Unmatched;
 use crate::generator::Unresolved;
 use crate::reads::WINDOW;
 use crate::secret::Secret;
@@ -99,7 +100,7 @@ impl<'a> Rehearsal<'a> {
         self.check_support(object, spec).await?;
         let fetched =
             assemble(shared, object, spec, WINDOW, None).await.map_err(|failure| unknown(failure.text))?;
-        let (data, is_partial) = (fetched.data, !fetched.skipped.is_empty());
+        let (data, is_partial, unmatched) = (fetched.data, !fetched.skipped.is_empty(), fetched.unmatched);
         let sources = match &spec.target.template {
             Some(template) => {
                 TemplateSources::load(&shared.api, &object.key.namespace, template).await.map_err(unknown)?
@@ -116,7 +117,7 @@ impl<'a> Rehearsal<'a> {
                 (secret.as_ref().map(|secret| json!(secret)), secret)
             }
         };
-        Ok(Case { shared, object, spec, data, is_partial, sources, existing, secret })
+        Ok(Case { shared, object, spec, data, is_partial, unmatched, sources, existing, secret })
     }
 
     async fn check_support(&self, object: &ExternalSecret, spec: &Spec) -> Result<(), Finding> {
@@ -162,6 +163,7 @@ struct Case<'a> {
     data: SecretMap,
     /// Whether the store lacks an entry.
     is_partial: bool,
+    unmatched: Unmatched,
     sources: TemplateSources,
     existing: Option<Json>,
     /// `existing`, unless the target is generic.
@@ -246,12 +248,18 @@ impl Case<'_> {
             stored: &self.data,
             living: &self.shared.caches.external_secrets,
             lacks_entries: self.is_partial || (self.data.is_empty() && !self.spec.has_generators()),
+            unmatched: &self.unmatched,
             refuse_foreign_keys: self.shared.settings.refuse_foreign_keys,
         })
     }
 
     async fn judge_generated(&self, out_of_date: bool) -> Result<Finding, Finding> {
         let living = &self.shared.caches.external_secrets;
+        if let Some(index) = self.write().and_then(|write| write.newly_unmatched()) {
+            return Err(unknown(format!(
+                "spec.dataFrom[{index}].find matches nothing, so the refresh fails if it would drop or shorten a value"
+            )));
+        }
         if let Some(write) = self.write().filter(|_| out_of_date)
             && Provenance::of_predecessor(write.existing, self.object, self.spec, living).is_none()
             && let Some(risk) = write.risk()
@@ -308,7 +316,9 @@ impl Case<'_> {
         // Without their values, the keys of a generator would seem to be dropped.
         if let Some(write) = self.write().filter(|_| !spec.has_generators()) {
             write.check(&wanted).map_err(|blocked| {
-                let detail = format!("the existing Secret would not be taken over: {blocked}");
+                let fate =
+                    if matches!(blocked, Blocked::Unmatched { .. }) { "updated" } else { "taken over" };
+                let detail = format!("the existing Secret would not be {fate}: {blocked}");
                 if matches!(blocked, Blocked::Forbidden(_)) { unsupported(detail) } else { unknown(detail) }
             })?;
         }

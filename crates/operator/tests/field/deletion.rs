@@ -88,3 +88,60 @@ async fn a_plan_does_not_predict_a_deletion_that_the_operator_would_reject() {
         assert_eq!(report.items[0].verdict.to_string(), "unknown", "{policy}");
     }
 }
+
+/// Reads `k`, and every key that starts with `path`.
+fn finding(path: &str, target: &Json) -> Json {
+    let object = with(external_secret("s", "1h", &["k=k"]), "dataFrom", json!([{"find": {"path": path}}]));
+    with(object, "target", target.clone())
+}
+
+#[tokio::test]
+async fn a_find_that_stops_matching_takes_nothing_out_of_a_retained_secret() {
+    let listing = json!({"template": {"data": {"all": "{{ range . }}{{ . }}{{ end }}"}}});
+    for (target, before, lost, after) in
+        [(json!({}), "db=x k=v", "db", "k=v"), (listing, "all=xv", "all", "all=v")]
+    {
+        let world = tracked_world();
+        world.remote.set("db", "x");
+        world.api.put(ES, "ns", "es", finding("d", &target));
+        world.start("operator", |_| {}).await.end().await;
+        world.api.edit(ES, "ns", "es", |es| es["spec"]["dataFrom"][0]["find"]["path"] = "typo".into());
+        let cause =
+            format!("spec.dataFrom[0].find matches nothing, and {lost} would be dropped or shortened");
+        let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+        assert_eq!(report.items[0].verdict.to_string(), "unknown");
+        assert!(report.items[0].detail.contains(&cause), "{}", report.items[0].detail);
+
+        let operator = world.start("operator", |_| {}).await;
+        let object = world.api.get(ES, "ns", "es").unwrap();
+        assert_eq!(shown(world.secret("es")), before);
+        assert_eq!(ready(&object), "False SecretSyncedError");
+        assert!(object["status"]["conditions"][0]["message"].as_str().unwrap().contains(&cause), "{object}");
+        world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["deletionPolicy"] = "Merge".into());
+        world.pass(seconds(5)).await;
+        assert_eq!(shown(world.secret("es")), after);
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_find_blocks_no_write_until_it_has_matched() {
+    let world = tracked_world();
+    world.remote.set("k", "long");
+    world.api.put(ES, "ns", "es", finding("d", &json!({})));
+    world.start("operator", |_| {}).await.end().await;
+    let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+    assert!(report.is_unchanged());
+
+    world.remote.set("k", "v");
+    let operator = world.start("operator", |_| {}).await;
+    world.pass(seconds(3700)).await;
+    assert_eq!(shown(world.secret("es")), "k=v");
+    world.remote.set("db", "x");
+    world.pass(seconds(3700)).await;
+    world.remote.remove("db");
+    world.pass(seconds(3700)).await;
+    assert_eq!(shown(world.secret("es")), "db=x k=v");
+    assert_eq!(ready(&world.api.get(ES, "ns", "es").unwrap()), "False SecretSyncedError");
+    operator.end().await;
+}

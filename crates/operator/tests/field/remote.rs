@@ -42,6 +42,10 @@ impl Remote {
         self.0.lock().values.insert(key.to_owned(), value.to_owned());
     }
 
+    pub(crate) fn remove(&self, key: &str) {
+        self.0.lock().values.remove(key);
+    }
+
     /// The reads since the last call.
     pub(crate) fn take(&self) -> Vec<Call> {
         std::mem::take(&mut self.0.lock().calls)
@@ -149,8 +153,11 @@ impl SecretsClient for Client {
         Ok(SecretMap::new())
     }
 
-    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap, ProviderError> {
-        Ok(SecretMap::new())
+    /// Only a path matches, as a prefix of the key.
+    async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap, ProviderError> {
+        let mut values = self.remote.0.lock().values.clone();
+        values.retain(|key, _| find.path.as_deref().is_some_and(|path| key.starts_with(path)));
+        Ok(values.into_iter().map(|(key, value)| (key, SecretBytes::from(value))).collect())
     }
 
     async fn validate(&self) -> Result<Validation, ProviderError> {

@@ -1,0 +1,49 @@
+//! The `find` entries without matches. Pure.
+//!
+//! One that has never matched is harmless, but one that stops matching takes its values out of the Secret. The
+//! Secret lists those that had no matches when it was written, so the difference is known after a restart.
+
+use std::collections::BTreeMap;
+
+use coffer_providers::contract::Find;
+use serde_json::json;
+
+use super::spec::ExternalSecret;
+use crate::hash;
+use crate::secret::Secret;
+
+pub(crate) const PREFIX: &str = "coffer.dev/unmatched-";
+
+/// The digest of each search, by the index of its `dataFrom` entry.
+#[derive(Default, Hash)]
+pub(crate) struct Unmatched(BTreeMap<usize, String>);
+
+impl Unmatched {
+    pub(super) fn insert(&mut self, index: usize, find: &Find) {
+        let search = json!([find.path, find.name, find.tags]).to_string();
+        self.0.insert(index, hash::text_hash(&search)[..12].to_owned());
+    }
+
+    /// The index of the first entry that `secret` does not list.
+    pub(super) fn first_new(&self, owner: &ExternalSecret, secret: &Secret) -> Option<usize> {
+        let listed = secret.annotation(&annotation(owner)).unwrap_or_default();
+        let is_listed = |digest: &str| listed.split(',').any(|known| known == digest);
+        self.0.iter().find(|(_, digest)| !is_listed(digest)).map(|(index, _)| *index)
+    }
+
+    /// Replaces the list of `owner` in `wanted`.
+    pub(super) fn write(&self, owner: &ExternalSecret, wanted: &mut Secret) {
+        let annotations = wanted.metadata.annotations.get_or_insert_default();
+        if self.0.is_empty() {
+            annotations.remove(&annotation(owner));
+        } else {
+            let digests: Vec<&str> = self.0.values().map(String::as_str).collect();
+            annotations.insert(annotation(owner), digests.join(","));
+        }
+    }
+}
+
+/// Several ExternalSecrets can merge into one Secret, so each name has its own annotation.
+fn annotation(owner: &ExternalSecret) -> String {
+    format!("{PREFIX}{}", &hash::text_hash(&owner.key.name)[..12])
+}

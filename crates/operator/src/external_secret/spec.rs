@@ -318,6 +318,11 @@ impl ExternalSecret {
         ObjectKey::new(self.key.namespace.clone(), name)
     }
 
+    /// Whether its target is the Secret `key`, and not a generic target of that name.
+    pub(crate) fn targets_secret(&self, key: &ObjectKey) -> bool {
+        self.target() == *key && !self.spec.as_ref().is_ok_and(|spec| spec.target.manifest.is_some())
+    }
+
     /// Whether the status names the target as the Secret that was last written.
     pub(crate) fn is_bound(&self) -> bool {
         self.status.binding == self.target().name

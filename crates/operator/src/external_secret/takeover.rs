@@ -138,7 +138,7 @@ impl Write<'_> {
         let target = self.owner.target();
         let has_writer = || {
             let writes =
-                |other: &ExternalSecret| other.is_bound() && other.target() == target && !other.deleting;
+                |other: &ExternalSecret| other.is_bound() && other.targets_secret(&target) && !other.deleting;
             !self.living.select(&target.namespace, |_, other| writes(other).then_some(())).is_empty()
         };
         let applies = !self.spec.target.creation.keeps_foreign_keys()
@@ -152,16 +152,12 @@ impl Write<'_> {
     fn neighbours_values(&self) -> Vec<String> {
         let target = self.owner.target();
         let keys = self.living.select(&target.namespace, |_, other| {
-            let spec = other.spec.as_deref().ok().filter(|spec| generates_once(spec))?;
-            (other.uid != self.owner.uid && spec.target.manifest.is_none() && other.target() == target).then(
-                || {
-                    let mut keys = target::written_keys(other, self.existing);
-                    keys.extend(
-                        Provenance::of(self.existing, other).iter().flat_map(Provenance::keys).cloned(),
-                    );
-                    keys
-                },
-            )
+            let lasts = other.spec.as_deref().is_ok_and(generates_once);
+            (lasts && other.uid != self.owner.uid && other.targets_secret(&target)).then(|| {
+                let mut keys = target::written_keys(other, self.existing);
+                keys.extend(Provenance::of(self.existing, other).iter().flat_map(Provenance::keys).cloned());
+                keys
+            })
         });
         keys.into_iter().flatten().filter(|key| self.existing.data.contains_key(key)).collect()
     }

@@ -134,7 +134,7 @@ impl Controller {
         let has_successor = || {
             let succeeds = |other: &ExternalSecret| {
                 !other.deleting
-                    && other.target() == object.target()
+                    && other.targets_secret(&object.target())
                     && other.spec.as_deref().is_ok_and(|spec| spec.has_generators() || spec.renders_random)
             };
             let living = &self.shared.caches.external_secrets;

@@ -840,3 +840,35 @@ async fn a_removed_generator_blocks_only_a_rename_that_deletes_its_password() {
         operator.end().await;
     }
 }
+
+fn config_map() -> Json {
+    json!({"apiVersion": "v1", "kind": "ConfigMap"})
+}
+
+#[tokio::test]
+async fn a_generic_target_of_the_same_name_is_no_successor() {
+    let world = setting();
+    world.api.put(ES, "ns", "old", password(json!({"name": "t"})));
+    world.api.put(ES, "ns", "generic", password(json!({"name": "t", "manifest": config_map()})));
+    let operator = world.start("operator", |_| {}).await;
+    assert!(world.secret("t").is_some());
+    world.api.delete_object(ES, "ns", "old");
+    world.pass_collecting(seconds(5)).await;
+    assert!(world.secret("t").is_none());
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_generic_target_of_the_same_name_is_no_writer() {
+    let world = setting();
+    world.remote.set("other", "w");
+    world.api.put(ES, "ns", "es", reading(json!({"creationPolicy": "Orphan"})));
+    let operator = world.start("operator", |_| {}).await;
+    world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["manifest"] = config_map());
+    world.settle().await;
+    let new = with(external_secret("s", "1h", &["k=other"]), "target", json!({"name": "es"}));
+    world.api.put(ES, "ns", "new", new);
+    world.settle().await;
+    assert_eq!((shown(world.secret("es")).as_str(), state(&world, "new").as_str()), ("k=w", SYNCED));
+    operator.end().await;
+}

@@ -6,7 +6,6 @@ use serde_json::{Value as Json, json};
 use super::Kind;
 use super::spec::Spec;
 use crate::external_secret::machine::SYNCED;
-use crate::external_secret::template::names_random_function;
 use crate::external_secret::versions::ANNOTATION as SOURCE_VERSIONS;
 use crate::object::{Meta, merge_diff};
 
@@ -72,25 +71,16 @@ impl Child {
         }))
     }
 
-    /// Whether deleting it would destroy the only copy of a value that is generated once. It reads the JSON,
-    /// because a child whose spec has become invalid still has its value.
-    pub(super) fn has_only_copy(&self, kind: &Kind) -> bool {
+    /// Whether deleting this PushSecret would destroy the only copy of a value that is generated once. It reads the
+    /// JSON, because a child whose spec has become invalid still has its value.
+    pub(super) fn pushes_only_copy(&self, kind: &Kind) -> bool {
         let spec = &self.spec;
         let has_interval = spec["refreshInterval"]
             .as_str()
             .is_none_or(|text| duration::parse(text).is_ok_and(|nanoseconds| 0 < nanoseconds));
-        if kind.is_external_secret() {
-            let mut entries = spec["dataFrom"].as_array().into_iter().flatten();
-            let is_periodic = matches!(spec["refreshPolicy"].as_str(), None | Some("" | "Periodic"));
-            (entries.any(|entry| entry["sourceRef"]["generatorRef"].is_object())
-                || names_random_function(&spec["target"]["template"]))
-                && destroys(kind, spec)
-                && (spec["target"]["immutable"] == true || !(is_periodic && has_interval))
-        } else {
-            spec["selector"]["generatorRef"].is_object()
-                && destroys(kind, spec)
-                && (spec["updatePolicy"] == "IfNotExists" || !has_interval)
-        }
+        spec["selector"]["generatorRef"].is_object()
+            && destroys(kind, spec)
+            && (spec["updatePolicy"] == "IfNotExists" || !has_interval)
     }
 
     pub(super) fn destroys(&self, kind: &Kind) -> bool {

@@ -1,10 +1,10 @@
 //! Creates, updates and deletes the children of both cluster kinds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey};
+use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey, SECRETS};
 use coffer_runtime::events::Severity;
 use coffer_runtime::informer::{Change, Informer};
 use coffer_runtime::metrics::Registry;
@@ -22,9 +22,11 @@ use super::report::{NAMESPACES_FAILED, Report};
 use super::spec::Spec;
 use crate::external_secret::spec::Condition;
 use crate::external_secret::status::conditions_json;
+use crate::external_secret::takeover;
 use crate::metrics::KindMetrics;
 use crate::object::{FIELD_MANAGER, Meta, kept, merge_diff, retry};
 use crate::schedule;
+use crate::secret::Secret;
 use crate::shared::Shared;
 use crate::watches::Watches;
 
@@ -215,12 +217,20 @@ impl Controller {
         let targets = self.namespaces.select("", |key, namespace| {
             (spec.selects(namespace) && !namespace.is_deleting()).then(|| key.name.clone())
         });
+        let targets = BTreeSet::from_iter(targets);
         let (mut report, mut written) = (Report::default(), BTreeMap::new());
         let desired = child::desired(self.kind, meta, spec, name);
-        for namespace in targets {
+        for namespace in &targets {
             let readiness =
-                self.write_child(meta, &ObjectKey::new(&namespace, name), &desired, &mut report).await;
-            written.extend(readiness.map(|readiness| (namespace, readiness)));
+                self.write_child(meta, &ObjectKey::new(namespace, name), &desired, &mut report).await;
+            written.extend(readiness.map(|readiness| (namespace.clone(), readiness)));
+        }
+        let mut children = self.children_of(parent);
+        for child in &mut children {
+            let is_wanted = child.key.name == *name && targets.contains(&child.key.namespace);
+            if self.kind.is_external_secret() && !is_wanted {
+                child.has_only_copy = self.has_only_copy(child, &mut report).await?;
+            }
         }
 
         // The writes can take long, and a spec that was corrected in the meantime must not delete anything.
@@ -238,7 +248,7 @@ impl Controller {
             target: target.as_deref(),
             written: &written,
         };
-        let decision = removal::decide(goal, self.children_of(parent));
+        let decision = removal::decide(goal, children);
         for (key, hold) in &decision.held {
             report.held(self.kind, key, hold);
         }
@@ -307,7 +317,8 @@ impl Controller {
         let existing = keys.into_iter().filter_map(|key| {
             let (resource_version, cached) = self.children.get_versioned(&key)?;
             let child = cached.as_deref().filter(|child| is_own(child))?;
-            let has_only_copy = child.has_only_copy(self.kind);
+            // An ExternalSecret counts as having it until `has_only_copy` has shown otherwise.
+            let has_only_copy = self.kind.is_external_secret() || child.pushes_only_copy(self.kind);
             let target = child.target(self.kind, &key.name);
             let is_too_destructive = keeps && child.destroys(self.kind);
             Some(Existing {
@@ -320,6 +331,18 @@ impl Controller {
             })
         });
         existing.collect()
+    }
+
+    /// Evaluates an ExternalSecret and the Secret that it wrote last.
+    async fn has_only_copy(&self, child: &Existing, report: &mut Report) -> Result<bool, ApiError> {
+        let object = self.shared.caches.external_secrets.get(&child.key);
+        let Some(object) = object.filter(|object| object.resource_version == child.resource_version) else {
+            report.conflict = true;
+            return Ok(true);
+        };
+        let key = object.previous_target().unwrap_or_else(|| object.target());
+        let secret = self.shared.api.get::<Secret>(&SECRETS, &key).await?;
+        Ok(takeover::has_only_copy(&object, secret.as_ref()))
     }
 
     async fn delete_child(&self, removal: Removal, report: &mut Report) {

@@ -184,6 +184,11 @@ impl Provenance {
         hash::data_hash(&own.collect()) == self.hash
     }
 
+    /// Whether the spec that wrote it had a generator or rendered random values.
+    pub(crate) fn is_generated(&self) -> bool {
+        !self.spec.is_empty()
+    }
+
     /// Whether it names credentials that get revoked.
     pub(crate) fn is_revocable(&self) -> bool {
         !self.revocable.is_empty()

@@ -260,7 +260,21 @@ pub(super) fn blocked_omission(owner: &ExternalSecret, spec: &Spec) -> Option<St
 
 /// Whether the generated values are meant to last.
 pub(super) fn generates_once(spec: &Spec) -> bool {
-    spec.renders_random || spec.has_generators() && (spec.target.immutable || !spec.is_periodic())
+    spec.renders_random || spec.has_generators() && values_last(spec)
+}
+
+fn values_last(spec: &Spec) -> bool {
+    spec.target.immutable || !spec.is_periodic()
+}
+
+/// Whether deleting `owner` could destroy the only copy of a value that is generated once. `secret` is the one that
+/// it wrote last, whose record outlasts an edit that caused no refresh.
+pub(crate) fn has_only_copy(owner: &ExternalSecret, secret: Option<&Secret>) -> bool {
+    // An invalid spec does not show what it has written.
+    let Ok(spec) = owner.spec.as_deref() else { return !owner.status.synced.is_empty() };
+    let record = secret.and_then(|secret| Provenance::of(secret, owner));
+    spec.target.creation == CreationPolicy::Owner
+        && (generates_once(spec) || values_last(spec) && record.is_some_and(|record| record.is_generated()))
 }
 
 /// The values of `fetched` that are known to come from a store. It is empty if no check needs them.

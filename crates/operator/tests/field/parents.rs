@@ -415,3 +415,16 @@ async fn a_policy_that_changes_with_the_selection_applies_to_the_removed_child()
         (Json::Null, "token=1")
     );
 }
+
+#[tokio::test]
+async fn an_edit_without_a_refresh_does_not_end_the_hold_on_a_generated_value() {
+    for (field, value) in [("dataFrom", json!([])), ("refreshInterval", json!("soon"))] {
+        let mut family = Family::running(PULL, &json!({"refreshPolicy": "CreatedOnce"})).await;
+        let api = &family.test.world.api;
+        api.edit(PULL.parents, "", "app", |parent| parent["spec"][PULL.spec_field][field] = value);
+        family.restart().await;
+        family.label("none").await;
+        assert_eq!(shown(family.test.world.secret("app")), "token=1", "{field}");
+        family.expect_listed("only copy");
+    }
+}

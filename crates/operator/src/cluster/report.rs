@@ -53,20 +53,21 @@ impl Report {
     }
 
     pub(super) fn held(&mut self, kind: &Kind, key: &ObjectKey, hold: &Hold) {
-        const ONLY_COPY: &str = "deleting it would destroy the only copy of a generated value";
+        const ONLY_COPY: &str = "deleting it could destroy the only copy of a generated value";
+        let (name, field) = (&key.name, kind.name_field);
         let why = match hold {
             Hold::UnmatchedTerm(problem) => format!("{problem}, or delete the {} by hand", kind.noun),
             Hold::OnlyCopyDeselected => {
                 format!("{ONLY_COPY}; select the namespace again, or delete it by hand")
             }
             Hold::OnlyCopyRenamed => format!(
-                "{ONLY_COPY}; restore {}, or delete it with kubectl delete --cascade=orphan, which \
-                 leaves the value",
-                kind.name_field
+                "{ONLY_COPY}; set {field} to {name} to keep using it, or delete it and leave the value with: \
+                 kubectl delete {} {name} -n {} --cascade=orphan",
+                kind.child.plural, key.namespace
             ),
             Hold::NoSuccessor => format!(
-                "its successor has delivered nothing yet; remove the obstacle, restore {}, or delete it by hand",
-                kind.name_field
+                "its successor has delivered nothing yet; remove the obstacle, set {field} to {name}, or delete \
+                 {name} by hand"
             ),
         };
         self.provisioned.insert(key.namespace.clone());

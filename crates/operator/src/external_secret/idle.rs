@@ -57,7 +57,8 @@ impl Controller {
             return Ok(false);
         };
         let own = self.remember(object, |memory| memory.own.clone());
-        // The hash of a shared Secret also matches if another ExternalSecret made it anew without our keys.
+        // The hash of a shared Secret also matches if another ExternalSecret created it again without our
+        // keys.
         let has_own_keys = !spec.target.creation.keeps_foreign_keys()
             || own.as_ref().is_some_and(|own| own.is_in(&secret))
             || Provenance::of(&secret, object).is_some_and(|record| record.is_in(&secret))

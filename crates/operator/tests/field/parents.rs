@@ -428,3 +428,13 @@ async fn an_edit_without_a_refresh_does_not_end_the_hold_on_a_generated_value() 
         family.expect_listed("only copy");
     }
 }
+
+#[tokio::test]
+async fn the_reason_after_an_undone_rename_names_the_child_to_delete() {
+    let mut family = Family::running(PULL, &json!({"refreshPolicy": "CreatedOnce"})).await;
+    family.edit(PULL.name_field, json!("new")).await;
+    family.edit(PULL.name_field, json!("app")).await;
+    family.expect_listed("kubectl delete externalsecrets new -n ns --cascade=orphan");
+    family.delete_child("new").await;
+    family.expect_ready(&["ns"]);
+}

@@ -465,7 +465,7 @@ async fn a_merge_target_that_appears_later_is_written() {
 }
 
 #[tokio::test]
-async fn a_merge_restores_its_keys_in_a_target_that_was_made_anew() {
+async fn a_merge_restores_its_keys_in_a_target_that_was_created_again() {
     for case in ["by hand", "refreshed", "refreshed while down"] {
         let world = setting();
         let other = with(external_secret("s", "1h", &["a=k"]), "target", json!({"creationPolicy": "Orphan"}));

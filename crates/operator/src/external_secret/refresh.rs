@@ -16,7 +16,7 @@ use super::controller::Controller;
 use super::generic::{self, render::Inputs};
 use super::machine::{self, Conclusion, Ending, Next, Snapshot, Why};
 use super::provenance::Refresh;
-use super::resume::Evidence;
+use super::resume::Cleared;
 use super::sources::TemplateSources;
 use super::spec::{CreationPolicy, DEFAULT_INTERVAL, ExternalSecret, Spec, Status};
 use super::unmatched::Unmatched;
@@ -102,12 +102,12 @@ impl Controller {
                     }
                 };
                 let evidence = self.evidence(object, spec, why).boxed().await?;
-                let end = match (evidence.completed, evidence.obstacle(object, spec)) {
-                    (_, Some(text)) => Some(failed(Ending::SpecRefused, &text).saying(text)),
-                    (since @ Some(_), None) => {
-                        Some(End { since, ..self.complete(object, spec, evidence).boxed().await })
+                let end = match (evidence.completed, evidence.check(object, spec)) {
+                    (_, Err(text)) => Some(failed(Ending::SpecRefused, &text).saying(text)),
+                    (since @ Some(_), Ok(cleared)) => {
+                        Some(End { since, ..self.complete(object, spec, cleared).boxed().await })
                     }
-                    (None, None) => self.sync(object, spec, why, evidence, cancelled).boxed().await,
+                    (None, Ok(cleared)) => self.sync(object, spec, why, cleared, cancelled).boxed().await,
                 };
                 let Some(end) = end else { return Ok(Outcome::Done) };
                 end
@@ -178,7 +178,7 @@ impl Controller {
         object: &ExternalSecret,
         spec: &Spec,
         why: Why,
-        evidence: Evidence,
+        cleared: Cleared,
         cancelled: &CancellationToken,
     ) -> Option<End> {
         let version = object.synced_version(None);
@@ -202,8 +202,8 @@ impl Controller {
             spec.is_periodic().then_some(spec.interval),
         )
         .await;
-        evidence.keep_values(object, spec, &mut run);
-        drop(evidence);
+        cleared.keep_values(object, spec, &mut run);
+        drop(cleared);
         let interruption = run.interruption(cancelled);
         let fetched = tokio::select! {
             biased;

@@ -28,6 +28,9 @@ pub(super) struct Evidence {
     renamed: bool,
 }
 
+/// The proof that a refresh loses no generated value. Only [`Evidence::check`] constructs it.
+pub(super) struct Cleared(Evidence);
+
 impl Controller {
     pub(super) async fn evidence(
         &self,
@@ -115,8 +118,8 @@ impl Controller {
     }
 
     /// Does what a completed refresh may have left undone. No value changes.
-    pub(super) async fn complete(&self, object: &ExternalSecret, spec: &Spec, evidence: Evidence) -> End {
-        let (Some(secret), key) = (&evidence.secret, object.target()) else { return Ending::Synced.into() };
+    pub(super) async fn complete(&self, object: &ExternalSecret, spec: &Spec, cleared: Cleared) -> End {
+        let (Some(secret), key) = (&cleared.0.secret, object.target()) else { return Ending::Synced.into() };
         if let Err(end) = self.mark(object, spec, secret).await {
             return end;
         }
@@ -130,8 +133,15 @@ impl Controller {
 }
 
 impl Evidence {
+    pub(super) fn check(self, object: &ExternalSecret, spec: &Spec) -> Result<Cleared, String> {
+        match self.obstacle(object, spec) {
+            Some(text) => Err(text),
+            None => Ok(Cleared(self)),
+        }
+    }
+
     /// Why the refresh must not happen, because it would lose generated values.
-    pub(super) fn obstacle(&self, object: &ExternalSecret, spec: &Spec) -> Option<String> {
+    fn obstacle(&self, object: &ExternalSecret, spec: &Spec) -> Option<String> {
         let secret = self.secret.as_ref()?;
         // A rename deletes only a Secret that the ExternalSecret owns.
         let is_owned =
@@ -140,18 +150,21 @@ impl Evidence {
         let abandonment = takeover::blocked_abandonment(object, spec, secret).filter(|_| is_at_risk);
         abandonment.or_else(|| takeover::blocked_rename(object, spec, secret).filter(|_| self.renamed))
     }
+}
 
+impl Cleared {
     /// Makes `run` use the generated values that the Secret still has.
     pub(super) fn keep_values(&self, object: &ExternalSecret, spec: &Spec, run: &mut Run) {
-        if let Some(secret) = self.secret.as_ref().filter(|_| self.keeps_values)
-            && let Some(record) = &self.record
+        let Self(evidence) = self;
+        if let Some(secret) = evidence.secret.as_ref().filter(|_| evidence.keeps_values)
+            && let Some(record) = &evidence.record
             && let Some(time) = record.time()
         {
             for Recovered { key, values, revocable } in record.recover(spec, secret) {
                 // A Secret from a backup can hold a credential that was revoked with the earlier ExternalSecret,
                 // and the record of a credential names the Secret that it was delivered to.
                 if !revocable
-                    || (record.is_by(object) && !self.renamed && !record.is_superseded(object, spec))
+                    || (record.is_by(object) && !evidence.renamed && !record.is_superseded(object, spec))
                 {
                     run.keep(key, time, values, revocable);
                 }

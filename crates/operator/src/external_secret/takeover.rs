@@ -48,9 +48,39 @@ pub(crate) enum Blocked {
     NotAdopted { dropped: Vec<String>, replaced: Vec<String> },
 }
 
-impl Write<'_> {
+/// The proof that the values in one version of a Secret may be replaced.
+pub(crate) struct Replaceable<'a> {
+    secret: &'a Secret,
+    dropped: Vec<String>,
+}
+
+impl<'a> Replaceable<'a> {
+    /// A write that changes no value needs no other check.
+    pub(super) fn with_same_values(secret: &'a Secret, wanted: &Secret) -> Option<Self> {
+        (secret.data == wanted.data).then(|| Self { secret, dropped: Vec::new() })
+    }
+
+    pub(super) fn secret(&self) -> &'a Secret {
+        self.secret
+    }
+
+    /// The keys of others that the write drops.
+    pub(super) fn dropped(&self) -> &[String] {
+        &self.dropped
+    }
+}
+
+impl<'a> Write<'a> {
+    /// Checks a write of `wanted`. `keeps_values` means that an immutable target keeps others than the fetched ones.
+    pub(crate) fn check(&self, wanted: &Wanted, keeps_values: bool) -> Result<Replaceable<'a>, Blocked> {
+        if keeps_values {
+            self.check_kept()?;
+        }
+        Ok(Replaceable { secret: self.existing, dropped: self.check_values(wanted)? })
+    }
+
     /// The keys of others that writing `wanted` drops, if the write is allowed.
-    pub(crate) fn check(&self, wanted: &Wanted) -> Result<Vec<String>, Blocked> {
+    fn check_values(&self, wanted: &Wanted) -> Result<Vec<String>, Blocked> {
         let (old, new) = (&self.existing.data, &wanted.secret.data);
         let claimed = self.claimed_keys();
         let dropped: Vec<String> = match &claimed {
@@ -248,14 +278,22 @@ pub(super) fn blocked_abandonment(owner: &ExternalSecret, spec: &Spec, secret: &
     })
 }
 
-/// Why a write must not happen if its template leaves out a generated value that a Secret has.
-pub(super) fn blocked_omission(owner: &ExternalSecret, spec: &Spec) -> Option<String> {
-    (generates_once(spec) && !is_adopted(owner)).then(|| {
-        format!(
+/// The proof that a template leaves out no generated value that has to last.
+pub(super) struct NothingOmitted(());
+
+/// `omits` means that the template leaves out a generated value that a Secret has.
+pub(super) fn check_omission(
+    owner: &ExternalSecret,
+    spec: &Spec,
+    omits: bool,
+) -> Result<NothingOmitted, String> {
+    if omits && generates_once(spec) && !is_adopted(owner) {
+        return Err(format!(
             "the template omits or encodes a generated value, which could be lost. Correct the template, or \
              annotate the ExternalSecret with {ADOPT}: \"true\" to apply it"
-        )
-    })
+        ));
+    }
+    Ok(NothingOmitted(()))
 }
 
 /// Whether the generated values are meant to last.

@@ -9,7 +9,7 @@ use super::machine::{self, Ending, Step};
 use super::provenance::{self, Provenance, Refresh};
 use super::refresh::{End, failed};
 use super::spec::{CreationPolicy, ExternalSecret, Spec};
-use super::takeover::{self, Blocked};
+use super::takeover::{self, Blocked, NothingOmitted, Replaceable};
 use super::target::{self, Refusal, Wanted};
 use super::template::Rendered;
 use super::unmatched::Unmatched;
@@ -124,7 +124,9 @@ impl Controller {
         if let Some(record) = Provenance::of_predecessor(current, object, spec, living) {
             record.write(object, spec, living, Some(current), &mut wanted);
         }
-        self.put(object, &object.target(), Some(current), &wanted).await.map(drop)
+        self.put(object, &object.target(), Replaceable::with_same_values(current, &wanted), &wanted)
+            .await
+            .map(drop)
     }
 
     /// Removes the owner reference once the policy is no longer Owner. That must not wait for a refresh, which may
@@ -201,11 +203,9 @@ impl Controller {
         }
         let record = content.as_ref().ok().filter(|_| provenance::is_needed(spec));
         let record = record.map(|content| Provenance::new(object, spec, &refresh, &content.data));
-        if record.as_ref().is_some_and(|record| !record.carries(&refresh))
-            && let Some(text) = takeover::blocked_omission(object, spec)
-        {
-            return Err(failed(Ending::SpecRefused, &text).saying(text));
-        }
+        let omits = record.as_ref().is_some_and(|record| !record.carries(&refresh));
+        let whole = takeover::check_omission(object, spec, omits)
+            .map_err(|text| failed(Ending::SpecRefused, &text).saying(text))?;
         let kept = current.as_ref().filter(|_| spec.target.immutable).and_then(|current| match &content {
             Ok(content) if target::holds(object, spec, current, &content.data) => None,
             Ok(_) => Some(End::kept(&key.name)),
@@ -221,7 +221,8 @@ impl Controller {
             unmatched: &unmatched,
             refuse_foreign_keys: self.shared.settings.refuse_foreign_keys,
         });
-        let mut wanted = self.build(object, spec, content, write.as_ref(), kept.is_some())?;
+        let (mut wanted, replaced) =
+            self.build(object, spec, content, whole, write.as_ref(), kept.is_some())?;
         // An immutable target keeps its values.
         let takes_values = current.is_none() || !spec.target.immutable;
         let delivery = if takes_values { Delivery::Complete } else { Delivery::NotWanted };
@@ -256,7 +257,7 @@ impl Controller {
         }
         // The watch often tells of a write before it is answered.
         let mut writing = self.writing(object);
-        let version = self.put(object, &key, current.as_ref(), &wanted.secret).await?;
+        let version = self.put(object, &key, replaced, &wanted.secret).await?;
         self.remember(object, |memory| {
             memory.saw(&key, &version, true, fingerprint);
             memory.own = Some(wanted.own);
@@ -265,14 +266,15 @@ impl Controller {
         Ok((end, delivery))
     }
 
-    fn build(
+    fn build<'a>(
         &self,
         object: &ExternalSecret,
         spec: &Spec,
         content: Result<Rendered, String>,
-        write: Option<&takeover::Write<'_>>,
+        _: NothingOmitted,
+        write: Option<&takeover::Write<'a>>,
         keeps_values: bool,
-    ) -> Result<Wanted, End> {
+    ) -> Result<(Wanted, Option<Replaceable<'a>>), End> {
         let (name, current) = (object.target().name, write.map(|write| write.existing));
         let rejected = |ending, why: String| match current {
             Some(_) => failed(ending, format!("unable to mutate secret {name}: {why}")),
@@ -290,9 +292,8 @@ impl Controller {
             Refusal::OwnedByExternalSecret(why) => rejected(Ending::OwnedByExternalSecret, why),
             Refusal::Immutable(why) => failed(Ending::Immutable, why),
         })?;
-        let Some(write) = write else { return Ok(wanted) };
-        let checked = if keeps_values { write.check_kept() } else { Ok(()) };
-        let dropped = checked.and_then(|()| write.check(&wanted)).map_err(|blocked| {
+        let Some(write) = write else { return Ok((wanted, None)) };
+        let replaced = write.check(&wanted, keeps_values).map_err(|blocked| {
             let (ending, verb) = match blocked {
                 Blocked::Unmatched { .. } => (Ending::FetchFailed, "update"),
                 _ => (Ending::Guarded, "take over"),
@@ -300,21 +301,23 @@ impl Controller {
             failed(ending, format!("refused to {verb} secret {name}: {blocked}"))
                 .saying(format!(": {blocked}"))
         })?;
+        let dropped = replaced.dropped();
         if !dropped.is_empty() {
             let text = format!("keys of others were dropped from secret {name}: {}", dropped.join(", "));
             self.event(object, Severity::Warning, "ForeignKeysDropped", text);
         }
-        Ok(wanted)
+        Ok((wanted, Some(replaced)))
     }
 
-    /// Writes, unless nothing would change; the version of the Secret afterwards.
+    /// Writes, unless nothing would change; the version of the Secret afterwards. Without a proof, it can only create.
     async fn put(
         &self,
         object: &ExternalSecret,
         key: &ObjectKey,
-        current: Option<&Secret>,
+        replaced: Option<Replaceable<'_>>,
         wanted: &Secret,
     ) -> Result<String, End> {
+        let current = replaced.as_ref().map(Replaceable::secret);
         let (api, manager) = (&self.shared.api, target::field_manager(object, current));
         let (result, reason, text): (Result<wire::Object, _>, _, _) = match current {
             Some(current) if target::same(current, wanted) => {

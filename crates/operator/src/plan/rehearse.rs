@@ -315,7 +315,7 @@ impl Case<'_> {
         let wanted = wanted.map_err(|refusal| unknown(refusal.into_text()))?;
         // Without their values, the keys of a generator would seem to be dropped.
         if let Some(write) = self.write().filter(|_| !spec.has_generators()) {
-            write.check(&wanted).map_err(|blocked| {
+            write.check(&wanted, false).map_err(|blocked| {
                 let fate =
                     if matches!(blocked, Blocked::Unmatched { .. }) { "updated" } else { "taken over" };
                 let detail = format!("the existing Secret would not be {fate}: {blocked}");

@@ -9,7 +9,7 @@ use super::machine::{self, Ending, Snapshot, Why};
 use super::provenance::{self, Provenance, Recovered};
 use super::refresh::{End, failed};
 use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
-use super::{takeover, target};
+use super::{generic, takeover, target};
 use crate::generator::Run;
 use crate::hash;
 use crate::secret::Secret;
@@ -26,6 +26,8 @@ pub(super) struct Evidence {
     keeps_values: bool,
     /// Whether `secret` is the target under its previous name.
     renamed: bool,
+    /// Whether a generic target may hold generated values that are meant to last.
+    has_generic_values: bool,
 }
 
 /// The proof that a refresh loses no generated value. Only [`Evidence::check`] constructs it.
@@ -42,8 +44,25 @@ impl Controller {
         let never_refreshes = spec.refresh != RefreshPolicy::OnChange && !spec.is_periodic();
         let is_once = why == Why::NeverSynced && never_refreshes;
         if let Some(kind) = &spec.target.manifest {
-            let written = is_once && self.has_written_generic(object, kind).await?;
-            return Ok(Evidence { completed: written.then_some(now), ..Evidence::default() });
+            let lasts = takeover::generates_once(spec)
+                && !spec.is_periodic()
+                && spec.target.creation != CreationPolicy::None
+                && why != Why::Changed;
+            let existing = if is_once || lasts { self.existing_generic(object, kind).await? } else { None };
+            let Some(existing) = existing else { return Ok(Evidence::default()) };
+            let has_hash = existing["metadata"]["annotations"][target::HASH_ANNOTATION].is_string();
+            let written = is_once && has_hash && generic::controls(object, &existing);
+            // The hash of a shared target may be that of a neighbor, so it does not show a first write.
+            let may_have_written = if spec.target.creation.keeps_foreign_keys() {
+                has_hash && why == Why::Drifted
+            } else {
+                has_hash || why == Why::Drifted
+            };
+            return Ok(Evidence {
+                completed: written.then_some(now),
+                has_generic_values: lasts && may_have_written && !written,
+                ..Evidence::default()
+            });
         }
         let is_controlled =
             || self.shared.caches.secrets.get(&key).is_some_and(|meta| meta.controller == object.uid);
@@ -70,6 +89,7 @@ impl Controller {
                 completed: None,
                 keeps_values: true,
                 renamed: true,
+                has_generic_values: false,
             });
         }
         let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &key).await? else {
@@ -114,7 +134,13 @@ impl Controller {
             && record.is_in(&secret)
             && (record.is_by(object) || needs_whole());
         let completed = record.time().filter(|_| is_complete);
-        Ok(Evidence { completed, secret: Some(secret), record: Some(record), keeps_values, renamed: false })
+        Ok(Evidence {
+            completed,
+            secret: Some(secret),
+            record: Some(record),
+            keeps_values,
+            ..Evidence::default()
+        })
     }
 
     /// Does what a completed refresh may have left undone. No value changes.
@@ -142,6 +168,9 @@ impl Evidence {
 
     /// Why the refresh must not happen, because it would lose generated values.
     fn obstacle(&self, object: &ExternalSecret, spec: &Spec) -> Option<String> {
+        if self.has_generic_values {
+            return takeover::blocked_generic(object);
+        }
         let secret = self.secret.as_ref()?;
         // A rename deletes only a Secret that the ExternalSecret owns.
         let is_owned =

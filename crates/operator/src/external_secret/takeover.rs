@@ -278,6 +278,16 @@ pub(super) fn blocked_abandonment(owner: &ExternalSecret, spec: &Spec, secret: &
     })
 }
 
+/// Why a generic target with lasting values must not be written again: it has no record that locates them.
+pub(super) fn blocked_generic(owner: &ExternalSecret) -> Option<String> {
+    (!is_adopted(owner)).then(|| {
+        format!(
+            "writing the target again would replace its generated values. If it was edited, undo the edit. To \
+             generate new values, delete the target or annotate the ExternalSecret with {ADOPT}: \"true\""
+        )
+    })
+}
+
 /// The proof that a template leaves out no generated value that has to last.
 pub(super) struct NothingOmitted(());
 

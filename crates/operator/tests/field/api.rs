@@ -351,6 +351,9 @@ impl Server {
             Method::GET if query.get("watch").is_some_and(|watch| watch == "true") => {
                 return Some(Self::watch(&mut state, place, &query, partly));
             }
+            Method::GET if request.uri().path() == "/api/v1" => success(
+                json!({"resources": [{"name": "configmaps", "kind": "ConfigMap", "namespaced": true}]}),
+            ),
             Method::GET if place.2.is_empty() => list(&state, &place, &query, partly),
             Method::GET => state.objects.get(&place).map_or_else(not_found, |object| {
                 success(if partly { partial(object) } else { object.clone() })

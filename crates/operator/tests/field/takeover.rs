@@ -872,3 +872,35 @@ async fn a_generic_target_of_the_same_name_is_no_writer() {
     assert_eq!((shown(world.secret("es")).as_str(), state(&world, "new").as_str()), ("k=w", SYNCED));
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_generic_target_keeps_a_lasting_password_after_an_edit_or_a_lost_status() {
+    for creation in ["Owner", "Orphan"] {
+        let mut world = setting();
+        world.options.generic_targets = true;
+        world.api.put(
+            ES,
+            "ns",
+            "es",
+            password(json!({"creationPolicy": creation, "manifest": config_map()})),
+        );
+        let mut operator = world.start("operator", |_| {}).await;
+        let value = || world.api.get("configmaps", "ns", "es").unwrap()["data"]["password"].clone();
+        let before = value();
+        assert!(before.is_string());
+        if creation == "Owner" {
+            world.api.edit("configmaps", "ns", "es", |target| target["data"]["user"] = "app".into());
+        } else {
+            operator.end().await;
+            world.api.edit(ES, "ns", "es", |es| es["status"] = json!({}));
+            operator = world.start("operator", |_| {}).await;
+        }
+        world.pass(seconds(5)).await;
+        assert!(value() == before, "{creation}");
+        assert!(message(&world, "es").contains("would replace its generated values"), "{creation}");
+        adopt(&world).await;
+        assert!(value() != before, "{creation}");
+        assert_eq!(state(&world, "es"), "True ResourceSynced");
+        operator.end().await;
+    }
+}

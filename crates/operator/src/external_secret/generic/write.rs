@@ -12,7 +12,6 @@ use crate::external_secret::delete::{Deletion, not_ours};
 use crate::external_secret::machine::{self, Ending, Step};
 use crate::external_secret::refresh::{End, failed};
 use crate::external_secret::spec::{ExternalSecret, Manifest, Spec};
-use crate::external_secret::target::HASH_ANNOTATION;
 use crate::external_secret::write::delivery_after;
 use crate::generator::Delivery;
 use crate::shared::FIELD_MANAGER;
@@ -38,7 +37,7 @@ impl Controller {
         let (_, Some(existing)) = self.read_generic(object, kind).await? else { return Ok(false) };
         let stored = self.remember(object, |memory| {
             // After a restart, defaulted fields look like an edit. That is no proof that a generated value was lost.
-            if memory.generic_hash.is_none() && spec.has_generators() {
+            if memory.generic_hash.is_none() && (spec.has_generators() || spec.renders_random) {
                 memory.generic_hash = Some(content_hash(&existing).unwrap_or_default().into());
             }
             memory.generic_hash.clone()
@@ -46,18 +45,15 @@ impl Controller {
         Ok(super::is_intact(&existing, stored.as_deref()))
     }
 
-    /// Whether the target shows a write of `object`.
-    pub(crate) async fn has_written_generic(
+    /// The target, if it exists. The refresh reports a kind that is unknown or forbidden.
+    pub(crate) async fn existing_generic(
         &self,
         object: &ExternalSecret,
         kind: &Manifest,
-    ) -> Result<bool, ApiError> {
+    ) -> Result<Option<Json>, ApiError> {
         match self.read_generic(object, kind).await {
-            Ok((_, Some(existing))) => Ok(controls(object, &existing)
-                && existing["metadata"]["annotations"][HASH_ANNOTATION].is_string()),
-            // The refresh reports a kind that is unknown or forbidden.
-            Err(error) if !matches!(error.code, 403 | 404) => Err(error),
-            _ => Ok(false),
+            Err(error) if matches!(error.code, 403 | 404) => Ok(None),
+            result => Ok(result?.1),
         }
     }
 

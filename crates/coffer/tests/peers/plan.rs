@@ -41,7 +41,13 @@ fn the_guides_examples_sync_and_the_plan_reports_a_rotation_by_key_name() {
     );
     assert_eq!(names, "default/db\n");
     assert_eq!(stored(), before);
-    assert_eq!(coffer.ask(&["operator", "plan", "-n", "other"]).stdout, "No ExternalSecrets found.\n");
+    kubectl.ok(&["create", "namespace", "empty"]);
+    for (namespace, exists) in [("empty", true), ("other", false)] {
+        let plan = coffer.ask(&["operator", "plan", "-n", namespace]);
+        assert_eq!((plan.code, plan.stdout.as_str()), (0, "No ExternalSecrets found.\n"));
+        let warning = format!("Warning: the namespace \"{namespace}\" does not exist.\n");
+        assert_eq!(plan.stderr.contains(&warning), !exists, "{}", plan.stderr);
+    }
 }
 
 #[test]

@@ -3,17 +3,21 @@
 use std::collections::BTreeMap;
 
 use coffer_operator::plan::{self, Entry, Report, Verdict};
+use coffer_runtime::api::{Api, NAMESPACES, ObjectKey};
+use serde::de::IgnoredAny;
 
 use crate::cli::operator::Operator;
 use crate::cli::{Global, Output};
 use crate::client;
 use crate::exit::{Exit, Failure};
 use crate::print::{columns, document};
-use crate::put;
+use crate::{put, say};
 
 pub(super) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failure> {
     let server = client::connect(global).await?;
+    let api = Api::new(server.client.clone());
     let (config, options) = super::settings(global, flags, server.client);
+    let namespace = ObjectKey::new("", &config.namespace);
     let report = plan::run(config, options).await.map_err(|error| {
         Failure::unreachable(format!("{}: {error}", server.url)).next(match error.code {
             404 => "check that the cluster serves external-secrets.io/v1: kubectl api-versions",
@@ -23,6 +27,13 @@ pub(super) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
             _ => "check the connection with: kubectl get externalsecrets --all-namespaces",
         })
     })?;
+    // An empty report reads as "nothing changes". A user who may not read namespaces gets no warning.
+    if report.items.is_empty()
+        && !namespace.name.is_empty()
+        && matches!(api.get::<IgnoredAny>(&NAMESPACES, &namespace).await, Ok(None))
+    {
+        say(&format!("Warning: the namespace {:?} does not exist.", namespace.name));
+    }
     put(&match global.output {
         Output::Table => table(&report) + &push_table(&report),
         Output::Json | Output::Yaml => document(&report, global.output)?,

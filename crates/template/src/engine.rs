@@ -90,6 +90,13 @@ impl Engine {
         meter.freeing(|| syntax::parse(&Context::new(self, &meter, name, source)).map(drop))
     }
 
+    /// Whether `source` has a call of a function whose name `wanted` accepts. Text, comments, strings and fields
+    /// are no calls. It fails only if the source cannot be split into tokens.
+    pub fn calls(&self, source: &[u8], wanted: impl Fn(&str) -> bool) -> Result<bool, Error> {
+        let meter = self.meter();
+        meter.freeing(|| syntax::calls(&Context::new(self, &meter, "", source), wanted))
+    }
+
     /// Parses and executes `source`. `name` appears in errors.
     pub fn render(&self, name: &str, source: &[u8], data: Data<'_>) -> Result<SecretBytes, Error> {
         let meter = self.meter();

@@ -10,7 +10,31 @@ use std::collections::BTreeMap;
 pub(crate) use literal::Number;
 pub(crate) use parser::parse;
 
-use crate::functions::Function;
+use self::lexer::{Kind, Lexer};
+use crate::context::Context;
+use crate::error::Error;
+use crate::functions::{self, Function};
+
+/// Whether an action names a function that `wanted` accepts. It takes linear time and builds no tree.
+pub(crate) fn calls<'a>(context: &'a Context<'a>, wanted: impl Fn(&str) -> bool) -> Result<bool, Error> {
+    let mut lexer = Lexer::new(context);
+    while lexer.text().1.is_some() {
+        if lexer.comment()? {
+            continue;
+        }
+        loop {
+            let token = lexer.token()?;
+            match token.kind {
+                Kind::Close => break,
+                Kind::Word if functions::find(token.text).is_some_and(|(name, _)| wanted(name)) => {
+                    return Ok(true);
+                }
+                _ => {}
+            }
+        }
+    }
+    Ok(false)
+}
 
 pub(crate) struct Tree<'a> {
     pub(crate) root: Vec<Node<'a>>,

@@ -92,3 +92,11 @@ fn yaml_errors_quote_nothing() {
         assert!(!error.contains("CANARY"), "{error}");
     }
 }
+
+#[test]
+fn only_a_function_in_an_action_is_a_call() {
+    let calls = |source: &str| engine().calls(source.as_bytes(), |name| name == "uuidv4").ok();
+    assert_eq!(calls("{{/* a */}}{{ if .a }}{{ upper (uuidv4) }}{{ end }}"), Some(true));
+    assert_eq!(calls(r#"uuidv4 {{/* uuidv4 */}}{{ print "uuidv4" .uuidv4 $uuidv4 }}"#), Some(false));
+    assert_eq!(calls(r#"{{ "uuidv4 }}"#), None);
+}

@@ -50,8 +50,10 @@ impl Watches {
         }
         let caches = &self.shared.caches;
         let (controller, cache) = (secrets.clone(), caches.external_secrets.clone());
-        let keep =
-            move |object| ExternalSecret::from_wire(object, Some(&cache)).map(ExternalSecret::into_kept);
+        let engine = self.shared.engine.clone();
+        let keep = move |object| {
+            ExternalSecret::from_wire(object, Some(&cache), Some(&engine)).map(ExternalSecret::into_kept)
+        };
         tasks.spawn(self.feed(&EXTERNAL_SECRETS, &caches.external_secrets, keep, move |change| {
             controller.changed(&change)
         }));

@@ -211,7 +211,8 @@ impl Controller {
             result => result?,
         };
         let cache = &self.shared.caches.external_secrets;
-        let (Some(old), Some(new)) = (cache.get(key), ExternalSecret::from_wire(response, Some(cache)))
+        let (Some(old), Some(new)) =
+            (cache.get(key), ExternalSecret::from_wire(response, Some(cache), Some(&self.shared.engine)))
         else {
             return Ok(());
         };

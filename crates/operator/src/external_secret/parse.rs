@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coffer_providers::contract::{Find, RemoteKey, RemoteRef};
+use coffer_template::Engine;
 use coffer_types::go::duration;
 use serde::Deserialize;
 use serde_json::Value as Json;
@@ -94,7 +95,7 @@ pub(super) struct RawSource {
     pub(super) generator_ref: Option<GeneratorRef>,
 }
 
-pub(super) fn parse_spec(spec: &Json) -> Result<Spec, String> {
+pub(super) fn parse_spec(spec: &Json, engine: Option<&Engine>) -> Result<Spec, String> {
     let raw = RawSpec::decode(spec)?;
     let interval = crate::schedule::floored(raw.interval()?);
     let refresh = match raw.refresh_policy.as_str() {
@@ -107,7 +108,8 @@ pub(super) fn parse_spec(spec: &Json) -> Result<Spec, String> {
     let generates =
         raw.data_from.iter().flat_map(|entry| &entry.source_ref).any(|source| source.generator_ref.is_some());
     let is_periodic = refresh == RefreshPolicy::Periodic && !interval.is_zero();
-    let renders_random = !is_periodic && super::template::names_random_function(&spec["target"]["template"]);
+    let renders_random =
+        !is_periodic && super::template::calls_random_function(&spec["target"]["template"], engine);
     Ok(Spec {
         renders_random,
         store: raw.secret_store_ref,

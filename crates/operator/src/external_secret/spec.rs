@@ -8,6 +8,7 @@ use coffer_providers::contract::{Find, RemoteRef};
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::events::Reference;
 use coffer_runtime::informer::{Informer, Kept};
+use coffer_template::Engine;
 use coffer_types::time::Timestamp;
 use serde::Deserialize;
 use serde_json::Value as Json;
@@ -257,11 +258,15 @@ impl Status {
 impl ExternalSecret {
     /// From the API's JSON; `None` when it has no name.
     pub(crate) fn parse(object: &Json) -> Option<Self> {
-        Self::from_wire(wire::Object::deserialize(object).ok()?, None)
+        Self::from_wire(wire::Object::deserialize(object).ok()?, None, None)
     }
 
     /// Shares the parsed spec with the copy in `cache` if the generation is the same.
-    pub(crate) fn from_wire(object: wire::Object, cache: Option<&Informer<Self>>) -> Option<Self> {
+    pub(crate) fn from_wire(
+        object: wire::Object,
+        cache: Option<&Informer<Self>>,
+        engine: Option<&Engine>,
+    ) -> Option<Self> {
         let metadata = object.metadata;
         let name = metadata.name.filter(|name| !name.is_empty())?;
         let key = ObjectKey::new(metadata.namespace.unwrap_or_default(), name);
@@ -269,7 +274,7 @@ impl ExternalSecret {
         let spec = match cache.and_then(|cache| cache.get(&key)) {
             Some(cached) if cached.uid == uid && cached.generation == generation => cached.spec.clone(),
             _ if let Some(problem) = object.problem => Err(problem.to_string()),
-            _ => parse::parse_spec(&object.spec).map(Arc::new),
+            _ => parse::parse_spec(&object.spec, engine).map(Arc::new),
         };
         let mut annotations = metadata.annotations.unwrap_or_default();
         let source_versions = annotations.remove(versions::ANNOTATION);

@@ -329,8 +329,9 @@ fn invalid_target(target: &str) -> String {
     )
 }
 
-/// Whether the inline text of a template names a function that makes a credential. A salted hash is none.
-pub(crate) fn names_random_function(template: &serde_json::Value) -> bool {
+/// Whether the inline text of a template calls a function that makes a credential. A salted hash is none.
+/// Any mention counts without an `engine`, which has the delimiters, and in a text that it cannot read.
+pub(super) fn calls_random_function(template: &serde_json::Value, engine: Option<&Engine>) -> bool {
     const PREFIXES: [&str; 9] = [
         "randAlpha",
         "randAscii",
@@ -345,5 +346,9 @@ pub(crate) fn names_random_function(template: &serde_json::Value) -> bool {
     let data = template["data"].as_object().into_iter().flat_map(|data| data.values());
     let literals = template["templateFrom"].as_array().into_iter().flatten().map(|from| &from["literal"]);
     let mut texts = data.chain(literals).filter_map(serde_json::Value::as_str);
-    texts.any(|text| PREFIXES.iter().any(|prefix| text.contains(prefix)))
+    let is_random = |name: &str| PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+    texts.any(|text| {
+        let calls = engine.and_then(|engine| engine.calls(text.as_bytes(), is_random).ok());
+        calls.unwrap_or_else(|| PREFIXES.iter().any(|prefix| text.contains(prefix)))
+    })
 }

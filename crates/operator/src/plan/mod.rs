@@ -119,7 +119,9 @@ pub fn run(mut config: OperatorConfig, options: Options) -> BoxFuture<'static, R
 
 async fn list_all(shared: &Shared, namespace: &str) -> Result<(), ApiError> {
     let caches = &shared.caches;
-    let keep = |object| ExternalSecret::from_wire(object, None).map(ExternalSecret::into_kept);
+    let keep = |object: wire::Object| {
+        ExternalSecret::from_wire(object, None, Some(&shared.engine)).map(ExternalSecret::into_kept)
+    };
     list(shared, &EXTERNAL_SECRETS, namespace, &caches.external_secrets, keep).await?;
     list(shared, &SECRET_STORES, namespace, &caches.secret_stores, keep_store).await?;
     // Cluster-wide permissions are needed only if a ClusterSecretStore is in use.
@@ -139,7 +141,7 @@ async fn list<T, const METADATA_ONLY: bool>(
     resource: &Resource,
     namespace: &str,
     cache: &Informer<T>,
-    keep: fn(wire::Object<METADATA_ONLY>) -> Option<Kept<T>>,
+    keep: impl Fn(wire::Object<METADATA_ONLY>) -> Option<Kept<T>>,
 ) -> Result<(), ApiError> {
     let Source { plural, mut events } = wire::Object::watch(shared.api.client(), resource, namespace);
     let mut listed = Vec::new();

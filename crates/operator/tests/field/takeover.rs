@@ -904,3 +904,24 @@ async fn a_generic_target_keeps_a_lasting_password_after_an_edit_or_a_lost_statu
         operator.end().await;
     }
 }
+
+#[tokio::test]
+async fn only_a_call_of_a_random_function_blocks_a_repair() {
+    for (text, expected) in
+        [(r#"uuidv4 <</* genCA */>><< "randAlphaNum" >>"#, SYNCED), ("<< randAlphaNum 16 >>", FAILED)]
+    {
+        let mut world = setting();
+        (world.options.template_left_delimiter, world.options.template_right_delimiter) =
+            ("<<".into(), ">>".into());
+        // It renders another value after the store has changed.
+        let template = json!({"mergePolicy": "Merge", "data": {"text": format!("{text}<< .k >>")}});
+        world.api.put(ES, "ns", "es", once(reading(json!({"template": template}))));
+        let operator = world.start("operator", |_| {}).await;
+        world.remote.set("k", "w");
+        world.pass(seconds(60)).await;
+        world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["k"] = encode("x").into());
+        world.pass(seconds(5)).await;
+        assert_eq!(state(&world, "es"), expected, "{text}");
+        operator.end().await;
+    }
+}

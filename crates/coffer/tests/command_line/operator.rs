@@ -230,3 +230,19 @@ async fn o35_definitions_that_are_absent_are_waited_for_and_v1beta1_objects_are_
     };
     assert_eq!((&object["apiVersion"], &object["spec"]["data"]), (&old["apiVersion"], &old["spec"]["data"]));
 }
+
+#[test]
+fn ignored_variables_get_one_warning_at_the_start() {
+    let (server, port) = (Server::start(), free_port());
+    let mut command = coffer(server.path());
+    command.args(["operator", "--install-crds", "--metrics-addr=0", "--kubeconfig"]).arg(&server.kubeconfig);
+    command.arg(format!("--live-addr=127.0.0.1:{port}"));
+    command.env_remove("COFFER_LOG").envs([("VAULT_SKIP_VERIFY", "true"), ("VAULT_TOKEN", "CANARY")]);
+    let mut process = Process::start("operator", &mut command, server.path());
+    process.wait_until(|| status(port, "/readyz").contains("200"));
+    let log = log(&server, "operator");
+    let warnings: Vec<_> = log.lines().filter(|line| line.contains("is ignored")).collect();
+    assert_eq!(warnings.len(), 1, "{log}");
+    assert!(["VAULT_SKIP_VERIFY", "VAULT_TOKEN"].iter().all(|name| warnings[0].contains(name)), "{log}");
+    assert!(!log.contains("CANARY"), "{log}");
+}

@@ -55,3 +55,36 @@ async fn a_server_with_only_cbc_or_p521_gets_a_cause_and_a_way_around_it() {
         assert!(["CBC", "P-521", "TLS proxy"].iter().all(|part| error.contains(part)), "{options}: {error}");
     }
 }
+
+#[cfg(feature = "peers")]
+#[tokio::test]
+async fn a_server_that_renegotiates_gets_a_cause_and_a_way_around_it() {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::process::{Command, Stdio};
+
+    use coffer_sim::peers::{Pki, free_port, program, until};
+
+    let directory = tempfile::tempdir().unwrap();
+    let pki = Pki::create(directory.path());
+    let address = format!("127.0.0.1:{}", free_port());
+    let mut command = Command::new(program("openssl"));
+    command.args(["s_server", "-tls1_2", "-accept", &address]);
+    command.arg("-cert").arg(pki.path("apiserver.crt")).arg("-key").arg(pki.path("apiserver.key"));
+    let mut server =
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    let (mut input, output) = (server.stdin.take().unwrap(), server.stdout.take().unwrap());
+    // As IIS does, the server asks for a client certificate after it has read the request.
+    std::thread::spawn(move || {
+        for _ in BufReader::new(output).lines().map_while(Result::ok).filter(|line| line.starts_with("GET "))
+        {
+            input.write_all(b"R\n").unwrap();
+        }
+    });
+    until("openssl listens", || std::net::TcpStream::connect(&address).ok());
+    let authority = std::fs::read_to_string(pki.path("ca.crt")).unwrap();
+    let spec = json!({"server": format!("https://{address}"), "caBundle": authority});
+    let error = error_of(&World::default(), spec).await;
+    server.kill().unwrap();
+    server.wait().unwrap();
+    assert!(["renegotiation", "TLS proxy"].iter().all(|part| error.contains(part)), "{error}");
+}

@@ -171,3 +171,19 @@ async fn addresses_have_the_namespace_and_no_user_information() {
         assert_eq!(address(server, namespace, path).await, "team/kv/data/db at vault https://vault.test");
     }
 }
+
+#[tokio::test]
+async fn vaults_412_is_retried_on_every_request_of_a_push() {
+    let (world, server) = (World::default(), Server::shared());
+    let clients = engine(&world, &server, "lagging", &[]).await;
+    let remote = push_ref("db", "at");
+    push(&clients, &remote, b"created").await.unwrap();
+    world.network.reset();
+    push(&clients, &remote, b"updated").await.unwrap();
+    for position in 0..world.network.reset().len() {
+        let value = format!("value-{position}");
+        world.network.inject(position..position + 1, Ok(Response::new(412, "")));
+        assert_eq!(push(&clients, &remote, value.as_bytes()).await, Ok(()), "{position}");
+        assert_eq!(server.get("lagging/data/db")["data"]["at"], value);
+    }
+}

@@ -195,6 +195,8 @@ async fn a_secret_that_something_else_manages_is_left(remote: &Remote, clients: 
             assert_eq!(entry.writer.delete_at(&destination).await, Ok(expected), "{name}");
         }
         assert_eq!(remote.get(name), expected.map_or(Json::Null, |_| before), "{name}");
+        assert_eq!(entry.writer.delete(&entry.destination.remote).await, Ok(()), "{name}");
+        assert_eq!(remote.get(name), Json::Null, "{name}");
     }
 }
 

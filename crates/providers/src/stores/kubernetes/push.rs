@@ -60,31 +60,19 @@ impl SecretWriter for Client {
         }
     }
 
-    async fn delete(&self, remote: &PushRef) -> Result<()> {
-        self.delete_at(&remote.destination()).await.map(drop)
+    /// It cannot report a leftover, so it also deletes from a Secret that something else manages.
+    async fn delete(&self, PushRef { key, property }: &PushRef) -> Result<()> {
+        let Some(secret) = self.get(&self.namespace, key).await? else { return Ok(()) };
+        self.remove(&self.namespace, secret, property).await
     }
 
     async fn delete_at(&self, destination: &Destination) -> Result<Option<Leftover>> {
         let (PushRef { key, property }, (_, namespace)) = (&destination.remote, &self.resolve(destination)?);
-        let Some(mut secret) = self.get(namespace, key).await? else { return Ok(None) };
-        if !property.is_empty() && secret.data.remove(property).is_none() {
-            return Ok(None);
-        }
-        if secret.is_controlled() {
+        let Some(secret) = self.get(namespace, key).await? else { return Ok(None) };
+        if secret.is_controlled() && (property.is_empty() || secret.data.contains_key(property)) {
             return Ok(Some(Leftover::Controlled));
         }
-        if !property.is_empty()
-            && (!secret.data.is_empty() || secret.metadata.annotations.remove(FOUND_EMPTY).is_some())
-        {
-            return self.update(namespace, &secret).await.map(|()| None);
-        }
-        // A key that was added since the read must not be deleted with the Secret.
-        let options = json!({"preconditions": {"resourceVersion": secret.metadata.resource_version}});
-        let request = self.api.request(Method::DELETE, &secret_path(namespace, key)?).json(&options);
-        match self.api.send("DeleteSecret", request, &["Status", "Secret"]).await {
-            Ok(_) | Err(ProviderError::NotFound) => Ok(None),
-            Err(error) => Err(error),
-        }
+        self.remove(namespace, secret, property).await.map(|()| None)
     }
 
     async fn exists(&self, PushRef { key, property }: &PushRef) -> Result<bool> {
@@ -122,6 +110,25 @@ impl Client {
             _ => return Err(config("remoteNamespace override is only supported with ClusterSecretStore")),
         };
         Ok((options, namespace))
+    }
+
+    async fn remove(&self, namespace: &str, mut secret: Secret, property: &str) -> Result<()> {
+        if !property.is_empty() {
+            if secret.data.remove(property).is_none() {
+                return Ok(());
+            }
+            if !secret.data.is_empty() || secret.metadata.annotations.remove(FOUND_EMPTY).is_some() {
+                return self.update(namespace, &secret).await;
+            }
+        }
+        // A key that was added since the read must not be deleted with the Secret.
+        let options = json!({"preconditions": {"resourceVersion": secret.metadata.resource_version}});
+        let path = secret_path(namespace, &secret.metadata.name)?;
+        let request = self.api.request(Method::DELETE, &path).json(&options);
+        match self.api.send("DeleteSecret", request, &["Status", "Secret"]).await {
+            Ok(_) | Err(ProviderError::NotFound) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     async fn update(&self, namespace: &str, secret: &Secret) -> Result<()> {

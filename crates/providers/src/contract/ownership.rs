@@ -136,6 +136,9 @@ pub enum Leftover {
     /// The provider requires its marker, and the secret lacks it. Nothing was changed.
     #[error("it lacks the marker managed-by=external-secrets; delete it by hand if nothing needs it")]
     Unmarked,
+    /// The Akeyless item lacks the tag of those that a push created. Nothing was changed.
+    #[error("its item lacks the tag k8s-external-secrets; delete the value by hand if nothing needs it")]
+    Untagged,
     /// Something else manages the Kubernetes Secret. Nothing was changed.
     #[error(
         "an ExternalSecret or another controller manages that Secret; delete it by hand if nothing needs it"

@@ -1,6 +1,6 @@
 //! The Akeyless provider against a mock API.
 
-use coffer_providers::contract::{Clients, Find, ProviderError, RemoteRef};
+use coffer_providers::contract::{Clients, Find, Leftover, ProviderError, RemoteRef};
 use coffer_sim::mocks::akeyless::Akeyless;
 use coffer_sim::mocks::infisical::AWS_KEY;
 use coffer_sim::mocks::{MockServer, Request, Response, SigningKey, verify_rs256};
@@ -203,6 +203,8 @@ async fn pushes_merge_and_only_created_items_are_deleted() {
     for key in ["foreign", "own"] {
         clients.writer.as_ref().unwrap().delete(&push_ref(key, "a")).await.unwrap();
     }
+    let foreign = Entry::new(&clients, "foreign", "a");
+    assert_eq!(foreign.writer.delete_at(&foreign.destination).await, Ok(Some(Leftover::Untagged)));
     assert_eq!(read(&clients, "foreign", "").await.unwrap(), r#"{"a":"v","id":12345678901234567890}"#);
     assert_eq!(read(&clients, "own", "").await.unwrap(), r#"{"value":"v"}"#);
 }

@@ -96,8 +96,9 @@ impl Suite<'_> {
         self.subject.seed(name, VALUE);
         let entry = self.property(clients, name, PROPERTIES[0]);
         if entry.inspect(OURS).await.unwrap() == Found::Absent {
+            let left = (self.subject.key() == "akeyless").then_some(Leftover::Untagged);
             match entry.deliver(OURS).await {
-                Ok(receipt) => assert_eq!(entry.writer.retract(&receipt).await, Ok(None)),
+                Ok(receipt) => assert_eq!(entry.writer.retract(&receipt).await, Ok(left)),
                 Err(error) => assert!(self.has(Feature::Ownership), "{error}"),
             }
         }

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::api::{Api, Item, origin};
 use super::reader::STATIC_SECRET;
-use crate::contract::{Address, Destination, Found, Push, PushRef, Result, SecretWriter, config};
+use crate::contract::{Address, Destination, Found, Leftover, Push, PushRef, Result, SecretWriter, config};
 use crate::stores::cloud::utf8;
 use crate::stores::location::{backend, fingerprint};
 use crate::{go_json, json};
@@ -40,17 +40,25 @@ impl SecretWriter for Api {
         }
     }
 
-    async fn delete(&self, PushRef { key, property }: &PushRef) -> Result<()> {
+    async fn delete(&self, remote: &PushRef) -> Result<()> {
+        self.delete_at(&remote.destination()).await.map(drop)
+    }
+
+    async fn delete_at(&self, destination: &Destination) -> Result<Option<Leftover>> {
+        let PushRef { key, property } = &destination.remote;
         let _writing = self.writing.lock().await;
-        let Some(item) = self.describe(key).await?.filter(is_managed) else { return Ok(()) };
+        let Some(item) = self.describe(key).await? else { return Ok(None) };
+        if !is_managed(&item) {
+            return Ok(Some(Leftover::Untagged));
+        }
         if !property.is_empty() {
             let mut members = self.members(key, &item).await?;
             let removed = members.remove(property).is_some();
             if !members.is_empty() {
-                return if removed { self.update(key, &members).await } else { Ok(()) };
+                return if removed { self.update(key, &members).await.map(|()| None) } else { Ok(None) };
             }
         }
-        self.call("delete-item", json!({"name": key})).await.map(drop)
+        self.call("delete-item", json!({"name": key})).await.map(|_| None)
     }
 
     async fn exists(&self, PushRef { key, property }: &PushRef) -> Result<bool> {

@@ -94,9 +94,13 @@ impl<'a> Write<'a> {
             return Err(Blocked::LacksEntries(dropped));
         }
         if let Some(index) = self.newly_unmatched() {
-            // A template keeps its keys when a search gives it less.
-            let lost =
-                old.iter().filter(|(key, value)| new.get(*key).is_none_or(|next| next.len() < value.len()));
+            // A composed value keeps its key when a search gives it less. Any other value was merely rotated.
+            let own = target::own_keys(self.owner, self.spec, self.existing);
+            let lost = old.iter().filter(|(key, value)| {
+                new.get(*key).is_none_or(|next| {
+                    next.len() < value.len() && own.contains(*key) && self.is_composed(key)
+                })
+            });
             let keys: Vec<String> = lost.map(|(key, _)| key.clone()).collect();
             if !keys.is_empty() {
                 return Err(Blocked::Unmatched { index, keys });
@@ -130,6 +134,13 @@ impl<'a> Write<'a> {
     /// The index of a `find` entry without matches that may have had some at the last write.
     pub(crate) fn newly_unmatched(&self) -> Option<usize> {
         self.unmatched.first_new(self.owner, self.existing).filter(|_| !self.is_takeover())
+    }
+
+    /// Whether the value of `key` may be made of several fetched ones.
+    fn is_composed(&self, key: &str) -> bool {
+        let mut rewrites = self.spec.data_from.iter().flat_map(|entry| &entry.rewrites);
+        self.spec.target.template.as_ref().is_some_and(|template| template.may_render(key))
+            || rewrites.any(|rewrite| matches!(rewrite, Rewrite::Merge(merge) if merge.strategy == "JSON"))
     }
 
     /// What may block the write, for a caller that cannot run the generators and so lacks their keys.

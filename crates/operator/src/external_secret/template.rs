@@ -277,6 +277,11 @@ impl Template {
         self.merge_policy == "Merge" || (self.data.is_empty() && self.template_from.is_empty())
     }
 
+    /// Whether it may give the data key `key` its value.
+    pub(super) fn may_render(&self, key: &str) -> bool {
+        self.data.contains_key(key) || !self.template_from.is_empty()
+    }
+
     /// The checks that the controller repeats, so that a missing webhook does not bypass them.
     pub(crate) fn check(&self, targets_secret: bool) -> Result<(), String> {
         let violations = self.violations(targets_secret);

@@ -145,3 +145,41 @@ async fn a_find_blocks_no_write_until_it_has_matched() {
     assert_eq!(ready(&world.api.get(ES, "ns", "es").unwrap()), "False SecretSyncedError");
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_find_without_matches_blocks_no_rotation_after_a_switch_from_eso() {
+    for target in [json!({}), json!({"template": {"type": "Opaque"}})] {
+        let world = tracked_world();
+        world.remote.set("k", "long");
+        world.api.put(ES, "ns", "es", finding("d", &target));
+        world.start("operator", |_| {}).await.end().await;
+        // ESO writes the same Secret, but does not list the search.
+        world.api.edit(SECRETS, "ns", "es", |secret| {
+            let annotations = secret["metadata"]["annotations"].as_object_mut().unwrap();
+            annotations.retain(|name, _| !name.starts_with("coffer.dev/"));
+        });
+        let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+        assert!(report.is_unchanged(), "{target}");
+
+        world.remote.set("k", "v");
+        let operator = world.start("operator", |_| {}).await;
+        world.pass(seconds(3700)).await;
+        assert_eq!(shown(world.secret("es")), "k=v", "{target}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_find_without_matches_blocks_no_merge_over_a_longer_placeholder() {
+    let world = tracked_world();
+    let placeholder = json!({"data": {"url": encode("placeholder"), "other": encode("o")}});
+    world.api.put(SECRETS, "ns", "es", placeholder.clone());
+    let target = json!({"creationPolicy": "Merge", "template": {"data": {"url": "{{ .k }}"}}});
+    world.api.put(ES, "ns", "es", finding("d", &target));
+    let operator = world.start("operator", |_| {}).await;
+    assert_eq!(shown(world.secret("es")), "other=o url=v");
+    world.api.put(SECRETS, "ns", "es", placeholder);
+    world.pass(seconds(3700)).await;
+    assert_eq!(shown(world.secret("es")), "other=o url=v");
+    operator.end().await;
+}

@@ -257,7 +257,7 @@ impl Reader<'_> {
                     return Err(Problem::Failed("the search returned a single value".to_owned()));
                 };
                 if map.is_empty() && self.spec.target.deletion == DeletionPolicy::Retain {
-                    self.unmatched.lock().insert(index, find);
+                    self.unmatched.lock().insert(index, find, entry.store.as_ref());
                 }
                 map
             }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use coffer_providers::contract::Find;
 use serde_json::json;
 
-use super::spec::ExternalSecret;
+use super::spec::{ExternalSecret, StoreRef};
 use crate::hash;
 use crate::secret::Secret;
 
@@ -19,8 +19,10 @@ pub(crate) const PREFIX: &str = "coffer.dev/unmatched-";
 pub(crate) struct Unmatched(BTreeMap<usize, String>);
 
 impl Unmatched {
-    pub(super) fn insert(&mut self, index: usize, find: &Find) {
-        let search = json!([find.path, find.name, find.tags]).to_string();
+    /// `store` is that of the entry, because several entries may send one search to different stores.
+    pub(super) fn insert(&mut self, index: usize, find: &Find, store: Option<&StoreRef>) {
+        let store = store.map(|store| [&store.kind, &store.name]);
+        let search = json!([find.path, find.name, find.tags, store]).to_string();
         self.0.insert(index, hash::text_hash(&search)[..12].to_owned());
     }
 

@@ -183,3 +183,20 @@ async fn a_find_without_matches_blocks_no_merge_over_a_longer_placeholder() {
     assert_eq!(shown(world.secret("es")), "other=o url=v");
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_find_that_never_matched_does_not_excuse_the_same_one_in_another_store() {
+    let world = tracked_world();
+    world.store("empty", json!({"empty": true}));
+    world.remote.set("db", "x");
+    let mut object = finding("d", &json!({}));
+    let other = json!({"find": {"path": "d"}, "sourceRef": {"storeRef": {"name": "empty"}}});
+    object["spec"]["dataFrom"].as_array_mut().unwrap().push(other);
+    world.api.put(ES, "ns", "es", object);
+    let operator = world.start("operator", |_| {}).await;
+    world.remote.remove("db");
+    world.pass(seconds(3700)).await;
+    assert_eq!(shown(world.secret("es")), "db=x k=v");
+    assert_eq!(ready(&world.api.get(ES, "ns", "es").unwrap()), "False SecretSyncedError");
+    operator.end().await;
+}

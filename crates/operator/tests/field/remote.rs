@@ -34,6 +34,7 @@ struct State {
 
 /// The store. In `spec.provider.remote`, `token` names the Secret of the credentials (in the namespace of who
 /// asks, for a cluster store), `delay` how many seconds each answer takes, and `hangs` that none comes.
+/// With `empty`, no search matches.
 #[derive(Default)]
 pub(crate) struct Remote(Mutex<State>);
 
@@ -102,6 +103,7 @@ impl Provider for Store {
             token,
             delay: Duration::from_secs_f64(spec["delay"].as_f64().unwrap_or(0.0)),
             hangs: spec["hangs"] == true,
+            empty: spec["empty"] == true,
             clock: context.clock.clone(),
         }))
     }
@@ -113,6 +115,7 @@ struct Client {
     token: String,
     delay: Duration,
     hangs: bool,
+    empty: bool,
     clock: Arc<dyn Clock>,
 }
 
@@ -156,7 +159,7 @@ impl SecretsClient for Client {
     /// Only a path matches, as a prefix of the key.
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap, ProviderError> {
         let mut values = self.remote.0.lock().values.clone();
-        values.retain(|key, _| find.path.as_deref().is_some_and(|path| key.starts_with(path)));
+        values.retain(|key, _| !self.empty && find.path.as_deref().is_some_and(|path| key.starts_with(path)));
         Ok(values.into_iter().map(|(key, value)| (key, SecretBytes::from(value))).collect())
     }
 

@@ -340,6 +340,10 @@ impl Controller {
             report.conflict = true;
             return Ok(true);
         };
+        // While a thousand Secrets are read, some child refreshes, and the conflict keeps the status unwritten.
+        if !takeover::only_copy_depends_on_secret(&object) {
+            return Ok(takeover::has_only_copy(&object, None));
+        }
         let key = object.previous_target().unwrap_or_else(|| object.target());
         let secret = self.shared.api.get::<Secret>(&SECRETS, &key).await?;
         Ok(takeover::has_only_copy(&object, secret.as_ref()))

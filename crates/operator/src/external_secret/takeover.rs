@@ -336,6 +336,13 @@ pub(crate) fn has_only_copy(owner: &ExternalSecret, secret: Option<&Secret>) -> 
         && (generates_once(spec) || values_last(spec) && record.is_some_and(|record| record.is_generated()))
 }
 
+/// Whether the result of [`has_only_copy`] depends on the Secret.
+pub(crate) fn only_copy_depends_on_secret(owner: &ExternalSecret) -> bool {
+    owner.spec.as_deref().is_ok_and(|spec| {
+        spec.target.creation == CreationPolicy::Owner && values_last(spec) && !generates_once(spec)
+    })
+}
+
 /// The values of `fetched` that are known to come from a store. It is empty if no check needs them.
 pub(crate) fn stored_values(
     spec: &Spec,

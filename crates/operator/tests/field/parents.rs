@@ -438,3 +438,16 @@ async fn the_reason_after_an_undone_rename_names_the_child_to_delete() {
     family.delete_child("new").await;
     family.expect_ready(&["ns"]);
 }
+
+#[tokio::test]
+async fn holding_a_periodic_child_back_reads_no_secret() {
+    let family = Family::running(PULL, &json!({})).await;
+    let world = &family.test.world;
+    world.api.take();
+    world.api.edit(PULL.parents, "", "app", |parent| {
+        parent["spec"]["namespaceSelectors"] = json!([team("typo")]);
+    });
+    world.pass(seconds(30)).await;
+    family.expect_listed("team=typo");
+    assert!(!world.api.take().iter().any(|seen| seen.place.0 == "secrets" && seen.place.2 == "app"));
+}

@@ -14,7 +14,7 @@ use async_trait::async_trait;
 use coffer_providers::client::Pauses;
 use coffer_providers::contract::{
     Address, Ambient, Calls, Context, Destination, Found, Leftover, Provider, ProviderContext, ProviderError,
-    Push, PushRef, RetrySettings, Scope, SecretWriter, SecretsClient,
+    Push, PushRef, Receipt, RetrySettings, Scope, SecretWriter, SecretsClient,
 };
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::queue::core::backoff;
@@ -476,6 +476,10 @@ impl SecretWriter for InvalidatingWriter {
 
     async fn delete_at(&self, destination: &Destination) -> Result<Option<Leftover>, ProviderError> {
         self.write(self.writer.delete_at(destination)).await
+    }
+
+    async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>, ProviderError> {
+        self.write(self.writer.retract(receipt)).await
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use coffer_providers::contract::{
     Address, Capabilities, Clients, Context, Destination, Found, Leftover, Provider, ProviderContext,
-    ProviderError, Push, PushRef, Scope, SecretWriter, SecretsClient,
+    ProviderError, Push, PushRef, Receipt, Scope, SecretWriter, SecretsClient,
 };
 use coffer_types::time::Clock;
 use parking_lot::Mutex;
@@ -247,10 +247,16 @@ impl SecretWriter for Writer {
 
     async fn delete_at(&self, to: &Destination) -> Result<Option<Leftover>, ProviderError> {
         let property = &to.remote.property;
-        let delete = |object: &mut Object| {
-            object.fields.retain(|key, _| object.controlled || !property.is_empty() && key != property);
-            object.controlled.then_some(Leftover::Controlled)
-        };
-        self.call(Verb::Delete, to, delete).await
+        let delete =
+            |object: &mut Object| object.fields.retain(|key, _| !property.is_empty() && key != property);
+        self.call(Verb::Delete, to, delete).await.map(|()| None)
+    }
+
+    async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>, ProviderError> {
+        let to = &receipt.destination;
+        assert_eq!(self.address_of(to).await?, receipt.address);
+        let path = format!("{}/{}", self.backend(to), to.remote.key);
+        let is_controlled = self.backends.objects.lock().get(&path).is_some_and(|object| object.controlled);
+        if is_controlled { Ok(Some(Leftover::Controlled)) } else { self.delete_at(to).await }
     }
 }

@@ -221,38 +221,39 @@ impl Run {
         self.patch_earlier(key, &json!({"metadata": {"annotations": {LEFT: "true"}}})).await
     }
 
-    /// Patches the states of `key` that are neither this run's, nor left in a store, nor already retired.
-    async fn patch_earlier(&self, key: &str, patch: &Json) -> Result<(), ApiError> {
+    /// The states of `key` that the owner has, read past the cache, which may not have the newest one yet.
+    pub(crate) async fn states(&self, key: &str) -> Result<Vec<wire::Object>, ApiError> {
         #[derive(Deserialize)]
         struct List {
             items: Vec<wire::Object>,
         }
         if !self.shared.options.generator_state {
-            return Ok(());
+            return Ok(Vec::new());
         }
-        // The cache may not have the newest state yet.
         let request = http::Request::get(record::list_path(&self.owner, key)).body(Vec::new());
         let request = request.map_err(|error| ApiError::unreachable(error.to_string()))?;
-        let states = match self.shared.api.request::<List>(request).await {
+        let mut states = match self.shared.api.request::<List>(request).await {
             // The CRD is optional.
             Err(error) if error.is_not_found() && self.shared.caches.generator_states.is_empty() => {
-                return Ok(());
+                Vec::new()
             }
             result => result?.items,
         };
+        states.retain(|state| {
+            state.metadata.owner_references.iter().flatten().any(|owner| owner.uid == self.owner.uid)
+        });
+        Ok(states)
+    }
+
+    /// Patches the states of `key` that are neither this run's, nor left in a store, nor already retired.
+    async fn patch_earlier(&self, key: &str, patch: &Json) -> Result<(), ApiError> {
+        let states = self.states(key).await?;
         let own =
             self.undelivered.issued.get(key).filter(|issued| !issued.exposed).and_then(Issued::state_name);
         let owner_key = record::owner_key(&self.owner, key);
         for object in states {
             let (state, name) = (State::of(&object), object.metadata.name.as_deref().unwrap_or_default());
-            let is_ours =
-                object.metadata.owner_references.iter().flatten().any(|owner| owner.uid == self.owner.uid);
-            if is_ours
-                && state.owner_key == owner_key
-                && !state.left
-                && state.deadline.is_none()
-                && Some(name) != own
-            {
+            if state.owner_key == owner_key && !state.left && state.deadline.is_none() && Some(name) != own {
                 self.patch(name, patch).await?;
             }
         }

@@ -1,6 +1,6 @@
 //! Schedules pushes, and maintains the status and the finalizers of PushSecrets and their stores.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
-use super::cleanup::Cleared;
+use super::cleanup::{Cleared, LEFT};
 use super::follow::Followed;
 use super::locks::{Claims, Locks};
 use super::remote::STOPPING;
@@ -41,6 +41,8 @@ const ERRORED: &str = "Errored";
 const KEPT: &str = "PushSecret synced successfully. Existing secrets in providers unchanged. To replace them \
     with new values, change the force-sync annotation.";
 const NO_SOURCE: &str = "No Secret matches spec.selector, so nothing was pushed.";
+const MAY_ORPHAN: &str = "did not delete the generated values: the PushSecret may have been deleted with \
+    --cascade=orphan while no operator ran; delete them by hand if nothing needs them";
 /// At shutdown, a remote call gets the grace period except for the time to record the calls before it.
 const CALL_GRACE: Duration = shutdown::GRACE.saturating_sub(Duration::from_secs(2));
 
@@ -70,8 +72,15 @@ pub(crate) struct Controller {
     pub(super) followed: Followed,
     /// The generated values of failed pushes, for their retries.
     undelivered: Mutex<HashMap<ObjectKey, (Reference, Undelivered)>>,
-    /// The UIDs of PushSecrets that were seen with the `orphan` finalizer, which the garbage collector soon removes.
-    orphaning: Mutex<HashSet<String>>,
+    /// By UID, the deletions that may be orphaning. The garbage collector soon removes the finalizer that shows it.
+    orphaning: Mutex<HashMap<String, Orphaning>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Orphaning {
+    Seen,
+    /// The deletion had begun before the first list.
+    Possible,
 }
 
 impl Controller {
@@ -104,8 +113,12 @@ impl Controller {
         if let Some(gone) = old.filter(|old| new.is_none_or(|new| new.meta.uid != old.meta.uid)) {
             self.orphaning.lock().remove(&gone.meta.uid);
         }
-        let orphaned =
-            new.is_some_and(|new| new.is_orphaning() && self.orphaning.lock().insert(new.meta.uid.clone()));
+        let note = |new: &PushSecret, it| self.orphaning.lock().insert(new.meta.uid.clone(), it) != Some(it);
+        let orphaned = match new {
+            Some(new) if new.is_orphaning() => note(new, Orphaning::Seen),
+            Some(new) if old.is_none() && new.meta.is_deleting() => note(new, Orphaning::Possible),
+            _ => false,
+        };
         let edited = orphaned || old.zip(new).is_none_or(|(old, new)| old.meta.differs(&new.meta));
         if edited && let Some(object) = new.or(old) {
             self.enqueue(object);
@@ -244,8 +257,7 @@ impl Controller {
 
     async fn finalize(&self, mut attempt: Attempt<'_>) -> Result<Outcome, ApiError> {
         let (object, stop) = (attempt.survey.object, attempt.survey.stop);
-        let orphans = object.is_orphaning() || self.orphaning.lock().contains(&object.meta.uid);
-        if object.deletes() && object.meta.has_finalizer(FINALIZER) && !orphans {
+        if object.deletes() && object.meta.has_finalizer(FINALIZER) && !self.orphans(&attempt).await? {
             if let Err(message) = self.bounded(stop, attempt.clean_up()).await {
                 let abandoned = self.bounded(stop, attempt.abandon_unreachable()).await;
                 return self.fail(&mut attempt, &abandoned.err().unwrap_or(message)).await;
@@ -259,6 +271,24 @@ impl Controller {
         }
         attempt.journal.current.meta.set_finalizer(&self.shared.api, &PUSH_SECRETS, FINALIZER, false).await?;
         Ok(Outcome::Done)
+    }
+
+    /// Whether a deletion leaves the values. In doubt it leaves those that have no other copy.
+    async fn orphans(&self, attempt: &Attempt<'_>) -> Result<bool, ApiError> {
+        let object = attempt.survey.object;
+        let known = self.orphaning.lock().get(&object.meta.uid).copied();
+        if object.is_orphaning() || known == Some(Orphaning::Seen) {
+            return Ok(true);
+        }
+        // An orphaning deletion takes the owner from its GeneratorStates.
+        let in_doubt = known == Some(Orphaning::Possible)
+            && object.has_only_copy()
+            && attempt.run.states(GENERATOR_STATE_KEY).await?.is_empty();
+        if in_doubt {
+            tracing::warn!(push_secret = %object.meta.key(), detail = MAY_ORPHAN, "pushed values stay in their stores");
+            self.event(&object.meta, Severity::Warning, LEFT, MAY_ORPHAN);
+        }
+        Ok(in_doubt)
     }
 
     async fn discard_undelivered(&self, key: &ObjectKey) {
@@ -290,8 +320,8 @@ impl Controller {
             attempt.save(json!({})).await?;
             return Ok(if has_failed { Outcome::Retry } else { Outcome::Done });
         }
-        if has_failed {
-            // After a restart or an undone edit, only the condition shows that a push is missing.
+        if has_failed || !self.followed.has_pushed(&key) && self.missed_change(object) {
+            // After a restart or an undone edit, only the status shows that a push is missing.
             self.followed.postpone(&key);
         }
         let followed = self.followed.wait(&key, started).filter(|_| has_failed || !interval.is_zero());
@@ -325,6 +355,19 @@ impl Controller {
             Err(why) => self.event(&object.meta, Severity::Warning, ERRORED, &why),
         }
         outcome
+    }
+
+    /// Whether a source is not in the version that was last pushed.
+    fn missed_change(&self, object: &PushSecret) -> bool {
+        let mut read = object.ledger.records().filter(|it| !it.stale).filter_map(|it| it.input.as_ref());
+        read.any(|input| {
+            let key = ObjectKey::new(&object.meta.namespace, &input.secret);
+            self.shared
+                .caches
+                .secrets
+                .get_versioned(&key)
+                .is_some_and(|(version, _)| version != input.version)
+        })
     }
 
     async fn push_and_report(

@@ -47,6 +47,11 @@ impl Followed {
         self.0.lock().get(key).filter(|known| known.changed).map(|known| known.earliest.saturating_sub(now))
     }
 
+    /// Whether this process has begun a push. Before that, it may have missed a change.
+    pub(super) fn has_pushed(&self, key: &ObjectKey) -> bool {
+        self.0.lock().get(key).is_some_and(|known| !known.earliest.is_zero())
+    }
+
     /// A push begins. Returns whether it is to deliver a change.
     pub(super) fn begin(&self, key: &ObjectKey, now: Duration) -> bool {
         let mut all = self.0.lock();

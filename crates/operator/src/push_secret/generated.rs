@@ -62,7 +62,7 @@ impl Origin {
     pub(super) fn replaces(&self, record: &Record) -> bool {
         match &record.origin {
             _ if record.stale => false,
-            Some(old) => old.recipe != self.recipe || !(self.forced.is_empty() || self.forced == old.forced),
+            Some(old) => !(self.forced.is_empty() || self.forced == old.forced),
             // The value came from a Secret, or the object was edited before its origin could be recorded.
             None => Standing::Legacy <= record.standing,
         }
@@ -81,6 +81,8 @@ pub(super) struct Outlook {
     wanted: BTreeSet<Location>,
     /// An address that keeps the value of another key than its entry names.
     rekeyed: Option<Location>,
+    /// An address that keeps a value from another selector or template.
+    outdated: Option<Location>,
     /// An address whose foreign value will fail the push.
     blocked: Option<Location>,
 }
@@ -131,8 +133,18 @@ impl Outlook {
     }
 
     /// Also considers the values that an edit has left without an entry. A new address would not get them.
-    pub(super) fn among<'a>(mut self, rules: Rules, records: impl Iterator<Item = &'a Record>) -> Self {
-        let held = records.filter(|record| !record.stale && Standing::Equal < record.standing);
+    pub(super) fn among<'a>(
+        mut self,
+        rules: Rules,
+        origin: Option<&Origin>,
+        records: impl Iterator<Item = &'a Record>,
+    ) -> Self {
+        let records: Vec<&Record> = records.filter(|record| !record.stale).collect();
+        let mut origins = records.iter().filter_map(|record| record.origin.as_ref().zip(origin));
+        if rules.keeps && self.settled && origins.any(|(old, new)| old.recipe != new.recipe) {
+            self.outdated = self.kept.clone();
+        }
+        let held = records.iter().filter(|record| Standing::Equal < record.standing);
         let mut addresses = held.filter_map(|record| record.location.as_ref());
         if rules.leaves_values()
             && let Some(left) = addresses.find(|at| !self.wanted.contains(*at))
@@ -144,6 +156,13 @@ impl Outlook {
 
     /// The rules under which all values end up from one run.
     pub(super) fn rules(self, rules: Rules) -> Result<Rules, String> {
+        if let Some(at) = self.outdated {
+            return Err(format!(
+                "{} was generated with another selector or template, and cannot be read back; undo the edit, or \
+                 replace all values with a new force-sync annotation",
+                at.address
+            ));
+        }
         if let Some(at) = self.rekeyed {
             return Err(format!(
                 "{} holds the value of another secretKey; undo the edit, or replace all values with a new \

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coffer_providers::contract::Address;
+use coffer_providers::contract::{Address, Found};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
@@ -52,6 +52,16 @@ impl Location {
     }
 }
 
+/// What a value was made from. While that is the same, so is the value.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Input {
+    /// The name of the source Secret, and its resource version. Both are empty for a generator.
+    pub(super) secret: String,
+    pub(super) version: String,
+    /// The generation of the PushSecret.
+    pub(super) generation: i64,
+}
+
 /// What is known about one entry at one address.
 #[derive(Clone, PartialEq)]
 pub(super) struct Record {
@@ -67,6 +77,8 @@ pub(super) struct Record {
     pub(super) replica: bool,
     /// Present if the source is a generator.
     pub(super) origin: Option<Origin>,
+    /// As of the last push that wrote or inspected the address.
+    pub(super) input: Option<Input>,
 }
 
 /// Identifies a record. Records of one remote object are adjacent.
@@ -88,6 +100,7 @@ impl Record {
             stale: false,
             replica: false,
             origin: None,
+            input: None,
         }
     }
 
@@ -98,6 +111,14 @@ impl Record {
             store: self.store.clone(),
             id: self.entry.id(),
         }
+    }
+
+    /// The standing, given what the store has now. A value that was only found equal is another writer's again if
+    /// it has changed while `input` has not.
+    pub(super) fn standing_at(&self, input: &Input, found: Found) -> Standing {
+        let is_changed = self.input.as_ref() == Some(input)
+            && matches!(found, Found::Foreign | Found::Marked { equal: false });
+        if self.standing == Standing::Equal && is_changed { Standing::Skipped } else { self.standing }
     }
 
     /// The address, or the entry's key while that is unknown.
@@ -125,6 +146,8 @@ struct Stored {
     replica: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     origin: Option<Origin>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    input: Option<Input>,
 }
 
 /// All records of one PushSecret.
@@ -147,7 +170,7 @@ impl Ledger {
                 // Records that cannot be read permit nothing without an inspection.
                 ledger.put(Record::new(store, &holder, None, Standing::Uncertain));
             }
-            for Stored { standing, address: location, entry, stale, replica, origin } in stored {
+            for Stored { standing, address: location, entry, stale, replica, origin, input } in stored {
                 let entry = entry.unwrap_or_else(|| holder.clone());
                 ledger.put(Record {
                     store: store.clone(),
@@ -157,6 +180,7 @@ impl Ledger {
                     stale,
                     replica,
                     origin,
+                    input,
                 });
             }
         }
@@ -294,6 +318,7 @@ fn encode_entry(records: &[&Record]) -> Entry {
         stale: record.stale,
         replica: record.replica,
         origin: record.origin.clone(),
+        input: record.input.clone(),
     });
     let stored = json!(stored.collect::<Vec<_>>());
     holder.metadata.get_or_insert_with(|| json!({}))[RECORDS] = stored;

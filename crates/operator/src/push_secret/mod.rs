@@ -103,6 +103,16 @@ impl PushSecret {
         self.origin.as_ref().filter(|_| is_once)
     }
 
+    /// Whether it has written a value that is generated once.
+    fn has_only_copy(&self) -> bool {
+        let lasts = |spec: &Arc<Spec>| {
+            spec.update_policy == UpdatePolicy::IfNotExists || self.generated_once(spec).is_some()
+        };
+        self.origin.is_some()
+            && self.spec.as_ref().is_ok_and(lasts)
+            && self.ledger.records().any(|record| Standing::Equal < record.standing)
+    }
+
     /// Whether a push could keep some generated values and write others. A value that was only found stays even
     /// under Replace, unless it is adopted.
     fn may_mix(&self, rules: Rules) -> bool {

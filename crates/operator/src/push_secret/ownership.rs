@@ -15,6 +15,7 @@
 //! The first row needs no read, and the adopt annotation selects it for every record under Replace.
 //! A marker alone permits nothing, because every PushSecret in every cluster uses the same one. An equal value that
 //! is marked is written instead of skipped, so that its tags follow the spec, but this gives no receipt.
+//! An equal record counts as skipped once the value has changed without its source.
 //! While generated values are kept, Replace skips an existing value instead of writing it.
 //!
 //! Without a receipt, a legacy record or the annotation, Replace also blocks at a different value that overlaps a
@@ -26,10 +27,12 @@
 //! |---|---|
 //! | A wanted record of this PushSecret takes its place | forget |
 //! | It is skipped or equal | leave |
+//! | It is a whole secret, and only properties of it are wanted | leave |
 //! | Its address overlaps a wanted one | keep, or hand over to the PushSecret that wants it |
 //! | A wanted address may be the same under another server name | leave |
 //! | It may be the source Secret | leave |
-//! | The provider requires its marker, and that is gone or the value predates the first write | leave |
+//! | It existed before the first write, and the adopt annotation is not set | leave |
+//! | The provider requires its marker, and that is gone | leave |
 //! | It is a receipt | delete |
 //! | The value is marked or equal | delete |
 //! | The value is absent | forget |
@@ -175,8 +178,10 @@ pub(super) enum Reason {
     NotWritten,
     #[error("it has no receipt, no marker and no equal value")]
     Unproven,
-    #[error("it may have earlier versions from another writer; delete it by hand")]
+    #[error("it existed before this PushSecret wrote it; delete it by hand if nothing needs it")]
     Predates,
+    #[error("an entry wants one of its properties; remove its other keys by hand if nothing needs them")]
+    Narrowed,
     #[error("its marker was removed")]
     Unmarked,
     #[error("it may be a value that is still pushed under another server name")]
@@ -215,8 +220,13 @@ pub(super) fn fate<'a>(record: &'a Record, location: &'a Location, wanted: &[(Ho
     if unwritten {
         return Fate::Leave(Reason::NotWritten);
     }
-    if let Some(index) = find(&|_, _, at| at.overlaps(location)) {
+    let is_part = |at: &Location| at != location && location.encloses(at);
+    if let Some(index) = find(&|_, _, at| at.overlaps(location) && !is_part(at)) {
         return Fate::Wanted(index);
+    }
+    // Others may add properties from now on, and a receipt for the whole would delete those too.
+    if find(&|_, _, at| is_part(at)).is_some() {
+        return Fate::Leave(Reason::Narrowed);
     }
     // Equal names in different backends are ordinary between tenants, so other namespaces raise no suspicion.
     let was_occupied = |standing| matches!(standing, Standing::Adopted | Standing::Equal | Standing::Skipped);
@@ -240,10 +250,9 @@ impl Unwanted<'_> {
         !self.record.standing.is_receipt() || self.location.requires_marker()
     }
 
-    /// Whether a deletion would also destroy the versions of an earlier writer. The providers that require a marker
-    /// keep versions.
-    pub(super) fn has_earlier_versions(&self) -> bool {
-        self.record.standing == Standing::Adopted && self.location.requires_marker()
+    /// Whether another writer may have created it. That one may still need it, or its earlier versions.
+    pub(super) fn predates(&self) -> bool {
+        self.record.standing == Standing::Adopted
     }
 
     /// The proof, or `None` if there is nothing to delete.

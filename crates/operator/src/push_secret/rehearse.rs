@@ -78,7 +78,8 @@ impl Rehearsal<'_> {
             return Ok(());
         }
         let (sources, generated) = match source::peek(shared, &object.meta, &spec.selector).await? {
-            Peeked::Secrets(mut sources) => {
+            Peeked::Secrets(mut sources, versions) => {
+                self.survey.versions = versions;
                 source::render(shared, &object.meta, spec, &mut sources).await??;
                 (sources, false)
             }
@@ -120,7 +121,9 @@ impl Rehearsal<'_> {
         }
         if object.may_mix(rules) {
             // Only a run of the generator would show whether the values that stay are equal after all.
-            std::mem::take(&mut self.outlook).among(rules, self.survey.records()).rules(rules)?;
+            std::mem::take(&mut self.outlook)
+                .among(rules, object.origin.as_ref(), self.survey.records())
+                .rules(rules)?;
         }
         let fails =
             self.effects.iter().any(|effect| matches!(effect.action, Action::Blocked | Action::Unknown));
@@ -175,10 +178,11 @@ impl Rehearsal<'_> {
             Ok(location) => location,
             Err(error) => return self.add(Action::Unknown, &record, &error),
         };
-        let prior = self.survey.ledger.best(&location).map(|prior| prior.standing);
         record.location = Some(location.clone());
         // Unlike the controller, the plan reads even where it has a receipt, to report whether the value changes.
         let found = remote.inspect(source, write).await;
+        let (input, seen) = (self.survey.input(source), *found.as_ref().unwrap_or(&Found::Unknown));
+        let prior = self.survey.ledger.best(&location).map(|prior| prior.standing_at(&input, seen));
         if let Ok(found) = found
             && (rules.without_reading(prior).is_none() || write.is_empty())
             && let Some(detail) =
@@ -214,6 +218,7 @@ impl Rehearsal<'_> {
             Step::Skip(_) if is_equal => (Action::Skip, "it has the same value"),
             Step::Skip(_) => (Action::Skip, "it exists"),
             _ if is_equal => (Action::Overwrite, "with the same value"),
+            _ if found.is_err() => (Action::Overwrite, "not compared, because the read failed"),
             _ => (Action::Overwrite, ""),
         };
         if let Step::Write(standing) | Step::Skip(standing) = step {

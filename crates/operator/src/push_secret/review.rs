@@ -132,7 +132,7 @@ impl<'a> Review<'a> {
             Fate::Wanted(index) => return Ok(Verdict::Shared(Box::new(others[index - own].clone()))),
             Fate::Unwanted(unwanted) => unwanted,
         };
-        if unwanted.has_earlier_versions() && !survey.object.adopts() {
+        if unwanted.predates() && !survey.object.adopts() {
             return Ok(Verdict::Leave(Reason::Predates));
         }
         let routes = routes.as_ref().map_err(String::clone)?;
@@ -230,7 +230,7 @@ pub(super) async fn last_sources(survey: &Survey<'_>, stale: &[Record]) -> Resul
         }));
     };
     let peeked = source::peek(shared, meta, &spec.selector).await;
-    let Peeked::Secrets(mut sources) =
+    let Peeked::Secrets(mut sources, _) =
         peeked.map_err(|error| format!("could not get source secret: {error}"))?
     else {
         return Ok(Vec::new());
@@ -294,7 +294,7 @@ async fn intentions(mut survey: Survey<'_>, stand_in: Option<&SourceSecret>) -> 
                 }
             };
             match source::peek(shared, &object.meta, &spec.selector).await {
-                Ok(Peeked::Secrets(found)) if !found.is_empty() => sources = found,
+                Ok(Peeked::Secrets(found, _)) if !found.is_empty() => sources = found,
                 // The source may be mistyped or late, and the entries of `data` are still wanted.
                 Ok(_) => {}
                 Err(error) => unread(error)?,

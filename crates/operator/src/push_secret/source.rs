@@ -1,5 +1,6 @@
 //! Reads or generates the Secrets to push, and applies the template.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use coffer_providers::budget::{self, Budget};
@@ -21,8 +22,11 @@ pub(super) const GENERATOR_STATE_KEY: &str = "__pushsecret";
 /// Secrets per list response, each of up to 1 MiB.
 const PAGE_SIZE: usize = 10;
 
+/// The resource versions of Secrets, by name.
+pub(super) type Versions = HashMap<String, String>;
+
 pub(super) enum Found {
-    Secrets(Vec<SourceSecret>),
+    Secrets(Vec<SourceSecret>, Versions),
     /// The named Secret does not exist.
     Absent,
     /// The generator belongs to another controller class.
@@ -37,10 +41,10 @@ pub(super) async fn read(
 ) -> Result<Found, String> {
     match (peek(shared, owner, source).await?, &source.generator_ref) {
         (Peeked::Generated, Some(reference)) => generate(shared, owner, reference, run).await,
-        (Peeked::Secrets(secrets), _) => {
+        (Peeked::Secrets(secrets, versions), _) => {
             // An earlier spec may have used a generator.
             run.supersede(GENERATOR_STATE_KEY);
-            Ok(Found::Secrets(secrets))
+            Ok(Found::Secrets(secrets, versions))
         }
         _ => Ok(Found::Absent),
     }
@@ -48,7 +52,7 @@ pub(super) async fn read(
 
 /// A source that was read without side effects.
 pub(super) enum Peeked {
-    Secrets(Vec<SourceSecret>),
+    Secrets(Vec<SourceSecret>, Versions),
     /// The named Secret does not exist.
     Absent,
     /// Only running the generator would show the values.
@@ -56,20 +60,26 @@ pub(super) enum Peeked {
 }
 
 pub(super) async fn peek(shared: &Shared, owner: &Meta, source: &Source) -> Result<Peeked, String> {
+    let mut versions = Versions::new();
     match (&source.secret, &source.generator_ref) {
         (Some(SecretSource { name: Some(name), .. }), _) => {
-            let secret = get(shared, &owner.namespace, &name.0).await?;
-            Ok(secret.map_or(Peeked::Absent, |secret| Peeked::Secrets(vec![secret])))
+            let secret = get(shared, &owner.namespace, &name.0, &mut versions).await?;
+            Ok(secret.map_or(Peeked::Absent, |secret| Peeked::Secrets(vec![secret], versions)))
         }
         (_, Some(_)) => Ok(Peeked::Generated),
         (Some(SecretSource { selector: Some(selector), .. }), _) => {
-            list(shared, &owner.namespace, selector).await.map(Peeked::Secrets)
+            Ok(Peeked::Secrets(list(shared, &owner.namespace, selector, &mut versions).await?, versions))
         }
         _ => Err("no secret selector provided".to_owned()),
     }
 }
 
-async fn get(shared: &Shared, namespace: &str, name: &str) -> Result<Option<SourceSecret>, String> {
+async fn get(
+    shared: &Shared,
+    namespace: &str,
+    name: &str,
+    versions: &mut Versions,
+) -> Result<Option<SourceSecret>, String> {
     let key = ObjectKey::new(namespace, name);
     match shared.api.get(&SECRETS, &key).await.map_err(|error| error.to_string())? {
         // Absence can delete remote values, so one 404 is not enough: the watch must agree.
@@ -77,11 +87,16 @@ async fn get(shared: &Shared, namespace: &str, name: &str) -> Result<Option<Sour
             Err("the Secret is cached but was not found".into())
         }
         None => Ok(None),
-        Some(secret) => hold(secret).await.map(Some),
+        Some(secret) => hold(secret, versions).await.map(Some),
     }
 }
 
-async fn list(shared: &Shared, namespace: &str, selector: &Selector) -> Result<Vec<SourceSecret>, String> {
+async fn list(
+    shared: &Shared,
+    namespace: &str,
+    selector: &Selector,
+    versions: &mut Versions,
+) -> Result<Vec<SourceSecret>, String> {
     #[derive(Deserialize)]
     struct List {
         #[serde(default)]
@@ -96,7 +111,7 @@ async fn list(shared: &Shared, namespace: &str, selector: &Selector) -> Result<V
         let request = request.map_err(|error| error.to_string())?;
         let list: List = shared.api.request(request).await.map_err(|error| error.to_string())?;
         for secret in list.items {
-            sources.push(hold(secret).await?);
+            sources.push(hold(secret, versions).await?);
         }
         let Some(token) = list.metadata.continue_.filter(|token| !token.is_empty()) else {
             return Ok(sources);
@@ -118,12 +133,17 @@ async fn generate(
     }
     let data = run.generate(&resolved, GENERATOR_STATE_KEY).await?;
     let (name, namespace) = ("___generated-secret".to_owned(), owner.namespace.clone());
-    Ok(Found::Secrets(vec![SourceSecret { name, namespace, data, ..SourceSecret::default() }]))
+    Ok(Found::Secrets(
+        vec![SourceSecret { name, namespace, data, ..SourceSecret::default() }],
+        Versions::new(),
+    ))
 }
 
-/// Counts a source against the budget.
-async fn hold(secret: Secret) -> Result<SourceSecret, String> {
+/// Counts a source against the budget, and notes its version.
+async fn hold(mut secret: Secret, versions: &mut Versions) -> Result<SourceSecret, String> {
+    let version = secret.metadata.resource_version.take().unwrap_or_default();
     let source = convert(secret);
+    versions.insert(source.name.clone(), version);
     let texts = source.labels.iter().chain(&source.annotations).map(|(key, value)| key.len() + value.len());
     let size = budget::size(&source.data) + texts.sum::<usize>();
     Budget::current().keep(size).await?;

@@ -11,9 +11,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::PushSecret;
 use super::entries::{self, Write};
-use super::ledger::{Key, Ledger, Location, Record};
+use super::ledger::{Input, Key, Ledger, Location, Record};
 use super::ownership::{Rules, Standing};
 use super::remote::Remote;
+use super::source::Versions;
 use super::spec::{Entry, Spec, StoreRef, store_id, store_key};
 use crate::shared::Shared;
 use crate::store::StoreKey;
@@ -25,12 +26,27 @@ pub(super) struct Survey<'a> {
     pub(super) stop: &'a CancellationToken,
     /// A working copy, which stays accurate when a step fails or is cancelled.
     pub(super) ledger: Ledger,
+    /// Of the sources, once they are read.
+    pub(super) versions: Versions,
     remotes: HashMap<String, Result<Arc<Remote>, String>>,
 }
 
 impl<'a> Survey<'a> {
     pub(super) fn new(shared: &'a Shared, object: &'a PushSecret, stop: &'a CancellationToken) -> Self {
-        Self { shared, object, stop, ledger: object.ledger.clone(), remotes: HashMap::new() }
+        Self {
+            shared,
+            object,
+            stop,
+            ledger: object.ledger.clone(),
+            versions: Versions::new(),
+            remotes: HashMap::new(),
+        }
+    }
+
+    pub(super) fn input(&self, source: &SourceSecret) -> Input {
+        let (secret, version) = self.versions.get_key_value(&source.name).unzip();
+        let [secret, version] = [secret, version].map(|text| text.cloned().unwrap_or_default());
+        Input { secret, version, generation: self.object.meta.generation }
     }
 
     /// The stores that this operator pushes to, and the errors of references that do not resolve.

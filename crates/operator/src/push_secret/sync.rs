@@ -113,7 +113,10 @@ impl<'a> Attempt<'a> {
             return Err(STOPPING.to_owned());
         }
         let mut secrets = match source::read(shared, meta, &spec.selector, &mut self.run).await {
-            Ok(source::Found::Secrets(secrets)) => secrets,
+            Ok(source::Found::Secrets(secrets, versions)) => {
+                self.survey.versions = versions;
+                secrets
+            }
             Ok(source::Found::OtherClass) => return Ok(Finished::Skipped),
             Ok(source::Found::Absent) => return self.source_absent().await,
             Err(error) => return Err(self.source_failed(&error)),
@@ -210,7 +213,7 @@ impl<'a> Attempt<'a> {
                 }
             }
         }
-        Ok(outlook.among(rules, self.survey.records()))
+        Ok(outlook.among(rules, self.survey.object.origin.as_ref(), self.survey.records()))
     }
 
     /// The time of the generator's run, which stays the same in the retries that deliver its values.
@@ -279,20 +282,27 @@ impl<'a> Attempt<'a> {
     ) -> Result<Option<Record>, String> {
         let Item { source, write, location } = item;
         let mut record = Record::new(&remote.id, &write.entry, Some(location.clone()), Standing::Intended);
-        record.origin = self.origin(self.run_id());
+        let input = self.survey.input(source);
+        (record.origin, record.input) = (self.origin(self.run_id()), Some(input.clone()));
         self.admit(&record)?;
         write.check_key()?;
         let _guard = self.controller.locks.acquire(remote.lock_name(location)).await;
-        let prior = self.survey.ledger.best(location);
-        record.replica = prior.is_some_and(|prior| prior.replica);
-        let earlier = prior.and_then(|prior| prior.origin.as_ref());
+        let known = self.survey.ledger.best(location).cloned();
+        record.replica = known.as_ref().is_some_and(|known| known.replica);
+        let earlier = known.as_ref().and_then(|known| known.origin.as_ref());
         let unchanged = self.survey.object.origin.clone().map(|origin| origin.continuing(earlier));
-        let prior = prior.map(|prior| prior.standing);
+        let prior = known.as_ref().map(|known| known.standing);
         let (controller, object) = (self.controller, self.survey.object);
         let step = match rules.without_reading(prior).filter(|_| !write.is_empty()) {
             Some(step) => step,
             None => {
                 let found = remote.inspect(source, write).await?;
+                let prior = known.map(|mut known| {
+                    // Saved at once, because the next change of the source would hide it.
+                    known.standing = known.standing_at(&input, found);
+                    self.survey.ledger.put(known.clone());
+                    known.standing
+                });
                 if let Some(message) =
                     conflict::obstacle(&controller.cache, object, location, (rules, prior, found))
                 {
@@ -391,12 +401,12 @@ impl<'a> Attempt<'a> {
             .map_err(|error| format!("failed to cleanup provider secrets: {error}"))
     }
 
-    /// Upstream's condition omits the cause, so it goes to the log and an event.
+    /// The message begins with upstream's, which omits the cause.
     fn source_failed(&self, error: &str) -> String {
         let key = self.survey.object.meta.key();
         tracing::warn!(push_secret = %key, error, "could not read the source of a PushSecret");
         self.controller.event(&self.survey.object.meta, Severity::Warning, "SourceFailed", error);
-        "could not get source secret".to_owned()
+        format!("could not get source secret: {error}")
     }
 }
 

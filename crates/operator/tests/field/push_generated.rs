@@ -48,8 +48,6 @@ async fn only_a_request_replaces_a_value_that_is_generated_once() {
         annotate(&test, json!({})).await;
         annotate(&test, json!({"force-sync": "now"})).await;
         assert_eq!(test.backends.shown(), forced);
-        test.edit("p", "template", json!({"data": {"token": "x{{ .token }}"}})).await;
-        assert!(test.backends.shown().starts_with("main/t=x"));
     }
 }
 
@@ -201,6 +199,40 @@ async fn a_kept_value_of_another_key_is_a_failure() {
     test.expect_message("p", "t at main holds the value of another secretKey");
     annotate(&test, json!({"force-sync": "now"})).await;
     assert!(test.backends.shown().starts_with("main/t=x"));
+}
+
+#[tokio::test]
+async fn a_changed_template_replaces_a_value_that_is_generated_once_only_on_request() {
+    let test = setting();
+    test.start().await;
+    let template = |host: &str| json!({"data": {"host": host}});
+    test.apply("p", with(once(&["token>t", "host>h"]), "template", template("one"))).await;
+    test.world.pass(seconds(1)).await;
+    test.edit("p", "template", template("two")).await;
+    test.expect_message("p", "was generated with another selector or template");
+    assert_eq!(test.backends.shown(), "main/h=one main/t=1");
+    annotate(&test, json!({"force-sync": "now"})).await;
+    assert!(test.backends.shown().starts_with("main/h=two") && !test.backends.shown().ends_with("t=1"));
+}
+
+#[tokio::test]
+async fn a_deletion_that_no_operator_saw_begin_leaves_the_only_copy_of_a_password() {
+    let test = setting();
+    test.world.api.put("passwords", "ns", "p", json!({"spec": {"length": 24}}));
+    let password = json!({"generatorRef": {"kind": "Password", "name": "p"}});
+    let (_, operator) = test.start().await;
+    test.apply("password", with(once(&["password>password"]), "selector", password)).await;
+    test.apply("token", once(&["token>token"])).await;
+    test.world.pass(seconds(1)).await;
+    operator.abort();
+    test.delete("password").await;
+    test.delete("token").await;
+    test.start().await;
+    test.world.pass(seconds(60)).await;
+    assert_eq!((test.get("password"), test.get("token")), (Json::Null, Json::Null));
+    // The token's GeneratorState still has its owner, so that deletion was no orphaning one.
+    assert_eq!(Vec::from_iter(test.backends.objects.lock().keys()), ["main/password"]);
+    test.expect_event("password", "may have been deleted with --cascade=orphan");
 }
 
 #[tokio::test]

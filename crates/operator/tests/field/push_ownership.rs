@@ -43,7 +43,7 @@ async fn a_foreign_value_blocks_its_entry_until_it_is_adopted() {
 }
 
 #[tokio::test]
-async fn an_equal_value_may_be_overwritten_later_but_not_deleted_before() {
+async fn an_equal_value_follows_the_source_but_is_not_deleted() {
     let test = Pushing::new();
     test.backends.set("main/a", "", "1");
     test.backends.set("main/b", "", "2");
@@ -53,7 +53,26 @@ async fn an_equal_value_may_be_overwritten_later_but_not_deleted_before() {
     test.source("3");
     test.world.pass(seconds(4000)).await;
     assert_eq!(test.backends.shown(), "main/a=3 main/b=2");
-    assert_eq!(test.finalize("p").await, "main/b=2");
+    assert_eq!(test.finalize("p").await, "main/a=3 main/b=2");
+    test.expect_event("p", "did not delete a at main: it existed before");
+}
+
+#[tokio::test]
+async fn an_equal_value_that_its_owner_changes_is_foreign_again() {
+    for marked in [false, true] {
+        let test = Pushing::new();
+        test.store("s", json!({"marker": marked}));
+        test.backends.set("main/k", "", "1");
+        test.backends.objects.lock().get_mut("main/k").unwrap().marked = marked;
+        test.start().await;
+        test.apply("p", push_secret(&["a>k"])).await;
+        test.backends.set("main/k", "", "theirs");
+        test.world.pass(seconds(4000)).await;
+        test.source("3");
+        test.world.pass(seconds(4000)).await;
+        test.expect_message("p", "k at main exists and was not written by this PushSecret");
+        assert_eq!(test.finalize("p").await, "main/k=theirs");
+    }
 }
 
 #[tokio::test]
@@ -104,10 +123,12 @@ async fn a_receipt_is_in_upstreams_entry_and_saves_the_read() {
     test.start().await;
     test.apply("p", push_secret(&["a>db#user"])).await;
     let address = json!({"provider": "memory", "backend": "main", "object": "db", "part": "user"});
+    let version = &test.world.api.get(SECRETS, "ns", "source").unwrap()["metadata"]["resourceVersion"];
+    let input = json!({"secret": "source", "version": version, "generation": 1});
     let entry = json!({
         "match": {"secretKey": "a", "remoteRef": {"remoteKey": "db", "property": "user"}},
         "conversionStrategy": "None",
-        "metadata": {"coffer.dev/receipts": [{"standing": "created", "address": address}]},
+        "metadata": {"coffer.dev/receipts": [{"standing": "created", "address": address, "input": input}]},
     });
     assert_eq!(test.get("p")["status"]["syncedPushSecrets"], json!({"SecretStore/s": {"db/user": entry}}));
     test.backends.take();
@@ -165,13 +186,13 @@ async fn gaining_or_losing_a_property_deletes_nothing_that_is_wanted() {
     test.adopt("p").await;
     assert_eq!(test.standings("p"), "k:adopted");
     test.edit("p", "data", entries(&["a>k#a"])).await;
-    // Upstream would delete the key `k` after a hand-back, so its receipt is under the wanted key.
-    assert_eq!(test.standings("p"), "k/a:adopted k/a:adopted");
+    assert_eq!(test.standings("p"), "k/a:adopted");
     test.expect_message("p", SYNCED);
+    test.expect_event("p", "did not delete k at main: an entry wants one of its properties");
     assert!(!test.backends.take().contains(&Verb::Delete));
-    assert_eq!(test.backends.shown(), "main/k#a=1 main/k#b=2");
-    test.edit("p", "data", entries(&["a>next"])).await;
-    assert_eq!(test.backends.shown(), "main/next=1");
+    // The secret is shared from now on.
+    test.backends.set("main/k", "theirs", "y");
+    assert_eq!(test.finalize("p").await, "main/k#b=2 main/k#theirs=y");
 }
 
 #[tokio::test]

@@ -202,6 +202,18 @@ async fn a_whole_secret_erases_neither_a_neighbours_property_nor_itself() {
 }
 
 #[tokio::test]
+async fn a_source_that_changed_while_no_operator_ran_is_pushed_at_the_start() {
+    let test = Pushing::new();
+    let (_, operator) = test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    operator.abort();
+    test.source("new");
+    test.start().await;
+    test.world.pass(seconds(1)).await;
+    assert_eq!(test.backends.shown(), "main/k=new");
+}
+
+#[tokio::test]
 async fn a_successor_that_selects_nothing_is_not_ready_and_still_gets_the_value() {
     let rule = |key: &str, regexp: &str| json!([{"storeRef": {"name": "s"}, "remoteKey": key, "match": {"regexp": regexp}}]);
     for (key, regexp, source) in [("k", "^z", "source"), ("k", "^a", "typo"), ("", "^a", "typo")] {
@@ -232,6 +244,6 @@ async fn a_secret_with_versions_of_an_earlier_writer_is_deleted_only_if_adopted(
         test.apply("p", successor).await;
         test.edit("p", "data", entries(&["b>k"])).await;
         assert_eq!(test.finalize("p").await, left);
-        assert_eq!(test.world.events("p").contains("earlier versions"), !left.is_empty());
+        assert_eq!(test.world.events("p").contains("existed before"), !left.is_empty());
     }
 }

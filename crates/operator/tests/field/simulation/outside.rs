@@ -28,6 +28,8 @@ pub(super) struct Cell {
     pub(super) foreign: bool,
     /// Whether its creation may not have been recorded.
     pub(super) doubtful: bool,
+    /// Whether it is a whole value of which a property was wanted. It then stays, as the rest of a shared secret.
+    pub(super) shared: bool,
 }
 
 #[derive(Default)]
@@ -199,13 +201,15 @@ impl SecretWriter for Client {
     async fn push(&self, push: &Push<'_>) -> Result<(), ProviderError> {
         let address = self.locate(push.remote);
         let write = |outside: &mut Outside| {
-            let doubtful = outside.cells.get(&address).is_some_and(|cell| cell.doubtful);
+            let old = outside.cells.get(&address);
+            let (doubtful, shared) = old.map_or((false, false), |cell| (cell.doubtful, cell.shared));
             if outside.remove(&address, "overwritten") != [address.clone()] {
                 outside.created.push(address.clone());
             }
-            outside
-                .cells
-                .insert(address.clone(), Cell { value: text(push).unwrap(), foreign: false, doubtful });
+            outside.cells.insert(
+                address.clone(),
+                Cell { value: text(push).unwrap(), foreign: false, doubtful, shared },
+            );
         };
         self.services.call(&self.backend, write).await
     }

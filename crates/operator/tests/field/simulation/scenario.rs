@@ -75,7 +75,8 @@ impl Run {
         for (name, backend) in BACKENDS {
             world.api.put(STORES, "ns", name, json!({"spec": {"provider": {backend: {"name": name}}}}));
             for (key, part) in [("theirs", ""), (ELSEWHERE, ""), ("shared", "theirs")] {
-                let cell = Cell { value: "by hand".to_owned(), foreign: true, doubtful: false };
+                let cell =
+                    Cell { value: "by hand".to_owned(), foreign: true, doubtful: false, shared: false };
                 outside.cells.insert(Address::new(backend, key, part), cell);
             }
         }
@@ -239,6 +240,28 @@ impl Run {
         addresses.collect()
     }
 
+    /// The addresses that the status of a PushSecret still wants. It lags behind the spec while pushes fail.
+    fn recorded(&self) -> Vec<Address> {
+        let members =
+            |json: &Json| Vec::from_iter(json.as_object().into_iter().flatten().map(|it| it.1.clone()));
+        let pushes = self.world.api.all(PUSHES);
+        let stores = pushes.iter().flat_map(|object| members(&object["status"]["syncedPushSecrets"]));
+        let records = stores
+            .flat_map(|store| members(&store))
+            .flat_map(|entry| entry["metadata"]["coffer.dev/receipts"].as_array().unwrap().clone());
+        records
+            .filter(|record| record["stale"].is_null())
+            .map(|record| serde_json::from_value(record["address"].clone()).unwrap())
+            .collect()
+    }
+
+    fn note_shared_values(&self) {
+        for address in self.wanted().into_iter().chain(self.recorded()).filter(|it| !it.part.is_empty()) {
+            let whole = Address::new(&address.backend, &address.object, "");
+            self.services.outside.lock().cells.entry(whole).and_modify(|cell| cell.shared = true);
+        }
+    }
+
     async fn start(&mut self) {
         let mut services = self.services.clone();
         self.weather(|weather| {
@@ -276,7 +299,9 @@ impl Run {
             if self.operator.is_none() {
                 self.start().await;
             }
+            self.note_shared_values();
             self.world.pass_collecting(seconds(time)).await;
+            self.note_shared_values();
             crate::role::check(&self.world.api.take())?;
             if self.services.link.weather.lock().killed {
                 self.operator.take().unwrap().kill().await;
@@ -372,7 +397,7 @@ impl Run {
             .into_iter()
             .partition(|state| is_left && state["metadata"]["ownerReferences"][0]["kind"] == "PushSecret");
         let objects = [self.world.api.all(ES), self.world.api.all(PUSHES), stuck].concat();
-        let cells = outside.cells.iter().filter(|(_, cell)| !cell.foreign && !cell.doubtful);
+        let cells = outside.cells.iter().filter(|(_, cell)| !cell.foreign && !cell.doubtful && !cell.shared);
         let tokens = outside
             .live
             .difference(&outside.doubtful)

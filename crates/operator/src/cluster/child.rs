@@ -15,7 +15,10 @@ const FORCE_SYNC: &str = "external-secrets.io/force-sync";
 /// so that no other change of the status queues the parent.
 #[derive(PartialEq)]
 pub(super) struct Child {
+    /// Its controller or, once the garbage collector has removed that reference, the first parent that waits.
     pub(super) parent: String,
+    /// The parents that own it without controlling it.
+    pub(super) waiting: Vec<String>,
     pub(super) uid: String,
     pub(super) deleting: bool,
     pub(super) readiness: Readiness,
@@ -35,12 +38,14 @@ pub(super) enum Readiness {
 }
 
 impl Child {
-    /// `None` for an object that no parent of this kind controls.
+    /// `None` for an object that no parent of this kind controls or has inherited.
     pub(super) fn parse(kind: &Kind, mut meta: Meta, object: &Json) -> Option<Box<Self>> {
         let owners = &object["metadata"]["ownerReferences"];
-        let owner = owners.as_array()?.iter().find(|owner| owner["controller"] == true)?;
-        let (group, _) = owner["apiVersion"].as_str()?.split_once('/')?;
-        if group != kind.parent.group || owner["kind"] != kind.parent.kind {
+        let list = owners.as_array()?;
+        let waiting: Vec<&Json> =
+            list.iter().filter(|owner| owner["controller"] == false && is_parent(kind, owner)).collect();
+        let owner = list.iter().find(|owner| owner["controller"] == true).or(waiting.first().copied())?;
+        if !is_parent(kind, owner) {
             return None;
         }
         // The ExternalSecret controller writes these, so they are not the parent's to remove.
@@ -64,6 +69,7 @@ impl Child {
                 _ => Readiness::Pending,
             },
             parent: owner["name"].as_str()?.to_owned(),
+            waiting: waiting.iter().filter_map(|owner| owner["name"].as_str()).map(str::to_owned).collect(),
             deleting: meta.is_deleting(),
             uid: meta.uid,
             metadata: json!({"labels": meta.labels, "annotations": meta.annotations, "ownerReferences": owners}),
@@ -74,13 +80,7 @@ impl Child {
     /// Whether deleting this PushSecret would destroy the only copy of a value that is generated once. It reads the
     /// JSON, because a child whose spec has become invalid still has its value.
     pub(super) fn pushes_only_copy(&self, kind: &Kind) -> bool {
-        let spec = &self.spec;
-        let has_interval = spec["refreshInterval"]
-            .as_str()
-            .is_none_or(|text| duration::parse(text).is_ok_and(|nanoseconds| 0 < nanoseconds));
-        spec["selector"]["generatorRef"].is_object()
-            && destroys(kind, spec)
-            && (spec["updatePolicy"] == "IfNotExists" || !has_interval)
+        generates_once(&self.spec) && destroys(kind, &self.spec)
     }
 
     pub(super) fn destroys(&self, kind: &Kind) -> bool {
@@ -92,13 +92,13 @@ impl Child {
     }
 
     /// The merge patch to `desired`, or `None` if the child is current.
-    pub(super) fn patch(&self, desired: &Json) -> Option<Json> {
+    pub(super) fn patch(&self, kind: &Kind, desired: &Json, resource_version: &str) -> Option<Json> {
         let mut metadata = self.metadata.clone();
         for field in ["labels", "annotations"] {
             metadata[field] = desired["metadata"][field].clone();
         }
         for owner in metadata["ownerReferences"].as_array_mut().into_iter().flatten() {
-            if owner["controller"] == true {
+            if is_parent(kind, owner) && owner["name"] == self.parent {
                 *owner = desired["metadata"]["ownerReferences"][0].clone();
             }
         }
@@ -108,11 +108,52 @@ impl Child {
         }
         let mut patch = json!({"metadata": merge_diff(&self.metadata, &metadata)});
         patch["metadata"]["uid"] = self.uid.as_str().into();
+        // The patch replaces the whole list, which other parents and the garbage collector also write.
+        if metadata["ownerReferences"] != self.metadata["ownerReferences"] {
+            patch["metadata"]["resourceVersion"] = resource_version.into();
+        }
         if !same_spec {
             patch["spec"] = merge_diff(&self.spec, &desired["spec"]);
         }
         Some(patch)
     }
+
+    /// The owner references with `added` in place of those to the parents `removed`, or `None` if it has `added`.
+    pub(super) fn owners_with(
+        &self,
+        kind: &Kind,
+        removed: &[&str],
+        added: Option<Json>,
+    ) -> Option<Vec<Json>> {
+        let mut owners = self.metadata["ownerReferences"].as_array()?.clone();
+        if added.as_ref().is_some_and(|added| owners.contains(added)) {
+            return None;
+        }
+        owners.retain(|owner| !(is_parent(kind, owner) && removed.iter().any(|name| owner["name"] == *name)));
+        owners.extend(added);
+        Some(owners)
+    }
+}
+
+fn is_parent(kind: &Kind, owner: &Json) -> bool {
+    let api_version = owner["apiVersion"].as_str().and_then(|text| text.split_once('/'));
+    api_version.is_some_and(|(group, _)| group == kind.parent.group) && owner["kind"] == kind.parent.kind
+}
+
+/// The reference to the parent that `controls` a child, or to one that waits for it.
+pub(super) fn owner_reference(kind: &Kind, parent: &Meta, controls: bool) -> Json {
+    json!({
+        "apiVersion": kind.parent.api_version(), "kind": kind.parent.kind, "name": parent.name, "uid": parent.uid,
+        "controller": controls, "blockOwnerDeletion": controls,
+    })
+}
+
+/// Whether a PushSecret with `spec` pushes a generated value that it never replaces by itself.
+pub(super) fn generates_once(spec: &Json) -> bool {
+    let has_interval = spec["refreshInterval"]
+        .as_str()
+        .is_none_or(|text| duration::parse(text).is_ok_and(|nanoseconds| 0 < nanoseconds));
+    spec["selector"]["generatorRef"].is_object() && (spec["updatePolicy"] == "IfNotExists" || !has_interval)
 }
 
 /// Whether deleting a child with `spec` deletes what it has delivered.
@@ -140,10 +181,7 @@ pub(super) fn desired(kind: &Kind, parent: &Meta, spec: &Spec, name: &str) -> Js
         annotations
             .extend(parent.annotations.get(FORCE_SYNC).map(|value| (FORCE_SYNC.to_owned(), value.clone())));
     }
-    let owner = json!({
-        "apiVersion": kind.parent.api_version(), "kind": kind.parent.kind, "name": parent.name, "uid": parent.uid,
-        "controller": true, "blockOwnerDeletion": true,
-    });
+    let owner = owner_reference(kind, parent, true);
     json!({
         "apiVersion": kind.child.api_version(),
         "kind": kind.child.kind,

@@ -30,26 +30,25 @@ use crate::secret::Secret;
 use crate::shared::Shared;
 use crate::watches::Watches;
 
-const FINALIZER: &str = "externalsecrets.external-secrets.io/clusterexternalsecret-cleanup";
 const NAMESPACE_FINALIZER: &str = "externalsecrets.external-secrets.io/ces-";
 const DEFAULT_REFRESH: Duration = Duration::from_secs(3600);
 
-struct Parent {
-    meta: Meta,
+pub(super) struct Parent {
+    pub(super) meta: Meta,
     /// The spec with its refresh time, or the reason why it is invalid.
-    spec: Result<(Spec, Duration), String>,
+    pub(super) spec: Result<(Spec, Duration), String>,
     status: Json,
 }
 
 /// The controller of one kind.
 pub(crate) struct Controller {
-    kind: &'static Kind,
-    shared: Arc<Shared>,
+    pub(super) kind: &'static Kind,
+    pub(super) shared: Arc<Shared>,
     queue: Arc<WorkQueue<String, ()>>,
     metrics: KindMetrics,
     parents: Informer<Parent>,
-    children: Informer<Option<Box<Child>>>,
-    namespaces: Informer<Meta>,
+    pub(super) children: Informer<Option<Box<Child>>>,
+    pub(super) namespaces: Informer<Meta>,
 }
 
 impl Controller {
@@ -72,11 +71,7 @@ impl Controller {
     /// Fills the caches. Children and namespaces are watched only once a parent exists.
     pub(crate) async fn watch(self: Arc<Self>, watches: Watches) {
         let needed = watches.stop.child_token();
-        let parse = |meta, object: &Json| Parent {
-            meta,
-            spec: crate::tree::check(object).and_then(|()| self.parse_spec(&object["spec"])),
-            status: object["status"].clone(),
-        };
+        let parse = |meta, object: &Json| self.parse_parent(meta, object);
         let parents = watches.run(&self.kind.parent, &self.parents, parse, |change| {
             needed.cancel();
             self.enqueue(&change.key.name);
@@ -95,6 +90,14 @@ impl Controller {
             );
         };
         tokio::join!(parents, dependents);
+    }
+
+    pub(super) fn parse_parent(&self, meta: Meta, object: &Json) -> Parent {
+        Parent {
+            meta,
+            spec: crate::tree::check(object).and_then(|()| self.parse_spec(&object["spec"])),
+            status: object["status"].clone(),
+        }
     }
 
     fn parse_spec(&self, spec: &Json) -> Result<(Spec, Duration), String> {
@@ -122,6 +125,9 @@ impl Controller {
         }
         for child in change.old.iter().chain(&change.new).filter_map(|child| child.as_deref()) {
             self.enqueue(&child.parent);
+            for name in &child.waiting {
+                self.enqueue(name);
+            }
         }
         if change.new.is_none() {
             // It may have been in the way of another parent's child.
@@ -168,24 +174,26 @@ impl Controller {
         result.unwrap_or_else(|error| retry(&(self.kind.parent.kind, name), &error))
     }
 
-    /// The children of a ClusterPushSecret are left to the garbage collector, as upstream.
+    /// The children of a ClusterPushSecret that have no successor are left to the garbage collector, as upstream.
     async fn finalize(&self, object: &Parent) -> Result<Outcome, ApiError> {
         let parent = &object.meta;
-        if !parent.has_finalizer(FINALIZER) {
+        if !parent.has_finalizer(self.kind.finalizer) {
             return Ok(Outcome::Done);
         }
         let mut report = Report::default();
-        if !parent.has_finalizer("orphan") {
-            for removal in removal::decide(Goal::NoChildren, self.children_of(object)).removals {
+        let unwanted = self.pass_on(parent, self.children_of(object), &mut report).await?;
+        if self.kind.is_external_secret() && !parent.has_finalizer("orphan") {
+            for removal in removal::decide(Goal::NoChildren, unwanted).removals {
                 self.delete_child(removal, &mut report).await;
             }
         }
         self.hold_namespaces(parent, |_| false, &mut report).await;
         if report.retry {
-            tracing::warn!(name = parent.name, errors = ?report.failed, "could not clean up a ClusterExternalSecret");
+            let kind = self.kind.parent.kind;
+            tracing::warn!(name = parent.name, errors = ?report.failed, "could not clean up a {kind}");
             return Ok(Outcome::Retry);
         }
-        parent.set_finalizer(&self.shared.api, &self.kind.parent, FINALIZER, false).await?;
+        parent.set_finalizer(&self.shared.api, &self.kind.parent, self.kind.finalizer, false).await?;
         Ok(Outcome::Done)
     }
 
@@ -210,10 +218,9 @@ impl Controller {
 
     async fn provision(&self, parent: &Parent, spec: &Spec, refresh: Duration) -> Result<Outcome, ApiError> {
         let meta = &parent.meta;
-        if self.kind.is_external_secret() {
-            meta.set_finalizer(&self.shared.api, &self.kind.parent, FINALIZER, true).await?;
-        }
-        let name = spec.name.as_ref().map_or(&meta.name, |name| &name.0);
+        let needs_finalizer = self.needs_finalizer(parent, spec);
+        meta.set_finalizer(&self.shared.api, &self.kind.parent, self.kind.finalizer, needs_finalizer).await?;
+        let name = spec.child_name(meta);
         let targets = self.namespaces.select("", |key, namespace| {
             (spec.selects(namespace) && !namespace.is_deleting()).then(|| key.name.clone())
         });
@@ -227,7 +234,7 @@ impl Controller {
         }
         let mut children = self.children_of(parent);
         for child in &mut children {
-            let is_wanted = child.key.name == *name && targets.contains(&child.key.namespace);
+            let is_wanted = child.key.name == name && targets.contains(&child.key.namespace);
             if self.kind.is_external_secret() && !is_wanted {
                 child.has_only_copy = self.has_only_copy(child, &mut report).await?;
             }
@@ -237,6 +244,7 @@ impl Controller {
         if self.parents.get(&meta.key()).is_none_or(|current| current.meta.generation != meta.generation) {
             return Ok(Outcome::Retry);
         }
+        self.stop_waiting(meta, name, &targets, &mut report).await;
         let namespaces = self.namespaces.select("", |_, namespace| Some(namespace.clone()));
         let recorded = meta.annotations.get(SELECTORS).map(String::as_str);
         let target = child::target(self.kind, &spec.child, name);
@@ -275,6 +283,13 @@ impl Controller {
         })
     }
 
+    /// ESO never removes a finalizer from a ClusterPushSecret, so it has one only if a value could be lost for good.
+    fn needs_finalizer(&self, parent: &Parent, spec: &Spec) -> bool {
+        self.kind.is_external_secret()
+            || child::generates_once(&spec.child)
+            || self.children_of(parent).iter().any(|child| child.has_only_copy)
+    }
+
     /// Returns its readiness if the child is current and can take over from one with an earlier name.
     async fn write_child(
         &self,
@@ -285,20 +300,27 @@ impl Controller {
     ) -> Option<Readiness> {
         let (api, resource) = (&self.shared.api, &self.kind.child);
         let (mut readiness, mut deleting) = (Readiness::Pending, false);
-        let result: Result<IgnoredAny, ApiError> = match self.children.get(key).as_deref() {
+        let (resource_version, cached) = self.children.get_versioned(key).unzip();
+        let resource_version = resource_version.unwrap_or_default();
+        let result: Result<IgnoredAny, ApiError> = match cached.as_deref() {
             None => api.create(resource, key, "", desired, FIELD_MANAGER).await,
             Some(Some(child)) if child.parent == parent.name => {
                 deleting = child.deleting;
                 if !deleting || child.readiness == Readiness::Failing {
                     readiness = child.readiness;
                 }
-                match child.patch(desired) {
+                match child.patch(self.kind, desired, &resource_version) {
                     Some(patch) => api.merge_patch(resource, key, "", &patch, FIELD_MANAGER).await,
                     None => Ok(IgnoredAny),
                 }
             }
-            Some(_) => {
-                report.fail(&key.namespace, format!("{} already exists in namespace", self.kind.noun));
+            Some(Some(child)) => {
+                report.taken(self.kind, key, Some(child.parent.as_str()));
+                self.wait_for(parent, key, report).await;
+                return None;
+            }
+            Some(None) => {
+                report.taken(self.kind, key, None);
                 return None;
             }
         };

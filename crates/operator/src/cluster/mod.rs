@@ -5,6 +5,7 @@ mod controller;
 mod removal;
 mod report;
 pub(crate) mod spec;
+mod succession;
 
 use std::sync::Arc;
 
@@ -40,6 +41,8 @@ struct Kind {
     noun: &'static str,
     /// The status field that holds the children's name.
     name_field: &'static str,
+    /// Keeps a deleted parent until its children have passed to their successors.
+    finalizer: &'static str,
     /// Names of the condition and duration metrics.
     metrics: (&'static str, &'static str),
     parse: fn(&Json) -> Result<spec::Spec, serde_json::Error>,
@@ -51,6 +54,7 @@ const CLUSTER_EXTERNAL_SECRET: Kind = Kind {
     child: EXTERNAL_SECRETS,
     noun: "external secret",
     name_field: "externalSecretName",
+    finalizer: "externalsecrets.external-secrets.io/clusterexternalsecret-cleanup",
     metrics: ("clusterexternalsecret_status_condition", "clusterexternalsecret_reconcile_duration"),
     parse: spec::ClusterExternalSecretSpec::parse,
 };
@@ -61,12 +65,13 @@ const CLUSTER_PUSH_SECRET: Kind = Kind {
     child: PUSH_SECRETS,
     noun: "push secret",
     name_field: "pushSecretName",
+    finalizer: "externalsecrets.external-secrets.io/coffer-succession",
     metrics: ("clusterpushsecret_status_condition", "clusterpushsecret_reconcile_duration"),
     parse: spec::ClusterPushSecretSpec::parse,
 };
 
 impl Kind {
-    /// Only ClusterExternalSecret uses finalizers and forwards the force-sync annotation.
+    /// Only ClusterExternalSecret uses namespace finalizers and forwards the force-sync annotation.
     fn is_external_secret(&self) -> bool {
         self.child == EXTERNAL_SECRETS
     }

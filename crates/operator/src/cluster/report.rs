@@ -52,6 +52,19 @@ impl Report {
         }
     }
 
+    /// The name is taken by an object that belongs to the parent `owner`, or to no parent.
+    pub(super) fn taken(&mut self, kind: &Kind, key: &ObjectKey, owner: Option<&str>) {
+        let advice = match owner {
+            Some(owner) => format!("delete its {} {owner} to pass it to this one", kind.parent.kind),
+            None => format!(
+                "to replace it, run: kubectl delete {} {} -n {} --cascade=orphan",
+                kind.child.plural, key.name, key.namespace
+            ),
+        };
+        let (noun, field) = (kind.noun, kind.name_field);
+        self.fail(&key.namespace, format!("{noun} already exists in namespace; change {field}, or {advice}"));
+    }
+
     pub(super) fn held(&mut self, kind: &Kind, key: &ObjectKey, hold: &Hold) {
         const ONLY_COPY: &str = "deleting it could destroy the only copy of a generated value";
         let (name, field) = (&key.name, kind.name_field);

@@ -62,7 +62,7 @@ pub(super) struct ChildMetadata {
 /// The spec of either kind.
 pub(super) struct Spec {
     pub(super) child: Json,
-    pub(super) name: Option<Name>,
+    name: Option<Name>,
     pub(super) metadata: ChildMetadata,
     pub(super) selectors: Vec<Selector>,
     namespaces: Vec<NamespaceName>,
@@ -96,6 +96,10 @@ impl ClusterPushSecretSpec {
 }
 
 impl Spec {
+    pub(super) fn child_name<'a>(&'a self, parent: &'a Meta) -> &'a str {
+        self.name.as_ref().map_or(&parent.name, |name| &name.0)
+    }
+
     pub(super) fn selects(&self, namespace: &Meta) -> bool {
         self.namespaces.iter().any(|name| name.0 == namespace.name)
             || self.selectors.iter().any(|selector| selector.matches(&namespace.labels))

@@ -1,4 +1,4 @@
-//! When ClusterExternalSecret and ClusterPushSecret remove a child, and when they are Ready.
+//! When ClusterExternalSecret and ClusterPushSecret remove or pass on a child, and when they are Ready.
 
 use std::sync::Arc;
 
@@ -450,4 +450,214 @@ async fn holding_a_periodic_child_back_reads_no_secret() {
     world.pass(seconds(30)).await;
     family.expect_listed("team=typo");
     assert!(!world.api.take().iter().any(|seen| seen.place.0 == "secrets" && seen.place.2 == "app"));
+}
+
+impl Family {
+    /// Creates a copy of `app` that wants the same child.
+    fn apply_successor(&self, name: &str) {
+        let api = &self.test.world.api;
+        let mut spec = api.get(self.kind.parents, "", "app").unwrap()["spec"].take();
+        spec[self.kind.name_field] = "app".into();
+        api.put(self.kind.parents, "", name, json!({"spec": spec}));
+    }
+
+    fn parent(&self, name: &str) -> Json {
+        self.test.world.api.get(self.kind.parents, "", name).unwrap_or_default()
+    }
+
+    /// The child's owners. The controller has a star.
+    fn owners(&self) -> String {
+        let child = self.child("app");
+        let owners = child["metadata"]["ownerReferences"].as_array().unwrap().iter().map(|owner| {
+            let star = if owner["controller"] == true { "*" } else { "" };
+            format!("{}{star}", owner["name"].as_str().unwrap())
+        });
+        owners.collect::<Vec<_>>().join(" ")
+    }
+
+    /// Deletes `app`. The garbage collector acts before the operator does.
+    fn prune(&self) {
+        self.test.world.api.delete_object(self.kind.parents, "", "app");
+        self.test.world.api.collect_garbage();
+    }
+
+    /// What the garbage collector does to a child that has another living owner.
+    fn drop_controller(&self) {
+        self.test.world.api.edit(self.kind.children, "ns", "app", |child| {
+            let owners = child["metadata"]["ownerReferences"].as_array_mut().unwrap();
+            owners.retain(|owner| owner["controller"] != true);
+        });
+    }
+
+    #[track_caller]
+    fn expect_passed(&self, before: &Json) {
+        assert_eq!(self.state(), *before);
+        assert_eq!(self.owners(), "next*");
+        assert_eq!(self.parent("app"), Json::Null);
+        let status = self.parent("next")["status"].take();
+        assert_eq!(status["conditions"][0]["status"], "True", "{status}");
+        assert_eq!(status["provisionedNamespaces"], json!(["ns"]));
+    }
+}
+
+/// One of [`generated_once`] for each kind.
+fn one_of_each_kind() -> [(Kind, Json); 2] {
+    [(PULL, json!({"refreshPolicy": "CreatedOnce"})), (PUSH, json!({"updatePolicy": "IfNotExists"}))]
+}
+
+#[tokio::test]
+async fn a_child_passes_to_the_parent_that_waits_for_it() {
+    for (kind, fields) in generated_once() {
+        let mut family = Family::running(kind, &fields).await;
+        let before = family.state();
+        family.apply_successor("next");
+        family.restart().await;
+        assert_eq!(family.owners(), "app* next");
+        let reason = family.parent("next")["status"]["failedNamespaces"][0]["reason"].to_string();
+        assert!(reason.contains("secret already exists in namespace; "), "{reason}");
+        assert!(reason.contains("Secret app to pass it to this one"), "{reason}");
+
+        family.prune();
+        family.restart().await;
+        family.expect_passed(&before);
+
+        family.test.world.api.delete_object(kind.parents, "", "next");
+        family.restart().await;
+        assert_eq!((family.parent("next"), family.child("app")), (Json::Null, Json::Null));
+    }
+}
+
+#[tokio::test]
+async fn a_child_passes_on_if_the_operator_is_down_for_the_apply_and_the_prune() {
+    for (kind, fields) in generated_once() {
+        let mut family = Family::running(kind, &fields).await;
+        let before = family.state();
+        let (stop, task) = family.operator.take().unwrap();
+        stop.cancel();
+        task.await.unwrap();
+        // These put the successor on the second page of the list.
+        for number in 0..50 {
+            let other = json!({"spec": {kind.spec_field: {}}});
+            family.test.world.api.put(kind.parents, "", &format!("idle-{number}"), other);
+        }
+        family.apply_successor("next");
+        family.prune();
+        family.restart().await;
+        family.expect_passed(&before);
+    }
+}
+
+#[tokio::test]
+async fn a_child_passes_to_a_parent_that_is_not_cached_yet() {
+    for (kind, fields) in one_of_each_kind() {
+        let mut family = Family::running(kind, &fields).await;
+        let before = family.state();
+        let (api, spec) = (family.test.world.api.clone(), family.parent("app")["spec"].take());
+        family.prune();
+        api.delay_watches(true);
+        api.put(kind.parents, "", "next", with(json!({"spec": spec}), kind.name_field, json!("app")));
+        family.test.world.pass_collecting(seconds(1)).await;
+        assert_eq!(family.owners(), "next*");
+        api.delay_watches(false);
+        family.restart().await;
+        family.expect_passed(&before);
+    }
+}
+
+#[tokio::test]
+async fn a_waiting_parent_takes_the_child_that_the_garbage_collector_released() {
+    for kind in [PULL, PUSH] {
+        let mut family = Family::running(kind, &json!({})).await;
+        let before = family.state();
+        family.apply_successor("next");
+        family.restart().await;
+        family.prune();
+        family.drop_controller();
+        family.restart().await;
+        family.expect_passed(&before);
+    }
+}
+
+#[tokio::test]
+async fn a_parent_that_no_longer_wants_a_child_does_not_keep_it_alive() {
+    for (kind, fields) in one_of_each_kind() {
+        let mut family = Family::running(kind, &fields).await;
+        for name in ["next", "third"] {
+            family.apply_successor(name);
+            family.restart().await;
+        }
+        assert_eq!(family.owners(), "app* next third");
+        family.test.world.api.edit(kind.parents, "", "next", |parent| {
+            parent["spec"]["namespaceSelectors"] = json!([team("b")]);
+        });
+        family.restart().await;
+        assert_eq!(family.owners(), "app* third");
+
+        family.test.world.api.delete_object(kind.parents, "", "third");
+        family.prune();
+        family.restart().await;
+        for object in [family.parent("app"), family.parent("third"), family.child("app")] {
+            assert_eq!(object, Json::Null);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_waiting_parent_whose_spec_became_invalid_still_inherits() {
+    for (kind, fields) in one_of_each_kind() {
+        let mut family = Family::running(kind, &fields).await;
+        let before = family.state();
+        family.apply_successor("next");
+        family.restart().await;
+        family.test.world.api.edit(kind.parents, "", "next", |it| it["spec"]["refreshTime"] = "soon".into());
+        family.prune();
+        family.restart().await;
+        assert_eq!((family.state(), family.owners().as_str()), (before, "next*"));
+    }
+}
+
+#[tokio::test]
+async fn a_child_that_cannot_be_passed_on_is_not_deleted() {
+    for (kind, fields) in one_of_each_kind() {
+        let mut family = Family::new(kind, &fields);
+        family
+            .start_rejecting(move |place, body| {
+                place.0 == kind.children
+                    && body["spec"].is_null()
+                    && body["metadata"]["ownerReferences"].is_array()
+            })
+            .await;
+        let before = family.state();
+        family.apply_successor("next");
+        family.prune();
+        family.test.world.pass_collecting(seconds(30)).await;
+        assert_eq!((family.state(), family.owners().as_str()), (before.clone(), "app*"));
+        family.restart().await;
+        family.expect_passed(&before);
+    }
+}
+
+#[tokio::test]
+async fn an_orphaned_child_is_not_taken_over_and_the_reason_says_what_to_do() {
+    for kind in [PULL, PUSH] {
+        let mut family = Family::running(kind, &json!({})).await;
+        family.drop_controller();
+        family.restart().await;
+        assert_eq!(family.owners(), "");
+        let reason = family.status()["failedNamespaces"][0]["reason"].to_string();
+        let command = format!("kubectl delete {} app -n ns --cascade=orphan", kind.children);
+        assert!(reason.contains("already exists in namespace; ") && reason.contains(&command), "{reason}");
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_push_secret_has_a_finalizer_only_for_a_value_that_is_generated_once() {
+    let mut family = Family::running(PUSH, &json!({})).await;
+    for (policy, count) in [("Replace", 0), ("IfNotExists", 1), ("Replace", 0)] {
+        family.test.world.api.edit(PUSH.parents, "", "app", |parent| {
+            parent["spec"][PUSH.spec_field]["updatePolicy"] = policy.into();
+        });
+        family.restart().await;
+        assert_eq!(family.parent("app")["metadata"]["finalizers"].as_array().map_or(0, Vec::len), count);
+    }
 }

@@ -1,0 +1,137 @@
+//! Passes the children of a deleted parent to other parents that want them.
+//!
+//! A parent that waits for a child is its second owner, which keeps the garbage collector away. That takes a
+//! reconcile, so a deleted parent also searches for successors while its finalizer holds it.
+
+use std::collections::BTreeSet;
+
+use coffer_runtime::api::{ApiError, ObjectKey};
+use coffer_runtime::informer;
+use kube::api::ListParams;
+use serde::de::IgnoredAny;
+use serde_json::{Value as Json, json};
+
+use super::child::owner_reference;
+use super::controller::{Controller, Parent};
+use super::removal::Existing;
+use super::report::Report;
+use crate::object::{FIELD_MANAGER, Meta};
+use crate::wire;
+
+/// Parents per list response, which bounds its size.
+const PAGE_SIZE: u32 = 50;
+
+impl Controller {
+    /// Adds `parent` as an owner of another parent's child.
+    pub(super) async fn wait_for(&self, parent: &Meta, key: &ObjectKey, report: &mut Report) {
+        let added = owner_reference(self.kind, parent, false);
+        self.change_owners(key, Owners::Waiting(&parent.name, Some(added)), report).await;
+    }
+
+    /// Removes `parent` from the children of other parents, except those called `name` in `targets`.
+    pub(super) async fn stop_waiting(
+        &self,
+        parent: &Meta,
+        name: &str,
+        targets: &BTreeSet<String>,
+        report: &mut Report,
+    ) {
+        let unwanted = self.children.select("", |key, child| {
+            let waits = child.as_deref()?.waiting.contains(&parent.name);
+            let is_wanted = key.name == name && targets.contains(&key.namespace);
+            (waits && !is_wanted).then(|| key.clone())
+        });
+        for key in unwanted {
+            self.change_owners(&key, Owners::Waiting(&parent.name, None), report).await;
+        }
+    }
+
+    /// Passes the `children` of the deleted `parent` to their successors, and returns those that have none.
+    pub(super) async fn pass_on(
+        &self,
+        parent: &Meta,
+        children: Vec<Existing>,
+        report: &mut Report,
+    ) -> Result<Vec<Existing>, ApiError> {
+        let mut unwanted = Vec::new();
+        if children.is_empty() {
+            return Ok(unwanted);
+        }
+        let living = self.living_parents().await?;
+        for child in children {
+            match living.iter().find(|other| self.wants(other, &child.key)) {
+                Some(successor) => {
+                    let change = Owners::Passed { from: &parent.name, to: &successor.meta };
+                    self.change_owners(&child.key, change, report).await;
+                }
+                None => unwanted.push(child),
+            }
+        }
+        Ok(unwanted)
+    }
+
+    /// Reads from the API server, because the cache may still show a successor that is gone, or miss a new one.
+    async fn living_parents(&self) -> Result<Vec<Parent>, ApiError> {
+        let api: kube::Api<wire::Object> =
+            informer::dynamic(self.shared.api.client().clone(), &self.kind.parent, "");
+        let (mut living, mut params) = (Vec::new(), ListParams::default().limit(PAGE_SIZE));
+        loop {
+            let page = api.list(&params).await?;
+            for object in page.items {
+                let object = object.into_json();
+                let meta = Meta::of(&object).filter(|meta| !meta.is_deleting());
+                living.extend(meta.map(|meta| self.parse_parent(meta, &object)));
+            }
+            params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+            if params.continue_token.is_none() {
+                return Ok(living);
+            }
+        }
+    }
+
+    fn wants(&self, parent: &Parent, key: &ObjectKey) -> bool {
+        let Ok((spec, _)) = &parent.spec else {
+            // What it wanted before its spec became invalid still counts.
+            let cached = self.children.get(key);
+            let child = cached.as_deref().and_then(Option::as_ref);
+            return child.is_some_and(|child| child.waiting.contains(&parent.meta.name));
+        };
+        spec.child_name(&parent.meta) == key.name
+            && self
+                .namespaces
+                .get(&ObjectKey::new("", &key.namespace))
+                .is_some_and(|namespace| !namespace.is_deleting() && spec.selects(&namespace))
+    }
+
+    async fn change_owners(&self, key: &ObjectKey, change: Owners<'_>, report: &mut Report) {
+        let Some((resource_version, cached)) = self.children.get_versioned(key) else { return };
+        let Some(child) = cached.as_deref().filter(|child| !child.deleting) else { return };
+        let owners = match change {
+            Owners::Waiting(name, added) if child.parent != name => {
+                child.owners_with(self.kind, &[name], added)
+            }
+            Owners::Passed { from, to } if child.parent == from => {
+                let added = owner_reference(self.kind, to, true);
+                child.owners_with(self.kind, &[from, to.name.as_str()], Some(added))
+            }
+            // The child has changed hands since the caller read it, and that change queues both parents.
+            _ => None,
+        };
+        let Some(owners) = owners else { return };
+        // The patch replaces the whole list, hence the resource version.
+        let patch = json!({"metadata": {"resourceVersion": resource_version, "ownerReferences": owners}});
+        let result: Result<IgnoredAny, ApiError> =
+            self.shared.api.merge_patch(&self.kind.child, key, "", &patch, FIELD_MANAGER).await;
+        report.record(&key.namespace, &format!("could not update the owners of {}", key.name), result);
+    }
+}
+
+/// A change to the owner references of a child.
+enum Owners<'a> {
+    /// Sets or removes the reference to the parent of this name, which does not control the child.
+    Waiting(&'a str, Option<Json>),
+    Passed {
+        from: &'a str,
+        to: &'a Meta,
+    },
+}

@@ -103,9 +103,9 @@ pub enum Found {
 }
 
 impl Found {
-    /// Classifies `stored` for a store that has no marker and keeps [`Push::value`] as it is.
+    /// Classifies `stored` for a store that has no marker and keeps [`Push::bytes`] as it is.
     pub(crate) fn by_value(push: &Push<'_>, stored: Option<&[u8]>) -> Self {
-        Self::by_encoding(push, stored, push.value())
+        Self::by_encoding(push, stored, push.bytes())
     }
 
     /// Like [`Self::by_value`], for a store to which `push` would write `encoded`.

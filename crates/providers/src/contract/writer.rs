@@ -112,6 +112,9 @@ pub struct Push<'a> {
 
 impl Push<'_> {
     /// The value at `secret_key`, or the whole Secret as a JSON object of strings without HTML escaping.
+    ///
+    /// That object has U+FFFD in place of bytes that are not UTF-8, so it is only a preview. A writer must
+    /// reject such a push.
     pub fn value(&self) -> Result<SecretBytes> {
         let key = self.secret_key;
         if key.is_empty() {
@@ -121,10 +124,40 @@ impl Push<'_> {
         value.ok_or_else(|| config(format!("failed to find secret key in secret with key: {key}")))
     }
 
+    /// [`Self::value`] for a destination that holds any bytes. A whole Secret must still be UTF-8.
+    pub(crate) fn bytes(&self) -> Result<SecretBytes> {
+        if self.secret_key.is_empty() { self.text() } else { self.value() }
+    }
+
+    /// [`Self::value`] for a destination that holds only strings. Call it before the first write.
+    pub(crate) fn text(&self) -> Result<SecretBytes> {
+        let value = self.value()?;
+        match self.secret_key {
+            "" => self.text_data().map(|_| value),
+            key => require_text(key, &value).map(|()| value),
+        }
+    }
+
+    /// All values of the source, for a destination that holds each as a string.
+    pub(crate) fn text_data(&self) -> Result<&SecretMap> {
+        self.secret.data.iter().try_for_each(|(key, value)| require_text(key, value))?;
+        Ok(&self.secret.data)
+    }
+
     /// The `spec` of the entry's PushSecretMetadata, or the default if there is none.
     pub fn metadata_spec<T: DeserializeOwned + Default>(&self) -> Result<T> {
         self.destination().metadata_spec()
     }
+}
+
+fn require_text(key: &str, value: &SecretBytes) -> Result<()> {
+    if std::str::from_utf8(value.expose()).is_ok() {
+        return Ok(());
+    }
+    Err(config(format!(
+        "the value of key {key:?} is not valid UTF-8, and this push would store it as a string; \
+         encode it with b64enc in the PushSecret's template"
+    )))
 }
 
 impl Destination {

@@ -76,19 +76,23 @@ pub(crate) fn malformed(field: &str) -> ProviderError {
     ProviderError::Retryable(format!("the response has no valid {field:?} field"))
 }
 
-/// A pushed value for a field that holds only strings. Replacing invalid bytes would corrupt it.
+/// A value for a field that holds only strings. A pushed one comes from [`Push::text`], whose error names it.
 pub(super) fn utf8(value: &SecretBytes) -> Result<&str> {
     std::str::from_utf8(value.expose())
         .map_err(|_| config("the value is not valid UTF-8 and cannot be stored as a string"))
 }
 
-/// [`Push::value`] for stores that encode a whole Secret with HTML escapes, and only if it is text.
+/// [`Push::bytes`] for stores that encode a whole Secret with HTML escapes.
 pub(super) fn text_value(push: &Push<'_>) -> Result<SecretBytes> {
     if !push.secret_key.is_empty() {
-        return push.value();
+        return push.bytes();
     }
-    push.secret.data.values().try_for_each(|value| utf8(value).map(drop))?;
-    Ok(go_json::object(&push.secret.data, true))
+    Ok(go_json::object(push.text_data()?, true))
+}
+
+/// The value for [`with_property`] in a store that holds any bytes. A property is a JSON string.
+pub(super) fn property_value(push: &Push<'_>) -> Result<SecretBytes> {
+    if push.remote.property.is_empty() { push.bytes() } else { push.text() }
 }
 
 pub(super) fn is_json(value: &SecretBytes) -> bool {

@@ -31,7 +31,7 @@ pub(super) fn clients(client: impl WriteOnly) -> Clients {
 /// The value to push. Upstream encodes a whole Secret as an object of base64 strings.
 pub(super) fn value(push: &Push<'_>) -> Result<SecretBytes> {
     if !push.secret_key.is_empty() {
-        return push.value();
+        return push.text();
     }
     let data = push.secret.data.iter();
     Ok(tags_json(data.map(|(key, value)| (key.clone(), BASE64_STANDARD.encode(value.expose()))).collect()))

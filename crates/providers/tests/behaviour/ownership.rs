@@ -10,7 +10,7 @@ use crate::world::{Entry, text};
 
 const OURS: &[u8] = b"canary-ours";
 /// Two fields that every subject can store, including those with a fixed template.
-const PROPERTIES: [&str; 2] = ["data", "password"];
+pub(super) const PROPERTIES: [&str; 2] = ["data", "password"];
 
 impl Suite<'_> {
     pub(super) async fn only_what_was_delivered_is_retracted(&self) {
@@ -117,19 +117,19 @@ impl Suite<'_> {
         }
     }
 
-    fn can_retract(&self) -> bool {
+    pub(super) fn can_retract(&self) -> bool {
         self.has(Feature::Delete) || self.has(Feature::Retract)
     }
 
     /// Some subjects run the suite twice on one server.
-    fn new_name(&self) -> String {
+    pub(super) fn new_name(&self) -> String {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let name = format!("owned{:04}", COUNT.fetch_add(1, Ordering::Relaxed));
         self.subject.prepare_push(&name);
         name
     }
 
-    fn entry(&self, clients: &Clients, name: &str) -> Entry {
+    pub(super) fn entry(&self, clients: &Clients, name: &str) -> Entry {
         let remote = self.subject.destination(name);
         let mut entry = Entry::new(clients, &remote.key, &remote.property);
         entry.destination.metadata = self.subject.metadata(name);

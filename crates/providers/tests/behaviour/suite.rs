@@ -1,6 +1,8 @@
 //! The checks that every store passes, selected by its features.
 
-// Other test targets include this file by its path, so the module needs an explicit one.
+// Other test targets include this file by its path, so the modules need explicit ones.
+#[path = "binary.rs"]
+mod binary;
 #[path = "ownership.rs"]
 mod ownership;
 
@@ -66,9 +68,10 @@ pub(crate) async fn run(world: &World, subject: &dyn Subject) {
     if suite.has(Feature::Ownership) {
         suite.foreign_secrets_are_kept().await;
     }
-    // No feature selects this check, so no writer can leave it out.
+    // No feature selects these checks, so no writer can leave them out.
     if listed.operations.contains(&Operation::Push) {
         suite.only_what_was_delivered_is_retracted().await;
+        suite.pushed_bytes_are_never_altered().await;
     }
     if suite.has(Feature::Login) {
         suite.an_expired_token_is_replaced().await;
@@ -100,13 +103,13 @@ pub(crate) async fn faulty_write(
     Suite::new(world, subject).under_each_fault(what, prepared).await;
 }
 
-/// Runs the ownership checks on `clients`, for a store that the rest of the suite cannot open.
+/// Runs the checks of every writer on `clients`, for a store that the rest of the suite cannot open.
 #[allow(dead_code, reason = "other test targets include this file and do not call it")]
 pub(crate) async fn ownership(world: &World, subject: &dyn Subject, clients: Clients) {
     subject.seed("existing", VALUE);
-    Suite { shared: Some(clients), ..Suite::new(world, subject) }
-        .only_what_was_delivered_is_retracted()
-        .await;
+    let suite = Suite { shared: Some(clients), ..Suite::new(world, subject) };
+    suite.only_what_was_delivered_is_retracted().await;
+    suite.pushed_bytes_are_never_altered().await;
 }
 
 struct Suite<'a> {

@@ -117,8 +117,8 @@ fn is_managed(item: &Item) -> bool {
 /// The members that a push merges into its item.
 fn pushed_members(push: &Push<'_>) -> Result<Members> {
     let values = match push.remote.property.as_str() {
-        "" => push.secret.data.clone(),
-        property => [(property.to_owned(), push.value()?)].into(),
+        "" => push.text_data()?.clone(),
+        property => [(property.to_owned(), push.text()?)].into(),
     };
     values
         .into_iter()

@@ -29,8 +29,9 @@ struct Metadata {
 #[async_trait]
 impl SecretWriter for Client {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let (object, value, metadata) =
-            (Object::parse(&push.remote.key)?, push.value()?, push.metadata_spec::<Metadata>()?);
+        let object = Object::parse(&push.remote.key)?;
+        let value = if matches!(object.kind, Kind::Secret) { push.text()? } else { push.bytes()? };
+        let metadata = push.metadata_spec::<Metadata>()?;
         let declared_tags = cloud::managed_tags(&metadata.tags)?;
         let current = self.get(object, "").await?;
         if !current.as_ref().is_none_or(is_managed) {
@@ -88,7 +89,7 @@ impl SecretWriter for Client {
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
         let object = Object::parse(&push.remote.key)?;
         let Some(current) = self.get(object, "").await? else { return Ok(Found::Absent) };
-        let equal = push.value().is_ok_and(|value| match object.kind {
+        let equal = push.bytes().is_ok_and(|value| match object.kind {
             Kind::Secret => cloud::utf8(&value).is_ok_and(|value| current["value"] == value),
             Kind::Key => key_change(&current, &value) == Ok(None),
             Kind::Certificate => certificate_change(&current, &value) == Ok(None),

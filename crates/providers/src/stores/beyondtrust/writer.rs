@@ -42,14 +42,11 @@ impl Metadata {
 #[async_trait]
 impl SecretWriter for Api {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let (metadata, value) = (Metadata::of(push.metadata)?, push.value()?);
+        let (metadata, value) = (Metadata::of(push.metadata)?, push.bytes()?);
         let (kind, fields) = match or(&metadata.secret_type, "CREDENTIAL").to_uppercase().as_str() {
-            "CREDENTIAL" => ("", json!({"Username": metadata.username, "Password": utf8(&value)?})),
-            "TEXT" => ("/text", json!({"Text": utf8(&value)?, "FolderId": NIL_UUID})),
-            "FILE" => {
-                let content = String::from_utf8_lossy(value.expose());
-                ("/file", json!({"FileName": metadata.file_name, "FileContent": content}))
-            }
+            "CREDENTIAL" => ("", json!({"Username": metadata.username, "Password": utf8(&push.text()?)?})),
+            "TEXT" => ("/text", json!({"Text": utf8(&push.text()?)?, "FolderId": NIL_UUID})),
+            "FILE" => ("/file", file_fields(&metadata.file_name, value.expose())),
             _ => return Err(config("secret_type must be CREDENTIAL, TEXT or FILE")),
         };
         if metadata.title.is_empty() || compact(fields.clone()) != fields {
@@ -150,10 +147,29 @@ impl Api {
     }
 }
 
+/// The form's file part has the exact bytes. The SDK repeats them here, which JSON allows only for UTF-8.
+fn file_fields(name: &str, content: &[u8]) -> Json {
+    match std::str::from_utf8(content) {
+        Ok(content) => json!({"FileName": name, "FileContent": content}),
+        Err(_) => json!({"FileName": name}),
+    }
+}
+
 /// Drops the empty members of an object.
 fn compact(mut object: Json) -> Json {
     if let Some(members) = object.as_object_mut() {
         members.retain(|_, value| ![json!(null), json!(""), json!(0), json!([])].contains(value));
     }
     object
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_binary_file_gets_no_altered_copy() {
+        assert_eq!(file_fields("f", b"text"), json!({"FileName": "f", "FileContent": "text"}));
+        assert_eq!(file_fields("f", b"\xfe\xed"), json!({"FileName": "f"}));
+    }
 }

@@ -191,7 +191,7 @@ impl SecretsClient for Client {
 #[async_trait]
 impl SecretWriter for Client {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let (destination, value) = (push.destination(), push.value()?);
+        let (destination, value) = (push.destination(), push.text()?);
         let mut body = json!({
             "key": push.remote.key,
             "value": utf8(&value)?,

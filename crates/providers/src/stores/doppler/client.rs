@@ -57,7 +57,7 @@ impl SecretsClient for Api {
 #[async_trait]
 impl SecretWriter for Api {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let (key, value) = (&push.remote.key, push.value()?);
+        let (key, value) = (&push.remote.key, push.text()?);
         let pushed = self.update(json!({"secrets": {key: utf8(&value)?}})).await;
         pushed.map_err(|error| error.context(&format!("could not push secrets {key}")))
     }

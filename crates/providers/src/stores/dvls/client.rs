@@ -128,7 +128,7 @@ impl SecretsClient for Api {
 #[async_trait]
 impl SecretWriter for Api {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let (key, value) = (&push.remote.key, push.value()?);
+        let (key, value) = (&push.remote.key, push.text()?);
         if push.secret_key.is_empty() || value.is_empty() {
             return Err(config("a DVLS push requires a secretKey whose value is not empty"));
         }

@@ -163,7 +163,7 @@ impl SecretWriter for Client {
         if self.is_in_spec(&push.remote.key) {
             return Err(config("key already exists"));
         }
-        self.pushed.insert(&push.remote.key, push.value()?)
+        self.pushed.insert(&push.remote.key, push.bytes()?)
     }
 
     /// Keeps the value, as ESO does.

@@ -35,7 +35,7 @@ impl SecretWriter for Client {
         if !property.is_empty() && push.metadata.is_some_and(|metadata| !metadata.is_null()) {
             return Err(config("cannot specify metadata and property at the same time"));
         }
-        let (value, mut metadata) = (push.value()?, push.metadata_spec::<Metadata>()?);
+        let (value, mut metadata) = (cloud::property_value(push)?, push.metadata_spec::<Metadata>()?);
         metadata.labels.insert(MANAGED_BY.to_owned(), MANAGER.to_owned());
         let _writing = self.writing.lock().await;
         match self.secret(key).await? {
@@ -111,7 +111,7 @@ impl SecretWriter for Client {
             return Ok(Found::Foreign);
         }
         let current = self.access(key, "latest", true).await?.map(|current| current.content);
-        let found = cloud::inspect_property(push, current.as_deref(), push.value())?;
+        let found = cloud::inspect_property(push, current.as_deref(), push.bytes())?;
         // A property of an unmarked secret has only its value as evidence.
         Ok(if marked { found.with_marker(true) } else { found })
     }

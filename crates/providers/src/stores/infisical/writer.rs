@@ -20,7 +20,7 @@ use crate::{json, property};
 #[async_trait]
 impl SecretWriter for Api {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let value = text_value(push)?;
+        let value = push.text().and_then(|_| text_value(push))?;
         let _writing = self.writing.lock().await;
         let current = self.current(push.remote).await?;
         let value = with_property(current.as_ref(), &push.remote.property, value)?;

@@ -87,7 +87,7 @@ impl SecretWriter for Client {
         if push.secret_key.is_empty() {
             return Err(config("pushing a whole Secret is not supported by Keeper"));
         }
-        let (target, value) = (Target::parse(push.remote)?, push.value()?);
+        let (target, value) = (Target::parse(push.remote)?, push.text()?);
         let mut vault = self.api.list(&[]).await?;
         if let Some(mut record) = target.record(std::mem::take(&mut vault.records))? {
             let before = record.data.clone();

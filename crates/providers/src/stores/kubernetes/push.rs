@@ -165,7 +165,7 @@ fn updated(mut secret: Secret, push: &Push<'_>, options: &Options) -> Result<Sec
         secret.data =
             source.data.iter().map(|(key, value)| (key.clone(), BASE64_STANDARD.encode(value))).collect();
     } else {
-        secret.data.insert(push.remote.property.clone(), BASE64_STANDARD.encode(push.value()?));
+        secret.data.insert(push.remote.property.clone(), BASE64_STANDARD.encode(push.bytes()?));
     }
     Ok(secret)
 }

@@ -34,7 +34,7 @@ impl SecretWriter for Connect {
         if push.secret_key.is_empty() {
             return Err(config("the 1Password provider cannot push a whole Secret: set secretKey"));
         }
-        let (value, metadata) = (push.value()?, push.metadata_spec::<Metadata>()?);
+        let (value, metadata) = (push.text()?, push.metadata_spec::<Metadata>()?);
         let label = label(&push.remote.property);
         let field = json!({"id": "", "type": "CONCEALED", "label": label, "value": utf8(&value)?});
         let _writing = self.writing.lock().await;

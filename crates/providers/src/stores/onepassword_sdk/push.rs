@@ -10,7 +10,7 @@ use super::item::{Field, Item};
 use crate::contract::{
     Address, Destination, Found, Leftover, Push, PushRef, Receipt, Result, SecretMap, SecretWriter, config,
 };
-use crate::stores::cloud::or;
+use crate::stores::cloud::{or, utf8};
 use crate::stores::location::{backend, retract_if_present};
 
 const DEFAULT_LABEL: &str = "password";
@@ -62,13 +62,12 @@ impl Client {
 impl SecretWriter for Client {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let Metadata { tags, field_type } = push.metadata_spec()?;
-        let field = |label: &str, value: &SecretBytes| match str::from_utf8(value.expose()) {
-            Ok(text) => Ok(Field::new(label, text, sdk_field_type(&field_type))),
-            Err(_) => Err(config(format!("the value for the field {label:?} is not valid UTF-8"))),
+        let field = |label: &str, value: &SecretBytes| {
+            utf8(value).map(|text| Field::new(label, text, sdk_field_type(&field_type)))
         };
         let fields: Vec<_> = match label(push.secret_key, push.remote) {
-            None => push.secret.data.iter().map(|(key, value)| field(key, value)).collect::<Result<_>>()?,
-            Some(label) => vec![field(label, &push.value()?)?],
+            None => push.text_data()?.iter().map(|(key, value)| field(key, value)).collect::<Result<_>>()?,
+            Some(label) => vec![field(label, &push.text()?)?],
         };
         let Some(before) = self.target(push.remote, "PushSecret").await? else {
             let item = json!({

@@ -156,8 +156,8 @@ impl Api {
 /// The object to store. Values that are JSON are embedded as they are, and others become strings.
 fn data(push: &Push<'_>) -> Result<String> {
     let values = match push.secret_key {
-        "" => push.secret.data.clone(),
-        key => SecretMap::from([(key.to_owned(), push.value()?)]),
+        "" => push.text_data()?.clone(),
+        key => SecretMap::from([(key.to_owned(), push.text()?)]),
     };
     if values.is_empty() {
         return Err(config("provided secret is empty"));

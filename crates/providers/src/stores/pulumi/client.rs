@@ -156,10 +156,10 @@ impl SecretWriter for Client {
         if push.secret_key.is_empty() {
             return Err(config("pushing the whole secret is not yet implemented"));
         }
+        let value = push.text()?;
         let _turn = self.pushing.lock().await;
         let (current, tag) = self.definition().await?;
-        let Some(yaml) = definition::with_value(utf8(&current)?, &push.remote.key, utf8(&push.value()?)?)?
-        else {
+        let Some(yaml) = definition::with_value(utf8(&current)?, &push.remote.key, utf8(&value)?)? else {
             return Ok(());
         };
         // With this header, Pulumi rejects the update if the definition has changed since.

@@ -13,7 +13,8 @@ use crate::contract::{
 };
 use crate::sjson::Rest;
 use crate::stores::cloud::{
-    inspect_property, members, name_pattern, or, property_part, with_property, without_property,
+    inspect_property, members, name_pattern, or, property_part, property_value, with_property,
+    without_property,
 };
 use crate::stores::location::{backend, retract_if_present};
 use crate::{json, property};
@@ -111,7 +112,7 @@ impl SecretWriter for Api {
         if push.secret_key.is_empty() {
             return Err(config("the scaleway provider cannot push a whole Secret: set secretKey"));
         }
-        let (name, value) = (Name::parse(&push.remote.key)?, push.value()?);
+        let (name, value) = (Name::parse(&push.remote.key)?, property_value(push)?);
         let _writing = self.writing.lock().await;
         let Some(Secret { id, .. }) = self.locate(&name).await? else {
             let value = with_property(None, &push.remote.property, value)?;
@@ -165,7 +166,7 @@ impl SecretWriter for Api {
         let Some(secret) = self.locate(&Name::parse(&push.remote.key)?).await? else {
             return Ok(Found::Absent);
         };
-        inspect_property(push, self.latest(&secret.id).await?.1.as_ref(), push.value())
+        inspect_property(push, self.latest(&secret.id).await?.1.as_ref(), push.bytes())
     }
 
     async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {

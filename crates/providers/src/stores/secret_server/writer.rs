@@ -42,7 +42,7 @@ struct Target<'a> {
 #[async_trait]
 impl SecretWriter for Api {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let (PushRef { key, property }, value) = (push.remote, push.value()?);
+        let (PushRef { key, property }, value) = (push.remote, push.text()?);
         let (destination, value) = (push.destination(), utf8(&value)?);
         let Target { secret, folder, name, metadata } = self.target(&destination).await?;
         if let Some(secret) = secret {

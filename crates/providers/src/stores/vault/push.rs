@@ -48,7 +48,7 @@ impl Current {
 #[async_trait]
 impl SecretWriter for Client {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let (PushRef { key, property }, value) = (push.remote, push.value()?);
+        let (PushRef { key, property }, value) = (push.remote, push.text()?);
         let _writing = self.writing.lock().await;
         let current = self.current(key).await?;
         if current.is_foreign() {
@@ -122,7 +122,7 @@ impl SecretWriter for Client {
         Ok(match &current.fields {
             None if current.is_foreign() => Found::Foreign,
             Some(fields) if property.is_empty() || fields.contains_key(property) => {
-                let wanted = push.value().and_then(|value| updated(Some(fields), property, value.expose()));
+                let wanted = push.text().and_then(|value| updated(Some(fields), property, value.expose()));
                 Found::present(push, wanted.as_ref() == Ok(fields)).with_marker(current.managed)
             }
             _ => Found::Absent,

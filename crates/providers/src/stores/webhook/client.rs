@@ -98,7 +98,7 @@ impl SecretsClient for Client {
 #[async_trait]
 impl SecretWriter for Client {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let value = push.value()?;
+        let value = push.bytes()?;
         // The value comes first, so that a key named `remoteKey` or `secretKey` cannot put it into the URL.
         let mut variables = SecretMap::from([(push.remote.key.clone(), value.clone())]);
         variables.extend(location(&push.destination())?);
@@ -149,7 +149,7 @@ impl SecretWriter for Client {
         let selected = Budget::current().run(self.selection(&body, variables, select::value)).await?;
         Ok(Found::present(
             push,
-            push.value().is_ok_and(|value| value == *body.content || selected == Ok(value)),
+            push.bytes().is_ok_and(|value| value == *body.content || selected == Ok(value)),
         ))
     }
 }

@@ -98,7 +98,7 @@ impl SecretWriter for ParameterStore {
 
 fn value(push: &Push<'_>, metadata: &Metadata) -> Result<SecretBytes> {
     if !push.secret_key.is_empty() || metadata.encode_as_decoded {
-        return push.value();
+        return push.text();
     }
     let encoded = push.secret.data.iter().map(|(key, value)| (key.clone(), STANDARD.encode(value).into()));
     Ok(go_json::object(&encoded.collect(), false))

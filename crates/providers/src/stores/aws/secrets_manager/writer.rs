@@ -60,7 +60,11 @@ struct Desired {
 #[async_trait]
 impl SecretWriter for SecretsManager {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let (desired, value) = (self.desired(push).await?, push.value()?);
+        let desired = self.desired(push).await?;
+        let value = match desired.metadata.secret_push_format.as_str() {
+            "string" => push.text()?,
+            _ => cloud::property_value(push)?,
+        };
         let _writing = self.writing.lock().await;
         let Some(secret) = self.describe(&desired.name).await? else {
             return self.create(&desired, &cloud::with_property(None, &push.remote.property, value)?).await;
@@ -129,7 +133,7 @@ impl SecretWriter for SecretsManager {
             Some(secret) if !cloud::is_managed(&tags::decode(&secret["Tags"])) => Ok(Found::Foreign),
             Some(secret) if secret["DeletedDate"].is_null() => {
                 let current = self.read(name, "").await?.map(|document| document.content);
-                Ok(cloud::inspect_property(push, current.as_deref(), push.value())?.with_marker(true))
+                Ok(cloud::inspect_property(push, current.as_deref(), push.bytes())?.with_marker(true))
             }
             _ => Ok(Found::Absent),
         }

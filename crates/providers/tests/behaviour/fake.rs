@@ -33,8 +33,11 @@ impl Subject for Fake {
 
     /// There is no server, so a new client reads the value.
     fn stored(&self, name: &str) -> Option<Vec<u8>> {
-        let value = async { read(&World::default().open("fake", &self.spec()).await?, name, "").await };
-        value.now_or_never().unwrap().ok().map(Vec::from)
+        let value = async {
+            let clients = World::default().open("fake", &self.spec()).await?;
+            clients.reader.get_secret(&remote_ref(name, "")).await
+        };
+        value.now_or_never().unwrap().ok().map(|value| value.expose().to_vec())
     }
 }
 

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Usage: remove-finalizers.sh [--uninstall] [KUBECTL FLAGS, such as --context]
 #
-# Removes the finalizers that Coffer and ESO 2.9 set but ESO 0.16 never removes. Stop Coffer first.
+# Removes the finalizers that Coffer sets but ESO 0.16 never removes. Stop Coffer first.
 # With --uninstall, also releases PushSecrets and GeneratorStates. See docs/migration.md and docs/helm.md.
 set -eu
 
@@ -17,6 +17,7 @@ template='{{range $object := .items}}{{range $index, $finalizer := .metadata.fin
 
 group=external-secrets.io
 kinds="externalsecrets.$group clusterexternalsecrets.$group secretstores.$group clustersecretstores.$group"
+kinds="$kinds clusterpushsecrets.$group"
 if $uninstall; then
     kinds="pushsecrets.$group generatorstates.generators.$group $kinds"
 fi

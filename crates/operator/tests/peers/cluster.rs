@@ -71,7 +71,11 @@ async fn external_secrets_follow_their_parent_and_the_namespace() {
     world
         .patch(&PARENTS, "app", json!({"spec": {"externalSecretName": "taken", "namespaces": [namespace]}}))
         .await;
-    let failed = json!([{"namespace": namespace, "reason": "external secret already exists in namespace"}]);
+    let reason = format!(
+        "external secret already exists in namespace; change externalSecretName, or to replace it, run: \
+         kubectl delete externalsecrets taken -n {namespace} --cascade=orphan"
+    );
+    let failed = json!([{"namespace": namespace, "reason": reason}]);
     world.field(&PARENTS, "app", "/status/failedNamespaces", failed).await;
     world.delete(&EXTERNAL_SECRETS, "taken").await;
     world.field(&EXTERNAL_SECRETS, "taken", "/metadata/ownerReferences/0/name", json!("app")).await;

@@ -27,7 +27,14 @@ struct Window {
 impl SyncWindows {
     pub(super) fn check(&self) -> Result<(), String> {
         let checked = self.windows.iter().try_for_each(|window| duration::parse(&window.duration).map(drop));
-        checked.map_err(|why| format!("invalid syncWindows duration: {why}"))
+        checked.map_err(|why| format!("invalid syncWindows duration: {why}"))?;
+        let never_opens = |window: &Window| next_start(&window.schedule, 0).is_none();
+        if self.kind == "allow" && !self.windows.is_empty() && self.windows.iter().all(never_opens) {
+            return Err("syncWindows allows no refresh, because each schedule is invalid or never occurs. \
+                        Correct the schedules, or stop refreshes with refreshPolicy OnChange"
+                .to_owned());
+        }
+        Ok(())
     }
 
     /// How long a refresh that is due at `now` has to wait, or `None` if it may run.

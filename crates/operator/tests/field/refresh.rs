@@ -44,6 +44,21 @@ async fn a_due_refresh_waits_for_its_sync_window() {
 }
 
 #[tokio::test]
+async fn sync_windows_that_never_open_are_an_error() {
+    for schedule in ["0 0 31 2 *", "nightly"] {
+        let world = World::new();
+        world.remote.set("k", "v");
+        world.store("s", json!({}));
+        let windows = json!({"kind": "allow", "windows": [{"schedule": schedule, "duration": "1h"}]});
+        world.api.put(ES, "ns", "es", with(external_secret("s", "1m", &["k=k"]), "syncWindows", windows));
+        world.start("operator", |_| {}).await.end().await;
+        let condition = world.api.get(ES, "ns", "es").unwrap()["status"]["conditions"][0].clone();
+        assert_eq!(condition["status"], "False", "{schedule}");
+        assert!(condition["message"].as_str().unwrap().contains("allows no refresh"), "{condition}");
+    }
+}
+
+#[tokio::test]
 async fn a_renamed_target_is_deleted_only_after_its_successor_exists() {
     let world = World::new();
     world.remote.set("k", "v");

@@ -63,16 +63,21 @@ impl Controller {
         }
     }
 
-    /// Deletes Secrets that this ExternalSecret wrote under another name.
+    /// Deletes Secrets that this ExternalSecret wrote under another name, and releases those that it only claimed.
     pub(super) async fn sweep(&self, object: &ExternalSecret, target: &ObjectKey) -> Result<(), ApiError> {
         let label = hash::owner_label(&object.key.namespace, &object.key.name);
         let labelled = self.indexes.lock().get(&object.key.namespace, &Link::OwnerLabel(&label));
         for key in labelled {
             if key != *target
                 && self.shared.caches.secrets.get(&key).is_some_and(|meta| meta.controller == object.uid)
-                && self.delete_own(object, &key).await? == Deletion::Done
+                && let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &key).await?
+                && let Some(proof) = Controlled::check(object, &secret)
             {
-                self.event(object, Severity::Normal, "Deleted", "secret deleted because it was orphaned");
+                if target::has_only_foreign_values(&secret) {
+                    self.give_back(object, &key, secret).await?;
+                } else if self.delete_secret(&key, &proof).await? == Deletion::Done {
+                    self.event(object, Severity::Normal, "Deleted", "secret deleted because it was orphaned");
+                }
             }
         }
         Ok(())

@@ -4,14 +4,14 @@ use coffer_runtime::api::{ApiError, SECRETS};
 
 use super::controller::Controller;
 use super::machine::Ending;
-use super::provenance::Provenance;
+use super::provenance::{self, Provenance};
 use super::refresh::End;
 use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use super::target;
 use crate::secret::Secret;
 
 impl Controller {
-    /// Reports a deleted `Orphan` target, and withdraws a failure that is over. Neither is a refresh, and an
+    /// Reports an `Orphan` target that is gone or lacks keys, and withdraws a failure that is over. Neither is a refresh, and an
     /// ExternalSecret that is in order causes no request.
     pub(super) async fn correct_condition(
         &self,
@@ -32,6 +32,15 @@ impl Controller {
                 return Ok(());
             }
             End::from(Ending::OrphanMissing).saying(remedy(spec))
+        } else if self
+            .edited_orphan(object, spec)
+            .await?
+            .is_some_and(|secret| target::has_lost_keys(object, &secret))
+        {
+            if says_missing && has_failed {
+                return Ok(());
+            }
+            End::from(Ending::OrphanIncomplete).saying(remedy(spec))
         } else if (says_missing || (has_failed && !spec.is_periodic()))
             && self.is_in_order(object, spec).await?
         {
@@ -40,6 +49,23 @@ impl Controller {
             return Ok(());
         };
         self.write_status(object, &self.status_after(object, &end)).await
+    }
+
+    /// The `Orphan` target, if it has a record to compare with and is no longer what was written.
+    pub(super) async fn edited_orphan(
+        &self,
+        object: &ExternalSecret,
+        spec: &Spec,
+    ) -> Result<Option<Secret>, ApiError> {
+        let applies = spec.target.creation == CreationPolicy::Orphan
+            && spec.target.manifest.is_none()
+            && provenance::is_needed(spec)
+            && object.is_bound()
+            && self.shared.caches.secrets.get(&object.target()).is_some();
+        if !applies || self.is_secret_intact(object, spec).await? {
+            return Ok(None);
+        }
+        self.shared.api.get::<Secret>(&SECRETS, &object.target()).await
     }
 
     /// Whether the target exists and holds what `object` wrote.

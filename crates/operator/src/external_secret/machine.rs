@@ -161,6 +161,8 @@ pub(crate) enum Ending {
     ImmutableKept,
     /// The Secret was deleted, and only a refresh creates it again.
     OrphanMissing,
+    /// Keys were removed from the Secret, and only a refresh writes them again.
+    OrphanIncomplete,
     /// Nothing came and the Secret stays.
     Retained,
     /// The Secret is gone, as asked.
@@ -239,6 +241,13 @@ pub(crate) fn conclude(ending: Ending) -> Conclusion {
             false,
             MISSING,
             "secret was deleted, and only a refresh creates it again due to CreationPolicy=Orphan",
+            false,
+            Next::AtInterval,
+        ),
+        Ending::OrphanIncomplete => row(
+            false,
+            MISSING,
+            "secret lost keys, and only a refresh writes them again due to CreationPolicy=Orphan",
             false,
             Next::AtInterval,
         ),

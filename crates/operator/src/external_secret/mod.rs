@@ -11,6 +11,7 @@ pub(crate) mod offline;
 mod parse;
 pub(crate) mod provenance;
 mod refresh;
+mod release;
 mod resume;
 pub(crate) mod rewrite;
 pub(crate) mod sources;

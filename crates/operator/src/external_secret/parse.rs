@@ -120,6 +120,8 @@ pub(super) fn parse_spec(spec: &Json, engine: Option<&Engine>) -> Result<Spec, S
         data_from: raw.data_from.into_iter().map(RawFrom::parse).collect::<Result<_, _>>()?,
         windows: raw.sync_windows,
         digest: (generates || renders_random).then(|| crate::hash::json_hash(spec).into()),
+        values_digest: (generates || renders_random)
+            .then(|| crate::hash::json_hash(&without_policies(spec)).into()),
         rewrite_digests: spec["dataFrom"]
             .as_array()
             .filter(|_| generates)
@@ -128,6 +130,14 @@ pub(super) fn parse_spec(spec: &Json, engine: Option<&Engine>) -> Result<Spec, S
             .map(|entry| crate::hash::json_hash(&entry["rewrite"]))
             .collect(),
     })
+}
+
+fn without_policies(spec: &Json) -> Json {
+    let mut fields = spec.as_object().cloned().unwrap_or_default();
+    let mut target = spec["target"].as_object().cloned().unwrap_or_default();
+    target.retain(|name, _| name != "creationPolicy" && name != "deletionPolicy");
+    fields.insert("target".to_owned(), Json::Object(target));
+    Json::Object(fields)
 }
 
 impl RawSpec {

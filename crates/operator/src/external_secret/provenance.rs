@@ -28,6 +28,9 @@ pub(crate) struct Provenance {
     uid: String,
     spec: String,
     pub(crate) version: String,
+    /// The [`inputs`] of the refresh.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    inputs: Option<String>,
     /// The time of the refresh.
     time: String,
     /// The keys that were written, and the hash of their values.
@@ -83,6 +86,7 @@ impl Provenance {
             uid: owner.uid.clone(),
             spec: spec.digest.as_deref().unwrap_or_default().to_owned(),
             version: owner.current(),
+            inputs: inputs(owner, spec),
             time: refresh.time.to_string(),
             keys: data.keys().cloned().collect(),
             hash: hash::data_hash(data),
@@ -122,6 +126,20 @@ impl Provenance {
                 (record.has_spec(spec) && record.is_in(secret)) || !record.recover(spec, secret).is_empty()
             })
             .max_by_key(Self::time)
+    }
+
+    /// The keys with generated values that other names left in `secret`, and that `spec` does not generate.
+    pub(crate) fn left_by_others(secret: &Secret, owner: &ExternalSecret, spec: &Spec) -> BTreeSet<String> {
+        let mut keys = BTreeSet::new();
+        for (_, record) in Self::of_others(secret, owner) {
+            keys.extend(record.abandoned(spec, secret));
+            // A template hid the value, so any of the keys may have it.
+            let is_hidden = record.is_generated() && record.generated.is_empty() && !record.is_revocable();
+            if is_hidden && !record.has_spec(spec) && record.is_in(secret) {
+                keys.extend(record.keys);
+            }
+        }
+        keys
     }
 
     /// The records of other names, each with its annotation.
@@ -204,6 +222,14 @@ impl Provenance {
         self.uid == owner.uid
     }
 
+    /// Whether `owner` wrote it and was edited since, but in nothing that affects a value.
+    pub(crate) fn precedes_policy_edit(&self, owner: &ExternalSecret, spec: &Spec) -> bool {
+        self.is_by(owner)
+            && !self.version.starts_with(&format!("{}-", owner.generation))
+            && self.inputs.is_some()
+            && self.inputs == inputs(owner, spec)
+    }
+
     /// Whether an ExternalSecret with the same spec wrote it, as after a restore from a backup.
     pub(crate) fn has_spec(&self, spec: &Spec) -> bool {
         spec.digest.as_deref() == Some(&self.spec)
@@ -265,6 +291,12 @@ pub(crate) struct Recovered {
     pub(crate) key: String,
     pub(crate) values: SecretMap,
     pub(crate) revocable: bool,
+}
+
+/// A hash of everything in `owner` whose edit replaces generated values.
+fn inputs(owner: &ExternalSecret, spec: &Spec) -> Option<String> {
+    let digest = spec.values_digest.as_deref()?;
+    Some(hash::text_hash(&format!("{digest} {}", hash::metadata_hash(&owner.labels, &owner.annotations))))
 }
 
 /// Several ExternalSecrets can merge into one Secret, so each name has its own annotation.

@@ -21,7 +21,7 @@ use super::sources::TemplateSources;
 use super::spec::{CreationPolicy, DEFAULT_INTERVAL, ExternalSecret, Spec, Status};
 use super::unmatched::Unmatched;
 use super::write::Fetched;
-use super::{budgeted, status, takeover};
+use super::{budgeted, status, takeover, target};
 use crate::generator::{Delivery, Holder, Run};
 use crate::reads::WINDOW;
 
@@ -103,7 +103,7 @@ impl Controller {
                 };
                 let evidence = self.evidence(object, spec, why).boxed().await?;
                 let end = match (evidence.completed, evidence.check(object, spec)) {
-                    (_, Err(text)) => Some(failed(Ending::SpecRefused, &text).saying(text)),
+                    (_, Err(end)) => Some(*end),
                     (since @ Some(_), Ok(cleared)) => {
                         Some(End { since, ..self.complete(object, spec, cleared).boxed().await })
                     }
@@ -147,7 +147,10 @@ impl Controller {
             {
                 false
             }
-            _ if !spec.target.creation.repairs_drift() => true,
+            _ if !spec.target.creation.repairs_drift() => {
+                let edited = self.edited_orphan(object, spec).boxed().await?;
+                !edited.is_some_and(|secret| target::has_revoked_values(object, spec, &secret))
+            }
             Some(kind) => self.is_generic_intact(object, spec, kind).await?,
             None => self.is_secret_intact(object, spec).await?,
         };
@@ -195,6 +198,9 @@ impl Controller {
         };
         let generators = resolve_generators(&self.shared, object, spec).await?;
         let mut run = Run::new(&self.shared, object.reference(), Holder::target_of(object));
+        if spec.target.manifest.is_none() && !spec.target.creation.keeps_foreign_keys() {
+            run.replace_all();
+        }
         let earlier = self.remember(object, |memory| memory.undelivered.take());
         run.resume(
             earlier.map(|earlier| *earlier).unwrap_or_default(),

@@ -9,6 +9,7 @@ use super::machine::{self, Ending, Snapshot, Why};
 use super::provenance::{self, Provenance, Recovered};
 use super::refresh::{End, failed};
 use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
+use super::write::refused;
 use super::{generic, takeover, target};
 use crate::generator::Run;
 use crate::hash;
@@ -111,36 +112,7 @@ impl Controller {
             let completed = written.then_some(now).or(object.status.refresh_time.filter(|_| stripped));
             return Ok(Evidence { secret: Some(secret), completed, ..Evidence::default() });
         };
-        let current = object.current();
-        // A re-created or renamed ExternalSecret continues where its predecessor stopped.
-        let synced =
-            if record.is_by(object) || !object.status.synced.is_empty() { &record.version } else { &current };
-        let snapshot = Snapshot {
-            synced,
-            refresh_time: record.time(),
-            ..Snapshot::new(spec, &object.status, &current, now)
-        }
-        .spread(&object.key);
-        let is_current = object.status.refresh_time <= record.time() && machine::observe(&snapshot).is_none();
-        let keeps_values = is_current || why == Why::Drifted;
-        // If its generated values can be recovered, a successor reads its stores again.
-        let needs_whole = || {
-            record.has_spec(spec)
-                && !record.accounts_for(spec, &secret)
-                && !(spec.renders_random && record.is_revocable())
-        };
-        let is_complete = is_current
-            && why != Why::Drifted
-            && record.is_in(&secret)
-            && (record.is_by(object) || needs_whole());
-        let completed = record.time().filter(|_| is_complete);
-        Ok(Evidence {
-            completed,
-            secret: Some(secret),
-            record: Some(record),
-            keeps_values,
-            ..Evidence::default()
-        })
+        Ok(Evidence::of_record(object, spec, why, now, secret, record))
     }
 
     /// Does what a completed refresh may have left undone. No value changes.
@@ -159,9 +131,53 @@ impl Controller {
 }
 
 impl Evidence {
-    pub(super) fn check(self, object: &ExternalSecret, spec: &Spec) -> Result<Cleared, String> {
+    fn of_record(
+        object: &ExternalSecret,
+        spec: &Spec,
+        why: Why,
+        now: Timestamp,
+        secret: Secret,
+        record: Provenance,
+    ) -> Self {
+        let current = object.current();
+        let is_policy_edit = record.precedes_policy_edit(object, spec);
+        // A re-created or renamed ExternalSecret continues where its predecessor stopped.
+        let is_successor = !record.is_by(object) && object.status.synced.is_empty();
+        let snapshot = Snapshot {
+            synced: if is_successor || is_policy_edit { &current } else { &record.version },
+            refresh_time: record.time(),
+            ..Snapshot::new(spec, &object.status, &current, now)
+        }
+        .spread(&object.key);
+        // Under the policy None, the status moves on without the Secret.
+        let is_latest = object.status.refresh_time <= record.time()
+            || (is_policy_edit && why == Why::Changed && !record.is_superseded(object, spec));
+        let is_current = is_latest && machine::observe(&snapshot).is_none();
+        let keeps_values = is_current || why == Why::Drifted;
+        // If the generated values can be recovered, the stores are read again.
+        let needs_whole = if is_policy_edit {
+            // Only a write checks whether the new policy may claim the keys of others.
+            let claims_none =
+                spec.target.creation.keeps_foreign_keys() || secret.data.len() == record.keys().len();
+            claims_none && !record.locates(spec)
+        } else {
+            record.is_by(object)
+                || (record.has_spec(spec)
+                    && !record.accounts_for(spec, &secret)
+                    && !(spec.renders_random && record.is_revocable()))
+        };
+        let is_complete = is_current && why != Why::Drifted && record.is_in(&secret) && needs_whole;
+        let completed = record.time().filter(|_| is_complete);
+        Self { completed, secret: Some(secret), record: Some(record), keeps_values, ..Self::default() }
+    }
+
+    pub(super) fn check(self, object: &ExternalSecret, spec: &Spec) -> Result<Cleared, Box<End>> {
+        if let Some(secret) = self.secret.as_ref().filter(|_| spec.has_generators() && !self.renamed) {
+            target::check_controller(object, spec, secret)
+                .map_err(|refusal| Box::new(refused(object, refusal)))?;
+        }
         match self.obstacle(object, spec) {
-            Some(text) => Err(text),
+            Some(text) => Err(Box::new(failed(Ending::SpecRefused, &text).saying(text))),
             None => Ok(Cleared(self)),
         }
     }

@@ -55,6 +55,8 @@ pub(crate) struct Spec {
     pub(crate) windows: Option<Box<SyncWindows>>,
     /// A hash of the whole spec, if it has generators or renders random values.
     pub(crate) digest: Option<Box<str>>,
+    /// Like `digest`, without the creation and deletion policies, which affect no value.
+    pub(crate) values_digest: Option<Box<str>>,
     /// Whether it is rendered once, with random values that no record can locate.
     pub(crate) renders_random: bool,
     /// The hash of the `rewrite` of each entry of `data_from`, if the spec has generators.

@@ -114,7 +114,8 @@ impl<'a> Write<'a> {
             Some(value) => old.get(key) != Some(value) && self.stored.get(key) != Some(value),
             None => !dropped.contains(key),
         });
-        for key in self.neighbours_values().into_iter().chain(self.others_values()) {
+        for key in self.neighbours_values().into_iter().chain(self.others_values()).chain(self.left_values())
+        {
             if old.get(&key) != new.get(&key) && !dropped.contains(&key) && !replaced.contains(&key) {
                 replaced.push(key);
             }
@@ -193,7 +194,7 @@ impl<'a> Write<'a> {
     fn neighbours_values(&self) -> Vec<String> {
         let target = self.owner.target();
         let keys = self.living.select(&target.namespace, |_, other| {
-            let lasts = other.spec.as_deref().is_ok_and(generates_once);
+            let lasts = !other.deleting && other.spec.as_deref().is_ok_and(generates_once);
             (lasts && other.uid != self.owner.uid && other.targets_secret(&target)).then(|| {
                 let mut keys = target::written_keys(other, self.existing);
                 keys.extend(Provenance::of(self.existing, other).iter().flat_map(Provenance::keys).cloned());
@@ -201,6 +202,15 @@ impl<'a> Write<'a> {
             })
         });
         keys.into_iter().flatten().filter(|key| self.existing.data.contains_key(key)).collect()
+    }
+
+    /// The keys that were generated under another name, and whose generator this ExternalSecret lacks.
+    fn left_values(&self) -> BTreeSet<String> {
+        if self.is_takeover() {
+            Provenance::left_by_others(self.existing, self.owner, self.spec)
+        } else {
+            BTreeSet::new()
+        }
     }
 
     fn is_takeover(&self) -> bool {
@@ -234,7 +244,10 @@ impl<'a> Write<'a> {
     /// The keys whose values a generator must not replace.
     fn protected_values(&self) -> Vec<String> {
         let (owner, spec, existing) = (self.owner, self.spec, self.existing);
-        if !generates_once(spec) {
+        // `others_values` covers the periodic generators of the policies that do not merge.
+        let starts_merging =
+            spec.has_generators() && spec.target.creation.keeps_foreign_keys() && self.is_takeover();
+        if !(generates_once(spec) || starts_merging) {
             return Vec::new();
         }
         let record = Provenance::of(existing, owner);
@@ -252,6 +265,14 @@ impl<'a> Write<'a> {
                 BTreeSet::new()
             };
         keys.retain(|key| existing.data.get(key).is_some_and(|value| !value.expose().is_empty()));
+        // A successor keeps the passwords of its predecessor, so what it replaces is due for a rotation.
+        if let Some(record) = Provenance::of_predecessor(existing, owner, spec, self.living)
+            && record.is_in(existing)
+            && (spec.is_periodic() || record.accounts_for(spec, existing))
+            && (record.has_spec(spec) || self.is_labelled())
+        {
+            keys.retain(|key| !record.keys().contains(key));
+        }
         keys.into_iter().collect()
     }
 }
@@ -351,7 +372,9 @@ pub(crate) fn stored_values(
 ) -> SecretMap {
     // A merge turns generated values into others, which would look like those of a store.
     let mut rewrites = spec.generators().flat_map(|(index, _)| spec.data_from[index].rewrites.iter());
-    if !generates_once(spec) || rewrites.any(|rewrite| matches!(rewrite, Rewrite::Merge(_))) {
+    let is_needed =
+        generates_once(spec) || spec.has_generators() && spec.target.creation.keeps_foreign_keys();
+    if !is_needed || rewrites.any(|rewrite| matches!(rewrite, Rewrite::Merge(_))) {
         return SecretMap::new();
     }
     let stored = fetched.iter().filter(|(_, value)| {

@@ -111,6 +111,18 @@ pub(crate) fn is_intact(
     }
 }
 
+/// Whether `secret` has credentials of `owner` that a later refresh may have revoked, as after a restore.
+pub(crate) fn has_revoked_values(owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> bool {
+    Provenance::of(secret, owner)
+        .is_some_and(|record| record.is_in(secret) && record.is_superseded(owner, spec))
+}
+
+/// Whether a key that `owner` recorded was removed from `secret`.
+pub(crate) fn has_lost_keys(owner: &ExternalSecret, secret: &Secret) -> bool {
+    Provenance::of(secret, owner)
+        .is_some_and(|record| record.keys().iter().any(|key| !secret.data.contains_key(key)))
+}
+
 /// The keys that nobody has changed since `owner` wrote them.
 pub(super) fn written_keys(owner: &ExternalSecret, secret: &Secret) -> BTreeSet<String> {
     Owned::of(secret, &field_manager(owner, Some(secret))).data
@@ -129,6 +141,14 @@ pub(crate) fn written_hash(owner: &ExternalSecret, secret: &Secret) -> Option<St
 pub(super) fn manages_content(owner: &ExternalSecret, secret: &Secret) -> bool {
     let owned = Owned::of(secret, &field_manager(owner, Some(secret)));
     !owned.data.is_empty() || owned.annotations.contains(HASH_ANNOTATION)
+}
+
+/// Whether `managedFields` show that others wrote values, and that no ExternalSecret wrote any.
+pub(super) fn has_only_foreign_values(secret: &Secret) -> bool {
+    let managers =
+        secret.metadata.managed_fields.iter().flatten().filter_map(|entry| entry.manager.as_deref());
+    let writers: Vec<&str> = managers.filter(|manager| !Owned::of(secret, manager).data.is_empty()).collect();
+    !writers.is_empty() && !writers.iter().any(|manager| manager.starts_with(hash::MANAGER_PREFIX))
 }
 
 pub(crate) fn is_controlled_by(secret: &Secret, owner: &ExternalSecret) -> bool {
@@ -349,27 +369,38 @@ fn take_ownership(
                 current.kind, current.name
             )));
         }
-        let wanted = OwnerReference {
-            api_version: API_VERSION.to_owned(),
-            kind: "ExternalSecret".to_owned(),
-            name: owner.key.name.clone(),
-            uid: owner.uid.clone(),
-            controller: Some(true),
-            block_owner_deletion: Some(true),
-        };
+        let wanted = controller_reference(owner);
         match references.iter().position(is_ours) {
             Some(index) => references[index] = wanted,
             None => references.push(wanted),
         }
-    } else if let Some(index) = controller
-        && is_ours(&references[index])
-    {
-        references.remove(index);
+    } else {
+        // A predecessor leaves the label and a reference that is no controller's.
+        let label = metadata.labels.as_ref().and_then(|labels| labels.get(OWNER_LABEL));
+        let is_labelled = label == Some(&hash::owner_label(&owner.key.namespace, &owner.key.name));
+        references
+            .retain(|reference| !(is_ours(reference) && (is_labelled || reference.controller == Some(true))));
     }
     if references.is_empty() {
         metadata.owner_references = None;
     }
     Ok(())
+}
+
+pub(super) fn controller_reference(owner: &ExternalSecret) -> OwnerReference {
+    OwnerReference {
+        api_version: API_VERSION.to_owned(),
+        kind: "ExternalSecret".to_owned(),
+        name: owner.key.name.clone(),
+        uid: owner.uid.clone(),
+        controller: Some(true),
+        block_owner_deletion: Some(true),
+    }
+}
+
+/// Rejects a Secret whose controller rules out any write, so that no generator has to run to find that out.
+pub(crate) fn check_controller(owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> Result<(), Refusal> {
+    take_ownership(&mut secret.metadata.clone(), owner, spec.target.creation)
 }
 
 /// Whether `reference` is to `owner`, or to an earlier ExternalSecret of its name.

@@ -8,7 +8,7 @@ use super::controller::Controller;
 use super::machine::{self, Ending, Step};
 use super::provenance::{self, Provenance, Refresh};
 use super::refresh::{End, failed};
-use super::spec::{CreationPolicy, ExternalSecret, Spec};
+use super::spec::{ExternalSecret, Spec};
 use super::takeover::{self, Blocked, NothingOmitted, Replaceable};
 use super::target::{self, Refusal, Wanted};
 use super::template::Rendered;
@@ -114,12 +114,8 @@ impl Controller {
         let hash = hash
             .or_else(|| target::written_hash(object, current))
             .unwrap_or_else(|| hash::data_hash(&current.data));
-        target::mark(&mut wanted.metadata, object, spec.target.creation, hash).map_err(|refusal| {
-            match refusal {
-                Refusal::OwnedByExternalSecret(why) => failed(Ending::OwnedByExternalSecret, why),
-                other => failed(Ending::OwnedByForeigner, other.into_text()),
-            }
-        })?;
+        target::mark(&mut wanted.metadata, object, spec.target.creation, hash)
+            .map_err(|refusal| refused(object, refusal))?;
         let living = &self.shared.caches.external_secrets;
         if let Some(record) = Provenance::of_predecessor(current, object, spec, living) {
             record.write(object, spec, living, Some(current), &mut wanted);
@@ -127,46 +123,6 @@ impl Controller {
         self.put(object, &object.target(), Replaceable::with_same_values(current, &wanted), &wanted)
             .await
             .map(drop)
-    }
-
-    /// Removes the owner reference once the policy is no longer Owner. That must not wait for a refresh, which may
-    /// fail or never come, because deleting the ExternalSecret would delete the Secret. A deleted ExternalSecret
-    /// also leaves its lasting values to a successor that waits for them, as after a rename.
-    pub(super) async fn release(&self, object: &ExternalSecret) -> Result<(), ApiError> {
-        let has_successor = || {
-            let succeeds = |other: &ExternalSecret| {
-                !other.deleting
-                    && other.targets_secret(&object.target())
-                    && other.spec.as_deref().is_ok_and(|spec| spec.has_generators() || spec.renders_random)
-            };
-            let living = &self.shared.caches.external_secrets;
-            !living.select(&object.key.namespace, |_, other| succeeds(other).then_some(())).is_empty()
-        };
-        let keeps_target = |spec: &Spec| {
-            spec.target.manifest.is_none()
-                && (spec.target.creation != CreationPolicy::Owner
-                    || object.deleting && takeover::generates_once(spec) && has_successor())
-        };
-        if !object.spec.as_deref().is_ok_and(keeps_target) {
-            return Ok(());
-        }
-        let api = &self.shared.api;
-        for key in object.previous_target().into_iter().chain([object.target()]) {
-            if self.shared.caches.secrets.get(&key).is_some_and(|meta| meta.controller == object.uid)
-                && let Some(mut secret) = api.get::<Secret>(&SECRETS, &key).await?
-                && target::is_controlled_by(&secret, object)
-            {
-                secret
-                    .metadata
-                    .owner_references
-                    .get_or_insert_default()
-                    .retain(|owner| owner.uid != object.uid);
-                secret.metadata.labels.get_or_insert_default().remove(target::OWNER_LABEL);
-                let manager = target::field_manager(object, Some(&secret));
-                api.update::<wire::Object>(&SECRETS, &key, &secret, &manager).await?;
-            }
-        }
-        Ok(())
     }
 
     async fn write(
@@ -287,11 +243,8 @@ impl Controller {
             }
             Ok(content) => content,
         };
-        let wanted = target::build(object, spec, content, current).map_err(|refusal| match refusal {
-            Refusal::OwnedByForeigner(why) => rejected(Ending::OwnedByForeigner, why),
-            Refusal::OwnedByExternalSecret(why) => rejected(Ending::OwnedByExternalSecret, why),
-            Refusal::Immutable(why) => failed(Ending::Immutable, why),
-        })?;
+        let wanted =
+            target::build(object, spec, content, current).map_err(|refusal| refused(object, refusal))?;
         let Some(write) = write else { return Ok((wanted, None)) };
         let replaced = write.check(&wanted, keeps_values).map_err(|blocked| {
             let (ending, verb) = match blocked {
@@ -344,6 +297,15 @@ impl Controller {
             }
         }
     }
+}
+
+pub(super) fn refused(object: &ExternalSecret, refusal: Refusal) -> End {
+    let (ending, why) = match refusal {
+        Refusal::OwnedByForeigner(why) => (Ending::OwnedByForeigner, why),
+        Refusal::OwnedByExternalSecret(why) => (Ending::OwnedByExternalSecret, why),
+        Refusal::Immutable(why) => return failed(Ending::Immutable, why),
+    };
+    failed(ending, format!("unable to mutate secret {}: {why}", object.target().name))
 }
 
 /// A write may have been applied unless the API server rejected it.

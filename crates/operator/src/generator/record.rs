@@ -74,6 +74,7 @@ pub(crate) struct State {
     pub(super) issued: Option<Timestamp>,
     pub(super) confirmed: bool,
     pub(super) left: bool,
+    pub(super) deleting: bool,
     pub(super) holder: Option<Holder>,
     pub(super) deadline: Option<Timestamp>,
 }
@@ -85,6 +86,7 @@ impl State {
         let has = |key: &str| metadata.annotations.as_ref().is_some_and(|all| all.contains_key(key));
         Self {
             left: has(LEFT),
+            deleting: metadata.deletion_timestamp.is_some(),
             owner_key: object.label(OWNER_KEY_LABEL).to_owned(),
             issued: issued.or(metadata.creation_timestamp.as_ref().map(|time| time.0)),
             confirmed: !has(UNCONFIRMED),

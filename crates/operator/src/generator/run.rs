@@ -70,6 +70,8 @@ pub(crate) struct Run {
     revocable: BTreeSet<String>,
     /// The keys whose older credentials a complete delivery retires.
     superseded: Vec<String>,
+    /// Whether a delivery replaces all that the holder has, including the credentials of deleted owners.
+    replaces_all: bool,
     /// Locked from the request for a credential until it is recorded.
     issuing: Arc<tokio::sync::Mutex<()>>,
 }
@@ -84,6 +86,7 @@ impl Run {
             kept: BTreeMap::new(),
             revocable: BTreeSet::new(),
             superseded: Vec::new(),
+            replaces_all: false,
             issuing: Arc::default(),
         }
     }
@@ -109,6 +112,11 @@ impl Run {
     pub(crate) fn keep(&mut self, key: String, issued: Timestamp, data: SecretMap, revocable: bool) {
         self.revocable.extend(revocable.then(|| key.clone()));
         self.kept.insert(key, (issued, data));
+    }
+
+    /// Makes the credentials that deleted owners left in the holder retire like older ones of this owner.
+    pub(crate) fn replace_all(&mut self) {
+        self.replaces_all = true;
     }
 
     /// Ends after `cancelled`, but never between the request for a credential and its record.
@@ -322,7 +330,10 @@ impl Run {
             _ => false,
         };
         let keys = caches.generator_states.select(namespace, |key, state| {
-            (state.owner_key == owner_key && Some(key.name.as_str()) != own).then(|| key.clone())
+            let is_inherited =
+                self.replaces_all && state.deleting && state.holder.as_ref() == Some(&self.holder);
+            ((state.owner_key == owner_key || is_inherited) && Some(key.name.as_str()) != own)
+                .then(|| key.clone())
         });
         let earlier =
             keys.into_iter().filter_map(|key| Some((caches.generator_states.get_versioned(&key)?, key.name)));
@@ -330,8 +341,8 @@ impl Run {
         earlier.retain(|(state, ..)| {
             state.deadline.is_none() && !state.left && state.holder.as_ref().is_none_or(is_replaced)
         });
-        let last =
-            earlier.iter().filter(|(state, ..)| state.confirmed).filter_map(|(state, ..)| state.issued).max();
+        let confirmed = earlier.iter().filter(|(state, ..)| state.confirmed && state.owner_key == owner_key);
+        let last = confirmed.filter_map(|(state, ..)| state.issued).max();
         earlier
             .into_iter()
             .filter(|(state, ..)| state.issued < last)

@@ -183,8 +183,12 @@ impl Case<'_> {
         }
         let out_of_date = self.is_out_of_date();
         if !out_of_date && !self.spec.is_periodic() {
-            if !exists && target.creation == CreationPolicy::Orphan && self.object.is_bound() {
-                return Err(unknown("the target was deleted, and no refresh is due to create it again"));
+            let is_lost =
+                !exists || self.secret.as_ref().is_some_and(|it| target::has_lost_keys(self.object, it));
+            if is_lost && target.creation == CreationPolicy::Orphan && self.object.is_bound() {
+                return Err(unknown(
+                    "the target or one of its keys was deleted, and no refresh is due to restore it",
+                ));
             }
             return Ok(finding(
                 Verdict::Unchanged,
@@ -236,6 +240,7 @@ impl Case<'_> {
         };
         machine::observe(&snapshot).is_some_and(|why| why != Why::Due)
             || (self.spec.target.creation.repairs_drift() && !intact)
+            || self.secret.as_ref().is_some_and(|it| target::has_revoked_values(self.object, self.spec, it))
             || (self.spec.target.manifest.is_none() && self.object.previous_target().is_some())
     }
 
@@ -255,6 +260,10 @@ impl Case<'_> {
 
     async fn judge_generated(&self, out_of_date: bool) -> Result<Finding, Finding> {
         let living = &self.shared.caches.external_secrets;
+        if let Some(secret) = &self.secret {
+            target::check_controller(self.object, self.spec, secret)
+                .map_err(|refusal| unknown(refusal.into_text()))?;
+        }
         if let Some(index) = self.write().and_then(|write| write.newly_unmatched()) {
             return Err(unknown(format!(
                 "spec.dataFrom[{index}].find matches nothing, so the refresh fails if it would drop or shorten a value"

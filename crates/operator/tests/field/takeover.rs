@@ -30,6 +30,10 @@ fn password(target: Json) -> Json {
     once(with(generated("Password", "p", "1h"), "target", target))
 }
 
+fn rotating(target: Json) -> Json {
+    with(generated("Password", "p", "1h"), "target", target)
+}
+
 fn object(world: &World, name: &str) -> Json {
     world.api.get(ES, "ns", name).unwrap()
 }
@@ -150,14 +154,20 @@ async fn a_takeover_replaces_a_password_only_with_the_annotation() {
 }
 
 #[tokio::test]
-async fn an_empty_or_rotating_password_may_be_replaced() {
-    let rotating = with(generated("Password", "p", "1h"), "target", json!({"creationPolicy": "Merge"}));
-    for (value, es) in [("", password(json!({}))), ("by hand", rotating)] {
+async fn only_an_empty_password_may_be_replaced() {
+    let merging = |creation: &str| rotating(json!({"creationPolicy": creation}));
+    for (value, es, length) in [
+        ("", password(json!({})), 24),
+        ("", merging("Merge"), 24),
+        ("by hand", merging("Merge"), 7),
+        ("by hand", merging("CreateOrMerge"), 7),
+    ] {
         let world = setting();
         world.api.put(SECRETS, "ns", "es", json!({"data": {"password": encode(value)}}));
         world.api.put(ES, "ns", "es", es);
         world.start("operator", |_| {}).await.end().await;
-        assert_eq!(world.secret("es").unwrap()["password"].len(), 24, "{value}");
+        assert_eq!(world.secret("es").unwrap()["password"].len(), length, "{value}");
+        assert_eq!(state(&world, "es"), if value.is_empty() { SYNCED } else { FAILED });
     }
 }
 
@@ -754,20 +764,27 @@ async fn a_random_value_of_a_template_lasts_like_a_generated_one() {
 
 #[tokio::test]
 async fn a_backup_does_not_bring_back_a_revoked_token() {
-    let mut world = setting();
-    let tokens = Tokens::install(&mut world);
-    world.api.put(ES, "ns", "es", generated("Token", "t", "1h"));
-    let operator = world.start("operator", |_| {}).await;
-    let backup = world.api.get(SECRETS, "ns", "es").unwrap();
-    world.pass(seconds(3 * 3600 + 600)).await;
-    world.api.edit(SECRETS, "ns", "es", |secret| {
-        secret["data"] = backup["data"].clone();
-        secret["metadata"]["annotations"] = backup["metadata"]["annotations"].clone();
-    });
-    world.settle().await;
-    let token: u64 = world.secret("es").unwrap()["token"].parse().unwrap();
-    assert!(tokens.0.lock().live.contains(&token), "{token}");
-    operator.end().await;
+    for creation in ["Owner", "Orphan"] {
+        let mut world = setting();
+        let tokens = Tokens::install(&mut world);
+        world.api.put(
+            ES,
+            "ns",
+            "es",
+            with(generated("Token", "t", "1h"), "target", json!({"creationPolicy": creation})),
+        );
+        let operator = world.start("operator", |_| {}).await;
+        let backup = world.api.get(SECRETS, "ns", "es").unwrap();
+        world.pass(seconds(3 * 3600 + 600)).await;
+        world.api.edit(SECRETS, "ns", "es", |secret| {
+            secret["data"] = backup["data"].clone();
+            secret["metadata"]["annotations"] = backup["metadata"]["annotations"].clone();
+        });
+        world.settle().await;
+        let token: u64 = world.secret("es").unwrap()["token"].parse().unwrap();
+        assert!(tokens.0.lock().live.contains(&token), "{creation} {token}");
+        operator.end().await;
+    }
 }
 
 #[tokio::test]
@@ -924,4 +941,187 @@ async fn only_a_call_of_a_random_function_blocks_a_repair() {
         assert_eq!(state(&world, "es"), expected, "{text}");
         operator.end().await;
     }
+}
+
+fn uid(world: &World, name: &str) -> Option<Json> {
+    world.api.get(SECRETS, "ns", name).map(|secret| secret["metadata"]["uid"].clone())
+}
+
+/// Applies `new` beside the ExternalSecret `old`, and then prunes that.
+async fn replace_old(world: &World, new: Json) {
+    world.api.put(ES, "ns", "es", new);
+    world.settle().await;
+    world.api.delete_object(ES, "ns", "old");
+    world.pass_collecting(seconds(5)).await;
+}
+
+#[tokio::test]
+async fn a_pruned_external_secret_hands_its_secret_over() {
+    let target = json!({"name": "t", "deletionPolicy": "Delete"});
+    let other = with(external_secret("s", "1h", &["other=k"]), "target", target.clone());
+    for (old, new, expected) in [
+        (rotating(target.clone()), rotating(target.clone()), None),
+        (rotating(target.clone()), password(target.clone()), None),
+        (reading(target.clone()), reading(target.clone()), None),
+        (reading(target.clone()), once(other.clone()), Some("other=v")),
+        (password(target.clone()), other.clone(), Some("other=v")),
+    ] {
+        let world = setting();
+        world.api.put(ES, "ns", "old", old);
+        let operator = world.start("operator", |_| {}).await;
+        let (identity, before) = (uid(&world, "t"), shown(world.secret("t")));
+        replace_old(&world, new.clone()).await;
+        assert_eq!((uid(&world, "t"), state(&world, "es").as_str()), (identity, SYNCED), "{new}");
+        assert!(shown(world.secret("t")) == expected.unwrap_or(&before), "{new}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_secret_is_created_again_for_a_successor_that_could_not_update_it() {
+    for new in [password(json!({"name": "t"})), reading(json!({"name": "t", "template": {"type": "other"}}))]
+    {
+        let world = setting();
+        world.api.put(ES, "ns", "old", reading(json!({"name": "t"})));
+        let operator = world.start("operator", |_| {}).await;
+        let identity = uid(&world, "t");
+        replace_old(&world, new.clone()).await;
+        assert_ne!(uid(&world, "t"), identity, "{new}");
+        assert_eq!(state(&world, "es"), SYNCED, "{new}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_secret_goes_with_a_successor_that_never_synced() {
+    let world = setting();
+    world.api.put(ES, "ns", "old", reading(json!({"name": "t"})));
+    let operator = world.start("operator", |_| {}).await;
+    replace_old(&world, with(external_secret("s", "1h", &["k=typo"]), "target", json!({"name": "t"}))).await;
+    assert_eq!((shown(world.secret("t")).as_str(), state(&world, "es").as_str()), ("k=v", FAILED));
+    assert!(world.events("es").contains("deleted ExternalSecret old"), "{}", world.events("es"));
+    world.api.delete_object(ES, "ns", "es");
+    world.pass_collecting(seconds(5)).await;
+    assert!(world.secret("t").is_none());
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_hand_over_rotates_a_token() {
+    for (policy, retires) in [("Periodic", true), ("CreatedOnce", false)] {
+        let mut world = setting();
+        let tokens = Tokens::install(&mut world);
+        let es = with(generated("Token", "t", "1h"), "target", json!({"name": "db"}));
+        let es = with(es, "refreshPolicy", json!(policy));
+        world.api.put(ES, "ns", "old", es.clone());
+        let operator = world.start("operator", |_| {}).await;
+        world.pass(seconds(5)).await;
+        replace_old(&world, es).await;
+        world.pass(seconds(600)).await;
+        assert_eq!((shown(world.secret("db")).as_str(), state(&world, "es").as_str()), ("token=2", SYNCED));
+        assert_eq!(tokens.0.lock().live, [1, 2], "{policy}");
+        world.pass(seconds(3600)).await;
+        assert_eq!(tokens.0.lock().live, if retires { [2, 3] } else { [1, 2] }, "{policy}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_password_that_outlived_its_external_secret_is_not_overwritten() {
+    for template in [Json::Null, json!({"data": {"password": "{{ b64enc .password }}"}})] {
+        for creation in ["Owner", "Merge"] {
+            let world = setting();
+            let target = json!({"name": "t", "creationPolicy": "Orphan", "template": template});
+            world.api.put(ES, "ns", "old", password(target));
+            let operator = world.start("operator", |_| {}).await;
+            let before = world.secret("t");
+            world.api.delete_object(ES, "ns", "old");
+            world.settle().await;
+            let target = json!({"name": "t", "creationPolicy": creation});
+            world.api.put(
+                ES,
+                "ns",
+                "es",
+                with(external_secret("s", "1h", &["password=k"]), "target", target),
+            );
+            world.settle().await;
+            assert!(world.secret("t") == before, "{template} {creation}");
+            assert!(message(&world, "es").contains("password would be replaced"), "{template} {creation}");
+            adopt(&world).await;
+            assert_eq!(shown(world.secret("t")), "password=v");
+            operator.end().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_rename_releases_a_secret_whose_values_a_person_wrote() {
+    let world = setting();
+    world.api.put(SECRETS, "ns", "theirs", json!({"data": {"k": encode("v")}}));
+    world.api.put(ES, "ns", "es", reading(json!({"name": "theirs"})));
+    let operator = world.start("operator", |_| {}).await;
+    assert_eq!(state(&world, "es"), SYNCED);
+    world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "es".into());
+    world.settle().await;
+    world.api.delete_object(ES, "ns", "es");
+    world.pass_collecting(seconds(5)).await;
+    assert_eq!(["theirs", "es"].map(|name| shown(world.secret(name))), ["k=v", "-"]);
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn an_edit_of_the_target_policies_keeps_a_password() {
+    for policy in ["OnChange", "Periodic"] {
+        for template in [Json::Null, json!({"data": {"encoded": "{{ b64enc .password }}"}})] {
+            let world = setting();
+            let es = with(rotating(json!({"template": template})), "refreshPolicy", json!(policy));
+            world.api.put(ES, "ns", "es", es);
+            let operator = world.start("operator", |_| {}).await;
+            let before = world.secret("es");
+            for (field, value) in [
+                ("creationPolicy", "Orphan"),
+                ("creationPolicy", "None"),
+                ("creationPolicy", "Owner"),
+                ("deletionPolicy", "Delete"),
+            ] {
+                world.api.edit(ES, "ns", "es", |es| es["spec"]["target"][field] = value.into());
+                world.pass(seconds(5)).await;
+                assert!(world.secret("es") == before, "{policy} {template} {value}");
+                assert_eq!(state(&world, "es"), SYNCED, "{policy} {template} {value}");
+            }
+            world.api.edit(ES, "ns", "es", |es| es["metadata"]["annotations"] = json!({"force-sync": "1"}));
+            world.settle().await;
+            assert!(world.secret("es") != before, "{policy} {template}");
+            operator.end().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_orphan_that_lost_a_key_is_not_ready() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", once(reading(json!({"creationPolicy": "Orphan"}))));
+    let operator = world.start("operator", |_| {}).await;
+    for (data, expected, verdict) in
+        [(json!({}), MISSING, "unknown"), (json!({"k": encode("v")}), SYNCED, "unchanged")]
+    {
+        world.api.edit(SECRETS, "ns", "es", |secret| secret["data"] = data);
+        world.settle().await;
+        let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+        assert_eq!(state(&world, "es"), expected);
+        assert_eq!(report.items[0].verdict.to_string(), verdict);
+    }
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_plan_reports_a_generator_whose_target_has_another_owner() {
+    let world = setting();
+    world.api.put(ES, "ns", "old", rotating(json!({"name": "t"})));
+    world.start("operator", |_| {}).await.end().await;
+    world.api.put(ES, "ns", "es", rotating(json!({"name": "t"})));
+    let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+    let entry = report.items.iter().find(|entry| entry.name == "es").unwrap();
+    assert_eq!(entry.verdict.to_string(), "unknown");
+    assert!(entry.detail.contains("owned by another ExternalSecret: old"), "{}", entry.detail);
 }

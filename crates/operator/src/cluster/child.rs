@@ -87,6 +87,11 @@ impl Child {
         destroys(kind, &self.spec)
     }
 
+    /// Whether an edit to another parent's `spec` could delete pushed values that this child would leave.
+    pub(super) fn is_endangered_by(&self, kind: &Kind, spec: &Json) -> bool {
+        !kind.is_external_secret() && !self.destroys(kind) && destroys(kind, spec)
+    }
+
     pub(super) fn target(&self, kind: &Kind, name: &str) -> Option<String> {
         target(kind, &self.spec, name)
     }
@@ -118,20 +123,21 @@ impl Child {
         Some(patch)
     }
 
-    /// The owner references with `added` in place of those to the parents `removed`, or `None` if it has `added`.
+    /// The owner references with `added` in place of those to the parents `removed`, or `None` if nothing changes.
     pub(super) fn owners_with(
         &self,
         kind: &Kind,
         removed: &[&str],
         added: Option<Json>,
     ) -> Option<Vec<Json>> {
-        let mut owners = self.metadata["ownerReferences"].as_array()?.clone();
+        let current = self.metadata["ownerReferences"].as_array()?;
+        let mut owners = current.clone();
         if added.as_ref().is_some_and(|added| owners.contains(added)) {
             return None;
         }
         owners.retain(|owner| !(is_parent(kind, owner) && removed.iter().any(|name| owner["name"] == *name)));
         owners.extend(added);
-        Some(owners)
+        (owners != *current).then_some(owners)
     }
 }
 

@@ -316,7 +316,8 @@ impl Controller {
             }
             Some(Some(child)) => {
                 report.taken(self.kind, key, Some(child.parent.as_str()));
-                self.wait_for(parent, key, report).await;
+                let waits = !child.is_endangered_by(self.kind, &desired["spec"]);
+                self.set_waiting(parent, key, waits, report).await;
                 return None;
             }
             Some(None) => {

@@ -22,10 +22,10 @@ use crate::wire;
 const PAGE_SIZE: u32 = 50;
 
 impl Controller {
-    /// Adds `parent` as an owner of another parent's child.
-    pub(super) async fn wait_for(&self, parent: &Meta, key: &ObjectKey, report: &mut Report) {
-        let added = owner_reference(self.kind, parent, false);
-        self.change_owners(key, Owners::Waiting(&parent.name, Some(added)), report).await;
+    /// Adds or removes `parent` as an owner of another parent's child.
+    pub(super) async fn set_waiting(&self, parent: &Meta, key: &ObjectKey, waits: bool, report: &mut Report) {
+        let added = waits.then(|| owner_reference(self.kind, parent, false));
+        self.change_owners(key, Owners::Waiting(&parent.name, added), report).await;
     }
 
     /// Removes `parent` from the children of other parents, except those called `name` in `targets`.
@@ -42,7 +42,7 @@ impl Controller {
             (waits && !is_wanted).then(|| key.clone())
         });
         for key in unwanted {
-            self.change_owners(&key, Owners::Waiting(&parent.name, None), report).await;
+            self.set_waiting(parent, &key, false, report).await;
         }
     }
 
@@ -90,13 +90,14 @@ impl Controller {
     }
 
     fn wants(&self, parent: &Parent, key: &ObjectKey) -> bool {
+        let cached = self.children.get(key);
+        let child = cached.as_deref().and_then(Option::as_ref);
         let Ok((spec, _)) = &parent.spec else {
             // What it wanted before its spec became invalid still counts.
-            let cached = self.children.get(key);
-            let child = cached.as_deref().and_then(Option::as_ref);
             return child.is_some_and(|child| child.waiting.contains(&parent.meta.name));
         };
         spec.child_name(&parent.meta) == key.name
+            && !child.is_some_and(|child| child.is_endangered_by(self.kind, &spec.child))
             && self
                 .namespaces
                 .get(&ObjectKey::new("", &key.namespace))

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api::{Fault, Place};
 use crate::generators::Tokens;
-use crate::push_world::{PUSHES, Pushing, push_secret};
+use crate::push_world::{PUSHES, Pushing, entries, push_secret};
 use crate::world::{ES, generated, seconds, shown, with};
 
 #[derive(Clone, Copy)]
@@ -659,5 +659,28 @@ async fn a_cluster_push_secret_has_a_finalizer_only_for_a_value_that_is_generate
         });
         family.restart().await;
         assert_eq!(family.parent("app")["metadata"]["finalizers"].as_array().map_or(0, Vec::len), count);
+    }
+}
+
+#[tokio::test]
+async fn the_policy_of_an_overlapping_parent_deletes_no_value_that_was_meant_to_stay() {
+    // Only the second gives the deleted parent a finalizer.
+    for policy in ["Replace", "IfNotExists"] {
+        let mut family =
+            Family::running(PUSH, &json!({"deletionPolicy": "None", "updatePolicy": policy})).await;
+        family.apply_successor("next");
+        family.restart().await;
+        assert_eq!(family.owners(), "app* next");
+        family.test.world.api.edit(PUSH.parents, "", "next", |parent| {
+            parent["spec"][PUSH.spec_field]["deletionPolicy"] = "Delete".into();
+            parent["spec"][PUSH.spec_field]["data"] = entries(&["token>other"]);
+        });
+        family.restart().await;
+        assert_eq!(family.owners(), "app*");
+
+        family.prune();
+        family.restart().await;
+        assert_eq!(family.owners(), "next*");
+        assert_eq!(Vec::from_iter(family.test.backends.objects.lock().keys()), ["main/k", "main/other"]);
     }
 }

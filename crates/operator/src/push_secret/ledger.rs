@@ -77,7 +77,7 @@ pub(super) struct Record {
     pub(super) replica: bool,
     /// Present if the source is a generator.
     pub(super) origin: Option<Origin>,
-    /// As of the last push that wrote or inspected the address.
+    /// As of the last push that wrote or skipped the address.
     pub(super) input: Option<Input>,
 }
 

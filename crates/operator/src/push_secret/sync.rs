@@ -297,6 +297,7 @@ impl<'a> Attempt<'a> {
             Some(step) => step,
             None => {
                 let found = remote.inspect(source, write).await?;
+                let last_input = known.as_ref().and_then(|known| known.input.clone());
                 let prior = known.map(|mut known| {
                     // Saved at once, because the next change of the source would hide it.
                     known.standing = known.standing_at(&input, found);
@@ -308,7 +309,13 @@ impl<'a> Attempt<'a> {
                 {
                     // The record shows that the address is wanted, so the other PushSecret hands it over.
                     let standing = prior.unwrap_or(Standing::Skipped);
-                    self.survey.ledger.put(Record { standing, origin: unchanged, ..record });
+                    // With the new input, the retry would take the old value for another writer's change.
+                    self.survey.ledger.put(Record {
+                        standing,
+                        origin: unchanged,
+                        input: last_input,
+                        ..record
+                    });
                     return Err(message);
                 }
                 let step = rules.after_reading(prior, found);

@@ -423,3 +423,18 @@ async fn a_mistyped_data_to_pattern_deletes_nothing() {
     pushing.expect_message("p", "dataTo[0] matches no key");
     assert_eq!(pushing.finalize("p").await, "");
 }
+
+#[tokio::test]
+async fn an_equal_value_follows_the_source_once_the_holder_of_its_receipt_is_gone() {
+    let test = Pushing::new();
+    test.start().await;
+    let old = with(push_secret(&["a>k"]), "deletionPolicy", json!("None"));
+    test.apply("old", with(old, "refreshInterval", json!("0s"))).await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    test.source("3");
+    test.world.pass(seconds(60)).await;
+    test.expect_message("p", "delete that one to take its place");
+    assert_eq!(test.finalize("old").await, "main/k=1");
+    test.world.pass(seconds(4000)).await;
+    assert_eq!(test.backends.shown(), "main/k=3");
+}

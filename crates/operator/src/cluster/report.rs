@@ -55,7 +55,10 @@ impl Report {
     /// The name is taken by an object that belongs to the parent `owner`, or to no parent.
     pub(super) fn taken(&mut self, kind: &Kind, key: &ObjectKey, owner: Option<&str>) {
         let advice = match owner {
-            Some(owner) => format!("delete its {} {owner} to pass it to this one", kind.parent.kind),
+            Some(owner) => format!(
+                "delete its {} {owner} to pass it to this one, which deletes the children that no other parent wants",
+                kind.parent.kind
+            ),
             None => format!(
                 "to replace it, run: kubectl delete {} {} -n {} --cascade=orphan",
                 kind.child.plural, key.name, key.namespace

@@ -515,7 +515,7 @@ async fn a_child_passes_to_the_parent_that_waits_for_it() {
         assert_eq!(family.owners(), "app* next");
         let reason = family.parent("next")["status"]["failedNamespaces"][0]["reason"].to_string();
         assert!(reason.contains("secret already exists in namespace; "), "{reason}");
-        assert!(reason.contains("Secret app to pass it to this one"), "{reason}");
+        assert!(reason.contains("Secret app to pass it to this one, which deletes the children"), "{reason}");
 
         family.prune();
         family.restart().await;

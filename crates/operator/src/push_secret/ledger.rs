@@ -52,7 +52,8 @@ impl Location {
     }
 }
 
-/// What a value was made from. While that is the same, so is the value.
+/// What a value was made from. It does not cover a generator's output or the objects of `templateFrom`, so a change
+/// of those counts as another writer's, which blocks the push and destroys nothing.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Input {
     /// The name of the source Secret, and its resource version. Both are empty for a generator.

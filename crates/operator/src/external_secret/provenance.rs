@@ -296,7 +296,10 @@ pub(crate) struct Recovered {
 /// A hash of everything in `owner` whose edit replaces generated values.
 fn inputs(owner: &ExternalSecret, spec: &Spec) -> Option<String> {
     let digest = spec.values_digest.as_deref()?;
-    Some(hash::text_hash(&format!("{digest} {}", hash::metadata_hash(&owner.labels, &owner.annotations))))
+    let mut annotations = owner.annotations.clone();
+    // `kubectl apply` copies the spec into this annotation, so it changes with the policies.
+    annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
+    Some(hash::text_hash(&format!("{digest} {}", hash::metadata_hash(&owner.labels, &annotations))))
 }
 
 /// Several ExternalSecrets can merge into one Secret, so each name has its own annotation.

@@ -1084,7 +1084,12 @@ async fn an_edit_of_the_target_policies_keeps_a_password() {
                 ("creationPolicy", "Owner"),
                 ("deletionPolicy", "Delete"),
             ] {
-                world.api.edit(ES, "ns", "es", |es| es["spec"]["target"][field] = value.into());
+                world.api.edit(ES, "ns", "es", |es| {
+                    es["spec"]["target"][field] = value.into();
+                    let applied = json!({"spec": es["spec"]}).to_string();
+                    es["metadata"]["annotations"] =
+                        json!({"kubectl.kubernetes.io/last-applied-configuration": applied});
+                });
                 world.pass(seconds(5)).await;
                 assert!(world.secret("es") == before, "{policy} {template} {value}");
                 assert_eq!(state(&world, "es"), SYNCED, "{policy} {template} {value}");

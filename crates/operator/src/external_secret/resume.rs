@@ -157,8 +157,9 @@ impl Evidence {
         // If the generated values can be recovered, the stores are read again.
         let needs_whole = if is_policy_edit {
             // Only a write checks whether the new policy may claim the keys of others.
-            let claims_none =
-                spec.target.creation.keeps_foreign_keys() || secret.data.len() == record.keys().len();
+            let claims_none = spec.target.creation.keeps_foreign_keys()
+                || target::is_controlled_by(&secret, object)
+                || secret.data.len() == record.keys().len();
             claims_none && !record.locates(spec)
         } else {
             record.is_by(object)

@@ -1130,3 +1130,19 @@ async fn a_plan_reports_a_generator_whose_target_has_another_owner() {
     assert_eq!(entry.verdict.to_string(), "unknown");
     assert!(entry.detail.contains("owned by another ExternalSecret: old"), "{}", entry.detail);
 }
+
+#[tokio::test]
+async fn a_policy_edit_keeps_an_encoded_password_beside_an_added_key() {
+    let world = setting();
+    let target = json!({"template": {"data": {"encoded": "{{ b64enc .password }}"}}});
+    world.api.put(ES, "ns", "es", with(rotating(target), "refreshPolicy", json!("OnChange")));
+    let operator = world.start("operator", |_| {}).await;
+    world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["added"] = encode("by hand").into());
+    world.settle().await;
+    let before = world.secret("es");
+    world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["deletionPolicy"] = "Delete".into());
+    world.pass(seconds(5)).await;
+    assert!(world.secret("es") == before);
+    assert_eq!(state(&world, "es"), SYNCED);
+    operator.end().await;
+}

@@ -20,7 +20,9 @@ impl Controller {
     pub(super) async fn release(&self, object: &ExternalSecret) -> Result<(), ApiError> {
         let spec = object.spec.as_deref().ok();
         let keeps_target = spec.is_some_and(|spec| spec.target.creation != CreationPolicy::Owner);
-        if spec.is_some_and(|spec| spec.target.manifest.is_some()) || !(keeps_target || object.deleting) {
+        // `kubectl delete --cascade=orphan` asks for the values to stay, so a successor has to pass a takeover.
+        let hands_over = object.deleting && !object.finalizers.iter().any(|finalizer| finalizer == "orphan");
+        if spec.is_some_and(|spec| spec.target.manifest.is_some()) || !(keeps_target || hands_over) {
             return Ok(());
         }
         for key in object.previous_target().into_iter().chain([object.target()]) {

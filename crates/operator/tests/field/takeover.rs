@@ -1146,3 +1146,20 @@ async fn a_policy_edit_keeps_an_encoded_password_beside_an_added_key() {
     assert_eq!(state(&world, "es"), SYNCED);
     operator.end().await;
 }
+
+#[tokio::test]
+async fn an_orphaning_deletion_hands_no_password_over() {
+    let world = setting();
+    let mut old = password(json!({"name": "t"}));
+    old["metadata"] = json!({"finalizers": ["orphan"]});
+    world.api.put(ES, "ns", "old", old);
+    let operator = world.start("operator", |_| {}).await;
+    let before = world.secret("t");
+    let typo = with(external_secret("s", "1h", &["password=k"]), "target", json!({"name": "t"}));
+    world.api.put(ES, "ns", "es", typo);
+    world.settle().await;
+    delete_orphaning(&world, "old", "t").await;
+    assert!(world.secret("t") == before);
+    assert!(message(&world, "es").contains("password would be replaced"), "{}", message(&world, "es"));
+    operator.end().await;
+}

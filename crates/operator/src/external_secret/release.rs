@@ -120,9 +120,21 @@ fn can_continue(owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> bool {
     let wanted = spec.target.template.as_ref().map(|template| template.secret_type.as_str());
     let [old_type, new_type] = [secret.secret_type.as_deref(), wanted]
         .map(|name| name.filter(|name| !name.is_empty()).unwrap_or("Opaque"));
+    let has_same_sources = |old: &Spec| {
+        old.store == spec.store
+            && old.data == spec.data
+            && old.data_from == spec.data_from
+            && old.target.template == spec.target.template
+    };
+    // An immutable target keeps the values that it finds, so they must be the ones that it asks for.
+    let is_updatable = if spec.target.immutable {
+        owner.spec.as_deref().is_ok_and(has_same_sources)
+    } else {
+        secret.immutable != Some(true)
+    };
     !matches!(spec.target.creation, CreationPolicy::Merge | CreationPolicy::None)
         && old_type == new_type
-        && (spec.target.immutable || secret.immutable != Some(true))
+        && is_updatable
         && (!takeover::generates_once(spec)
             || Provenance::of(secret, owner).is_some_and(|record| record.accounts_for(spec, secret)))
 }

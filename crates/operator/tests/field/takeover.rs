@@ -1163,3 +1163,18 @@ async fn an_orphaning_deletion_hands_no_password_over() {
     assert!(message(&world, "es").contains("password would be replaced"), "{}", message(&world, "es"));
     operator.end().await;
 }
+
+#[tokio::test]
+async fn an_immutable_successor_keeps_only_values_from_its_own_sources() {
+    for (entry, expected, is_kept) in [("k=k", "k=v", true), ("other=k", "other=v", false)] {
+        let world = setting();
+        let target = json!({"name": "t", "immutable": true});
+        world.api.put(ES, "ns", "old", reading(target.clone()));
+        let operator = world.start("operator", |_| {}).await;
+        let identity = uid(&world, "t");
+        replace_old(&world, with(external_secret("s", "1h", &[entry]), "target", target)).await;
+        assert_eq!((shown(world.secret("t")).as_str(), state(&world, "es").as_str()), (expected, SYNCED));
+        assert_eq!(uid(&world, "t") == identity, is_kept, "{entry}");
+        operator.end().await;
+    }
+}

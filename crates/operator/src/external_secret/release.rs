@@ -25,6 +25,9 @@ impl Controller {
         if spec.is_some_and(|spec| spec.target.manifest.is_some()) || !(keeps_target || hands_over) {
             return Ok(());
         }
+        if keeps_target {
+            self.release_inherited(object).await?;
+        }
         for key in object.previous_target().into_iter().chain([object.target()]) {
             if self.shared.caches.secrets.get(&key).is_some_and(|meta| meta.controller == object.uid)
                 && (keeps_target || !self.waiting_for(&key).is_empty())
@@ -45,6 +48,21 @@ impl Controller {
                     self.event(successor, Severity::Normal, "HandedOver", text);
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Removes the reference that [`hand_over`] gave to `object`, if it has not synced since. The label stays.
+    async fn release_inherited(&self, object: &ExternalSecret) -> Result<(), ApiError> {
+        let (key, label) = (object.target(), hash::owner_label(&object.key.namespace, &object.key.name));
+        let cached = self.shared.caches.secrets.get(&key);
+        if cached.is_some_and(|meta| meta.controller.is_empty() && meta.created_by == label)
+            && let Some(mut secret) = self.shared.api.get::<Secret>(&SECRETS, &key).await?
+            && let Some(references) = secret.metadata.owner_references.as_mut()
+            && let Some(index) = references.iter().position(|reference| reference.uid == object.uid)
+        {
+            references.remove(index);
+            self.update_metadata(object, &key, &secret).await?;
         }
         Ok(())
     }

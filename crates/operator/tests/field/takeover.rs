@@ -1178,3 +1178,17 @@ async fn an_immutable_successor_keeps_only_values_from_its_own_sources() {
         operator.end().await;
     }
 }
+
+#[tokio::test]
+async fn a_successor_that_never_synced_releases_its_secret_as_an_orphan() {
+    let world = setting();
+    world.api.put(ES, "ns", "old", reading(json!({"name": "t"})));
+    let operator = world.start("operator", |_| {}).await;
+    replace_old(&world, with(external_secret("s", "1h", &["k=typo"]), "target", json!({"name": "t"}))).await;
+    world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["creationPolicy"] = "Orphan".into());
+    world.settle().await;
+    world.api.delete_object(ES, "ns", "es");
+    world.pass_collecting(seconds(5)).await;
+    assert_eq!(shown(world.secret("t")), "k=v");
+    operator.end().await;
+}

@@ -8,11 +8,12 @@ use super::provenance::{self, Provenance};
 use super::refresh::End;
 use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use super::target;
+use super::windows::SyncWindows;
 use crate::secret::Secret;
 
 impl Controller {
-    /// Reports an `Orphan` target that is gone or lacks keys, and withdraws a failure that is over. Neither is a refresh, and an
-    /// ExternalSecret that is in order causes no request.
+    /// Reports an `Orphan` target that is gone or lacks keys and sync windows that never open, and withdraws a failure
+    /// that is over. None of these is a refresh, and an ExternalSecret that is in order causes no request.
     pub(super) async fn correct_condition(
         &self,
         object: &ExternalSecret,
@@ -41,6 +42,14 @@ impl Controller {
                 return Ok(());
             }
             End::from(Ending::OrphanIncomplete).saying(remedy(spec))
+        } else if spec.is_periodic() && spec.windows.as_deref().is_some_and(SyncWindows::never_open) {
+            if has_failed && !says_missing {
+                return Ok(());
+            }
+            End::from(Ending::SpecRefused).saying(
+                "syncWindows allows no refresh, because each schedule is invalid or never occurs. Correct the \
+                 schedules, or stop refreshes with refreshPolicy OnChange",
+            )
         } else if (says_missing || (has_failed && !spec.is_periodic()))
             && self.is_in_order(object, spec).await?
         {

@@ -27,14 +27,13 @@ struct Window {
 impl SyncWindows {
     pub(super) fn check(&self) -> Result<(), String> {
         let checked = self.windows.iter().try_for_each(|window| duration::parse(&window.duration).map(drop));
-        checked.map_err(|why| format!("invalid syncWindows duration: {why}"))?;
-        let never_opens = |window: &Window| next_start(&window.schedule, 0).is_none();
-        if self.kind == "allow" && !self.windows.is_empty() && self.windows.iter().all(never_opens) {
-            return Err("syncWindows allows no refresh, because each schedule is invalid or never occurs. \
-                        Correct the schedules, or stop refreshes with refreshPolicy OnChange"
-                .to_owned());
-        }
-        Ok(())
+        checked.map_err(|why| format!("invalid syncWindows duration: {why}"))
+    }
+
+    /// Whether no periodic refresh can ever run.
+    pub(super) fn never_open(&self) -> bool {
+        let never_occurs = |window: &Window| next_start(&window.schedule, 0).is_none();
+        self.kind == "allow" && !self.windows.is_empty() && self.windows.iter().all(never_occurs)
     }
 
     /// How long a refresh that is due at `now` has to wait, or `None` if it may run.

@@ -51,10 +51,16 @@ async fn sync_windows_that_never_open_are_an_error() {
         world.store("s", json!({}));
         let windows = json!({"kind": "allow", "windows": [{"schedule": schedule, "duration": "1h"}]});
         world.api.put(ES, "ns", "es", with(external_secret("s", "1m", &["k=k"]), "syncWindows", windows));
-        world.start("operator", |_| {}).await.end().await;
+        let operator = world.start("operator", |_| {}).await;
+        world.pass(seconds(65)).await;
+        assert_eq!(shown(world.secret("es")), "k=v", "{schedule}");
         let condition = world.api.get(ES, "ns", "es").unwrap()["status"]["conditions"][0].clone();
         assert_eq!(condition["status"], "False", "{schedule}");
         assert!(condition["message"].as_str().unwrap().contains("allows no refresh"), "{condition}");
+        world.api.edit(ES, "ns", "es", |es| es["spec"]["refreshPolicy"] = "OnChange".into());
+        world.settle().await;
+        assert_eq!(world.api.get(ES, "ns", "es").unwrap()["status"]["conditions"][0]["status"], "True");
+        operator.end().await;
     }
 }
 

@@ -9,11 +9,13 @@ use serde_json::json;
 
 use super::push::{Current, Fields, METADATA, parse_fields};
 use super::{Client, kv};
-use crate::contract::{ProviderError, Result};
+use crate::contract::{ProviderError, Result, config};
 use crate::stores::location::fingerprint;
 
 /// The key of the checkpoint in the custom metadata.
 pub(super) const CHECKPOINT: &str = "coffer.dev/checked-history";
+/// The key in the custom metadata of the last version that a PushSecret soft-deleted.
+pub(super) const DELETED: &str = "coffer.dev/deleted-version";
 /// The most versions that one proof reads. Vault keeps 10 by default.
 const MAX_VERSIONS: usize = 100;
 
@@ -59,13 +61,7 @@ impl Client {
         if current.version == 0 || checkpoint.starts_with(&pushed.prefix(current.version)) {
             return Ok(true);
         }
-        let mut versions = Vec::new();
-        for (version, state) in current.metadata["versions"].as_object().ok_or_else(kv::unreadable)? {
-            if state["destroyed"] != true {
-                versions.push(version.parse::<u64>().map_err(|_| kv::unreadable())?);
-            }
-        }
-        versions.sort_unstable();
+        let versions = undestroyed_versions(current)?;
         let Some(newest) = &current.fields else { return Ok(versions.is_empty()) };
         for &version in versions.iter().rev().take(MAX_VERSIONS) {
             let fields = if version == current.version {
@@ -84,6 +80,29 @@ impl Client {
         Ok(versions.len() <= MAX_VERSIONS)
     }
 
+    /// Fails if someone else deleted the newest version, and a new one with only `property` would hide keys
+    /// of the newest that can be read.
+    pub(super) async fn check_restart(&self, key: &str, current: &Current, property: &str) -> Result<()> {
+        let is_deleted = current.fields.is_none() && current.version > 0;
+        let deleted_by_push =
+            current.metadata[METADATA][DELETED].as_str().and_then(|text| text.parse::<u64>().ok());
+        if !is_deleted || deleted_by_push == Some(current.version) {
+            return Ok(());
+        }
+        for version in undestroyed_versions(current)?.into_iter().rev().take(MAX_VERSIONS) {
+            let Some(fields) = self.fields_at(key, version).await? else { continue };
+            if fields.keys().all(|name| name == property) {
+                return Ok(());
+            }
+            return Err(config(format!(
+                "the newest version of {key:?} is deleted, and pushing one property would drop the other keys \
+                 of version {version}; restore them with `vault kv rollback -version={version}` or \
+                 `vault kv undelete`, or start without them by writing a new version with `vault kv put`"
+            )));
+        }
+        Ok(())
+    }
+
     async fn fields_at(&self, key: &str, version: u64) -> Result<Option<Fields>> {
         let Some(body) = self.read(&self.mount.data(key)?, &version.to_string()).await? else {
             return Ok(None);
@@ -91,4 +110,16 @@ impl Client {
         let object = kv::entry(&body, true)?.object;
         object.map(|object| parse_fields(object.expose()).ok_or_else(kv::unreadable)).transpose()
     }
+}
+
+/// The versions that can be read or restored, oldest first.
+fn undestroyed_versions(current: &Current) -> Result<Vec<u64>> {
+    let mut versions = Vec::new();
+    for (version, state) in current.metadata["versions"].as_object().ok_or_else(kv::unreadable)? {
+        if state["destroyed"] != true {
+            versions.push(version.parse::<u64>().map_err(|_| kv::unreadable())?);
+        }
+    }
+    versions.sort_unstable();
+    Ok(versions)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 
-use super::history::{CHECKPOINT, Pushed};
+use super::history::{CHECKPOINT, DELETED, Pushed};
 use super::{Client, kv};
 use crate::client::Method;
 use crate::contract::{
@@ -57,6 +57,9 @@ impl SecretWriter for Client {
         let fields = updated(current.fields.as_ref(), property, value.expose())?;
         if current.fields.as_ref() == Some(&fields) {
             return Ok(());
+        }
+        if self.mount.versioned && !property.is_empty() {
+            self.check_restart(key, &current, property).await?;
         }
         // The marker comes first: data without it could never be updated again.
         if self.mount.versioned && current.metadata[METADATA][MARKER] != OWNER {
@@ -183,12 +186,12 @@ impl Client {
         self.mount.versions(key).ok_or_else(|| config("provided Path isn't a valid kv v2 path"))
     }
 
-    /// Writes the marker and `checkpoint`, and keeps the other custom metadata.
-    async fn mark(&self, key: &str, current: &Current, checkpoint: Option<String>) -> Result<()> {
+    /// Writes the marker and `entry`, and keeps the other custom metadata.
+    async fn mark(&self, key: &str, current: &Current, entry: Option<(&str, String)>) -> Result<()> {
         let mut custom = current.metadata[METADATA].as_object().cloned().unwrap_or_default();
         custom.insert(MARKER.to_owned(), OWNER.into());
-        if let Some(checkpoint) = checkpoint {
-            custom.insert(CHECKPOINT.to_owned(), checkpoint.into());
+        if let Some((name, value)) = entry {
+            custom.insert(name.to_owned(), value.into());
         }
         self.put(&self.history(key)?, json!({METADATA: custom}).to_string()).await
     }
@@ -198,17 +201,20 @@ impl Client {
         if !self.mount.versioned || !self.owns_history(key, current, pushed).await? {
             return Ok(());
         }
-        match self.mark(key, current, Some(pushed.checkpoint(current.version, next))).await {
-            // The policy may deny it, or the metadata may be full. The history then outlasts the secret.
+        self.record(key, current, (CHECKPOINT, pushed.checkpoint(current.version, next))).await
+    }
+
+    async fn record(&self, key: &str, current: &Current, entry: (&str, String)) -> Result<()> {
+        match self.mark(key, current, Some(entry)).await {
+            // The policy may deny it, or the metadata may be full. A missing entry never destroys anything.
             Err(ProviderError::Auth(_) | ProviderError::Config(_)) => Ok(()),
             result => result,
         }
     }
 
     async fn remove_secret(&self, key: &str, current: &Current, pushed: Pushed) -> Result<Option<Leftover>> {
-        let (data, failure) = (self.mount.data(key)?, format!("could not delete secret {key}"));
         if !self.mount.versioned || !self.owns_history(key, current, pushed).await? {
-            self.remove(&data, &failure).await?;
+            self.remove_newest(key, current).await?;
             return Ok(self.mount.versioned.then_some(Leftover::History));
         }
         // The newest version is not deleted first, because a retry could not read it for its proof.
@@ -216,11 +222,19 @@ impl Client {
             let removed = self.remove(&path, &format!("could not delete secret metadata {key}")).await;
             if matches!(removed, Err(ProviderError::Auth(_))) {
                 // A policy that protects the history may still allow this.
-                self.remove(&data, &failure).await?;
+                self.remove_newest(key, current).await?;
             }
             removed?;
         }
         Ok(None)
+    }
+
+    /// In KV v2 this is a soft deletion, which is recorded first so that a later push may follow it.
+    async fn remove_newest(&self, key: &str, current: &Current) -> Result<()> {
+        if self.mount.versioned && current.fields.is_some() {
+            self.record(key, current, (DELETED, current.version.to_string())).await?;
+        }
+        self.remove(&self.mount.data(key)?, &format!("could not delete secret {key}")).await
     }
 
     async fn store(&self, key: &str, mut fields: Fields, version: u64) -> Result<()> {

@@ -73,7 +73,31 @@ async fn versions_are_destroyed_only_if_pushes_explain_their_keys() {
         assert_eq!(server.get(&path("data")), Json::Null, "{steps:?}");
         assert_eq!(server.get(&path("metadata")).is_object(), expected.is_some(), "{steps:?}");
         assert_eq!(server.get(&(path("data") + "?version=1")).is_object(), expected.is_some(), "{steps:?}");
+        // Coffer's own deletion never blocks a later push.
+        push(&clients, &push_ref(key, "z"), b"again").await.unwrap();
+        assert_eq!(server.get(&path("data"))["data"], json!({"z": "again"}), "{steps:?}");
     }
+}
+
+#[tokio::test]
+async fn a_property_push_does_not_hide_the_keys_behind_a_deleted_version() {
+    let (world, server) = (World::default(), Server::shared());
+    server.mount("hidden", 2);
+    let clients = world.open("vault", &server.spec(&world, "hidden", 2)).await.unwrap();
+    let entry = Entry::new(&clients, "app", "a");
+    entry.deliver(b"first").await.unwrap();
+    for value in [2, 3, 4] {
+        server.put("hidden/data/app", json!({"data": data("ax", value)}));
+    }
+    server.put("hidden/delete/app", json!({"versions": [3, 4]}));
+    let before = server.get("hidden/metadata/app");
+    let error = entry.deliver(b"second").await.unwrap_err().to_string();
+    assert!(error.contains("vault kv rollback -version=2"), "{error}");
+    assert_eq!(server.get("hidden/metadata/app"), before);
+
+    server.put("hidden/undelete/app", json!({"versions": [4]}));
+    entry.deliver(b"second").await.unwrap();
+    assert_eq!(server.get("hidden/data/app")["data"], json!({"a": "second", "x": "4"}));
 }
 
 #[tokio::test]

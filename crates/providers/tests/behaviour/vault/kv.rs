@@ -89,7 +89,7 @@ async fn pushes_keep_other_properties_and_skip_unchanged_values() {
     assert_eq!(server.get("push/data/app")["data"], json!({"id": 12345, "nested": {"a": 1}}));
 
     server.call("DELETE", "push/data/app", &json!({})).unwrap();
-    push(&clients, &push_ref("app", "again"), b"x").await.unwrap();
+    push(&clients, &push_ref("app", ""), br#"{"again":"x"}"#).await.unwrap();
     assert_eq!(read(&clients, "app", "").await.unwrap(), r#"{"again":"x"}"#);
 }
 

@@ -182,7 +182,11 @@ impl Controller {
         }
         let mut report = Report::default();
         let unwanted = self.pass_on(parent, self.children_of(object), &mut report).await?;
-        if self.kind.is_external_secret() && !parent.has_finalizer("orphan") {
+        if !self.kind.is_external_secret() {
+            for child in unwanted.iter().filter(|child| child.is_too_destructive) {
+                self.leave_values(&child.key, &mut report).await;
+            }
+        } else if !parent.has_finalizer("orphan") {
             for removal in removal::decide(Goal::NoChildren, unwanted).removals {
                 self.delete_child(removal, &mut report).await;
             }
@@ -256,9 +260,14 @@ impl Controller {
             target: target.as_deref(),
             written: &written,
         };
+        let too_destructive: BTreeSet<ObjectKey> =
+            children.iter().filter(|child| child.is_too_destructive).map(|child| child.key.clone()).collect();
         let decision = removal::decide(goal, children);
         for (key, hold) in &decision.held {
             report.held(self.kind, key, hold);
+            if !self.kind.is_external_secret() && too_destructive.contains(key) {
+                self.leave_values(key, &mut report).await;
+            }
         }
         for removal in decision.removals {
             self.delete_child(removal, &mut report).await;
@@ -370,6 +379,15 @@ impl Controller {
         let key = object.previous_target().unwrap_or_else(|| object.target());
         let secret = self.shared.api.get::<Secret>(&SECRETS, &key).await?;
         Ok(takeover::has_only_copy(&object, secret.as_ref()))
+    }
+
+    /// Gives the parent's policy None to a PushSecret that gets no other edit, because the garbage collector
+    /// deletes it with the parent.
+    async fn leave_values(&self, key: &ObjectKey, report: &mut Report) {
+        let patch = json!({"spec": {"deletionPolicy": "None"}});
+        let result: Result<IgnoredAny, ApiError> =
+            self.shared.api.merge_patch(&self.kind.child, key, "", &patch, FIELD_MANAGER).await;
+        report.record(&key.namespace, &format!("could not set the deletionPolicy of {}", key.name), result);
     }
 
     async fn delete_child(&self, removal: Removal, report: &mut Report) {

@@ -7,6 +7,7 @@ use coffer_runtime::events::Severity;
 use serde_json::json;
 
 use super::ledger::Record;
+use super::ownership::Reason;
 use super::review::{self, Review, Verdict};
 use super::sync::{Attempt, summary};
 
@@ -138,6 +139,7 @@ impl Attempt<'_> {
                 return Ok(Some((HANDED_OVER, want.describe(&meta.namespace))));
             }
             Verdict::Keep => return Ok(None),
+            Verdict::Delete(_) if self.may_orphan => return Ok(Some((LEFT, Reason::MayOrphan.to_string()))),
             Verdict::Delete(_) if contested => return Err("another PushSecret is writing to it".to_owned()),
             Verdict::Delete(proof) => {
                 self.retracted = true;

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
-use super::cleanup::{Cleared, LEFT};
+use super::cleanup::Cleared;
 use super::follow::Followed;
 use super::locks::{Claims, Locks};
 use super::remote::STOPPING;
@@ -41,8 +41,6 @@ const ERRORED: &str = "Errored";
 const KEPT: &str = "PushSecret synced successfully. Existing secrets in providers unchanged. To replace them \
     with new values, change the force-sync annotation.";
 const NO_SOURCE: &str = "No Secret matches spec.selector, so nothing was pushed.";
-const MAY_ORPHAN: &str = "did not delete the generated values: the PushSecret may have been deleted with \
-    --cascade=orphan while no operator ran; delete them by hand if nothing needs them";
 /// At shutdown, a remote call gets the grace period except for the time to record the calls before it.
 const CALL_GRACE: Duration = shutdown::GRACE.saturating_sub(Duration::from_secs(2));
 
@@ -257,7 +255,13 @@ impl Controller {
 
     async fn finalize(&self, mut attempt: Attempt<'_>) -> Result<Outcome, ApiError> {
         let (object, stop) = (attempt.survey.object, attempt.survey.stop);
-        if object.deletes() && object.meta.has_finalizer(FINALIZER) && !self.orphans(&attempt).await? {
+        let orphaning = self.orphaning.lock().get(&object.meta.uid).copied();
+        let orphans = object.is_orphaning() || orphaning == Some(Orphaning::Seen);
+        if object.deletes() && object.meta.has_finalizer(FINALIZER) && !orphans {
+            // An orphaning deletion takes the owner from its GeneratorStates.
+            attempt.may_orphan = orphaning == Some(Orphaning::Possible)
+                && object.has_only_copy()
+                && attempt.run.states(GENERATOR_STATE_KEY).await?.is_empty();
             if let Err(message) = self.bounded(stop, attempt.clean_up()).await {
                 let abandoned = self.bounded(stop, attempt.abandon_unreachable()).await;
                 return self.fail(&mut attempt, &abandoned.err().unwrap_or(message)).await;
@@ -271,24 +275,6 @@ impl Controller {
         }
         attempt.journal.current.meta.set_finalizer(&self.shared.api, &PUSH_SECRETS, FINALIZER, false).await?;
         Ok(Outcome::Done)
-    }
-
-    /// Whether a deletion leaves the values. In doubt it leaves those that have no other copy.
-    async fn orphans(&self, attempt: &Attempt<'_>) -> Result<bool, ApiError> {
-        let object = attempt.survey.object;
-        let known = self.orphaning.lock().get(&object.meta.uid).copied();
-        if object.is_orphaning() || known == Some(Orphaning::Seen) {
-            return Ok(true);
-        }
-        // An orphaning deletion takes the owner from its GeneratorStates.
-        let in_doubt = known == Some(Orphaning::Possible)
-            && object.has_only_copy()
-            && attempt.run.states(GENERATOR_STATE_KEY).await?.is_empty();
-        if in_doubt {
-            tracing::warn!(push_secret = %object.meta.key(), detail = MAY_ORPHAN, "pushed values stay in their stores");
-            self.event(&object.meta, Severity::Warning, LEFT, MAY_ORPHAN);
-        }
-        Ok(in_doubt)
     }
 
     async fn discard_undelivered(&self, key: &ObjectKey) {

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::generated::Origin;
-use super::ownership::Standing;
-use super::spec::{Entry, Pushed};
+use super::ownership::{Standing, differs};
+use super::spec::{Entry, Pushed, UpdatePolicy};
 
 /// The member of an entry's `metadata` that holds its records. Upstream's CRD keeps unknown fields only there.
 const RECORDS: &str = "coffer.dev/receipts";
@@ -78,7 +78,7 @@ pub(super) struct Record {
     pub(super) replica: bool,
     /// Present if the source is a generator.
     pub(super) origin: Option<Origin>,
-    /// As of the last push that wrote or skipped the address.
+    /// As of the last push that wrote the value or found it equal.
     pub(super) input: Option<Input>,
 }
 
@@ -114,12 +114,17 @@ impl Record {
         }
     }
 
-    /// The standing, given what the store has now. A value that was only found equal is another writer's again if
-    /// it has changed while `input` has not.
-    pub(super) fn standing_at(&self, input: &Input, found: Found) -> Standing {
-        let is_changed = self.input.as_ref() == Some(input)
-            && matches!(found, Found::Foreign | Found::Marked { equal: false });
-        if self.standing == Standing::Equal && is_changed { Standing::Skipped } else { self.standing }
+    /// The standing, given what the store has now. A value that has changed while `input` has not is another
+    /// writer's, unless Replace has a receipt and so reverts the change.
+    pub(super) fn standing_at(&self, policy: UpdatePolicy, input: &Input, found: Found) -> Standing {
+        let is_changed = self.input.as_ref() == Some(input) && differs(found);
+        let is_seed =
+            policy == UpdatePolicy::IfNotExists && self.standing.is_receipt() && !input.secret.is_empty();
+        if is_changed && (is_seed || self.standing == Standing::Equal) {
+            Standing::Skipped
+        } else {
+            self.standing
+        }
     }
 
     /// The address, or the entry's key while that is unknown.

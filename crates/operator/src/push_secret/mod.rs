@@ -109,7 +109,7 @@ impl PushSecret {
             spec.update_policy == UpdatePolicy::IfNotExists || self.generated_once(spec).is_some()
         };
         self.origin.is_some()
-            && self.spec.as_ref().is_ok_and(lasts)
+            && self.spec.iter().all(lasts)
             && self.ledger.records().any(|record| Standing::Equal < record.standing)
     }
 

@@ -15,7 +15,7 @@
 //! The first row needs no read, and the adopt annotation selects it for every record under Replace.
 //! A marker alone permits nothing, because every PushSecret in every cluster uses the same one. An equal value that
 //! is marked is written instead of skipped, so that its tags follow the spec, but this gives no receipt.
-//! An equal record counts as skipped once the value has changed without its source.
+//! An equal record, or a receipt under IfNotExists, counts as skipped once the value has changed without its source.
 //! While generated values are kept, Replace skips an existing value instead of writing it.
 //!
 //! Without a receipt, a legacy record or the annotation, Replace also blocks at a different value that overlaps a
@@ -111,9 +111,7 @@ impl Rules {
 
     /// Whether a receipt of another PushSecret blocks the write. All PushSecrets use the same marker.
     pub(super) fn yields(self, prior: Option<Standing>, found: Found) -> bool {
-        self.policy == UpdatePolicy::Replace
-            && !self.is_entitled(prior)
-            && matches!(found, Found::Foreign | Found::Marked { equal: false })
+        self.policy == UpdatePolicy::Replace && !self.is_entitled(prior) && differs(found)
     }
 
     pub(super) fn after_reading(self, prior: Option<Standing>, found: Found) -> Step {
@@ -155,6 +153,11 @@ impl UpdatePolicy {
     }
 }
 
+/// Whether the store has a value that is not known to be the one of the push.
+pub(super) fn differs(found: Found) -> bool {
+    matches!(found, Found::Foreign | Found::Marked { equal: false })
+}
+
 fn write(prior: Option<Standing>) -> Step {
     Step::Write(match prior {
         None | Some(Standing::Skipped | Standing::Equal | Standing::Adopted) => Standing::Adopted,
@@ -180,6 +183,11 @@ pub(super) enum Reason {
     Unproven,
     #[error("it existed before this PushSecret wrote it; delete it by hand if nothing needs it")]
     Predates,
+    #[error(
+        "the PushSecret may have been deleted with --cascade=orphan while no operator ran; delete the value by \
+         hand if nothing needs it"
+    )]
+    MayOrphan,
     #[error("an entry wants one of its properties; remove its other keys by hand if nothing needs them")]
     Narrowed,
     #[error("its marker was removed")]

@@ -182,7 +182,8 @@ impl Rehearsal<'_> {
         // Unlike the controller, the plan reads even where it has a receipt, to report whether the value changes.
         let found = remote.inspect(source, write).await;
         let (input, seen) = (self.survey.input(source), *found.as_ref().unwrap_or(&Found::Unknown));
-        let prior = self.survey.ledger.best(&location).map(|prior| prior.standing_at(&input, seen));
+        let prior =
+            self.survey.ledger.best(&location).map(|prior| prior.standing_at(rules.policy, &input, seen));
         if let Ok(found) = found
             && (rules.without_reading(prior).is_none() || write.is_empty())
             && let Some(detail) =

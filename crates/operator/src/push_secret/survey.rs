@@ -61,6 +61,14 @@ impl<'a> Survey<'a> {
         if stores.is_empty() && errors.is_empty() && !spec.secret_store_refs.is_empty() {
             errors.push("no store matches the labelSelector in secretStoreRefs".to_owned());
         }
+        // Without an error its entries would count as removed, although the spec still wants them.
+        for store in stores.values().filter(|store| store.deleting && self.shared.is_ours(store)) {
+            errors.push(format!(
+                "{} is being deleted; set deletionPolicy None to let it go and leave its values, or stop selecting \
+                 it in secretStoreRefs",
+                store_id(&store.key)
+            ));
+        }
         let is_active = |store: &Arc<Store>| !store.deleting && self.shared.is_ours(store);
         for (index, rule) in spec.data_to.iter().enumerate() {
             if let Some(target @ StoreRef { name: None, .. }) = &rule.store_ref

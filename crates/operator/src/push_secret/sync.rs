@@ -18,7 +18,7 @@ use super::generated::{Origin, Outlook};
 use super::journal::Journal;
 use super::ledger::{Key, Location, Record, SIZE_LIMIT};
 use super::locks::Claimant;
-use super::ownership::{Rules, Standing, Step};
+use super::ownership::{Rules, Standing, Step, differs};
 use super::remote::{Remote, STOPPING};
 use super::source;
 use super::spec::{Spec, UpdatePolicy, store_id};
@@ -56,6 +56,8 @@ pub(super) struct Attempt<'a> {
     pub(super) wrote: bool,
     /// Whether an entry may have kept an older value.
     pub(super) skipped: bool,
+    /// Whether a deletion may have been an orphaning one, so that values are passed on but not deleted.
+    pub(super) may_orphan: bool,
     /// The bytes that new records may take.
     room: usize,
 }
@@ -83,6 +85,7 @@ impl<'a> Attempt<'a> {
             run: Run::new(&controller.shared, object.meta.reference(&PUSH_SECRETS), Holder::Stores),
             wrote: false,
             skipped: false,
+            may_orphan: false,
             room: 0,
         }
     }
@@ -297,10 +300,15 @@ impl<'a> Attempt<'a> {
             Some(step) => step,
             None => {
                 let found = remote.inspect(source, write).await?;
-                let last_input = known.as_ref().and_then(|known| known.input.clone());
+                if differs(found) {
+                    // Under the new input, the next push would take the old value for another writer's change.
+                    record.input = known.as_ref().and_then(|known| known.input.clone());
+                }
+                // `rules` also has IfNotExists while a push under Replace restores what went missing.
+                let policy = object.spec.as_ref().map_or(rules.policy, |spec| spec.update_policy);
                 let prior = known.map(|mut known| {
                     // Saved at once, because the next change of the source would hide it.
-                    known.standing = known.standing_at(&input, found);
+                    known.standing = known.standing_at(policy, &input, found);
                     self.survey.ledger.put(known.clone());
                     known.standing
                 });
@@ -309,13 +317,7 @@ impl<'a> Attempt<'a> {
                 {
                     // The record shows that the address is wanted, so the other PushSecret hands it over.
                     let standing = prior.unwrap_or(Standing::Skipped);
-                    // With the new input, the retry would take the old value for another writer's change.
-                    self.survey.ledger.put(Record {
-                        standing,
-                        origin: unchanged,
-                        input: last_input,
-                        ..record
-                    });
+                    self.survey.ledger.put(Record { standing, origin: unchanged, ..record });
                     return Err(message);
                 }
                 let step = rules.after_reading(prior, found);
@@ -353,7 +355,7 @@ impl<'a> Attempt<'a> {
         {
             self.survey.ledger.remove(&record);
         }
-        let receipt = Record { location: Some(delivered?), standing, ..record };
+        let receipt = Record { location: Some(delivered?), standing, input: Some(input), ..record };
         self.wanted.insert(receipt.key());
         self.survey.ledger.put(receipt);
         Ok(None)

@@ -684,3 +684,23 @@ async fn the_policy_of_an_overlapping_parent_deletes_no_value_that_was_meant_to_
         assert_eq!(Vec::from_iter(family.test.backends.objects.lock().keys()), ["main/k", "main/other"]);
     }
 }
+
+#[tokio::test]
+async fn a_policy_that_leaves_values_also_reaches_a_child_that_is_held_back() {
+    for is_running in [true, false] {
+        let mut family = Family::running(PUSH, &json!({"updatePolicy": "IfNotExists"})).await;
+        family.test.world.namespace("ns", json!({"team": "b"}));
+        family.test.world.settle().await;
+        if !is_running {
+            family.operator.take().unwrap().1.abort();
+        }
+        family.test.world.api.edit(PUSH.parents, "", "app", |parent| {
+            parent["spec"][PUSH.spec_field]["deletionPolicy"] = "None".into();
+        });
+        family.test.world.settle().await;
+        family.prune();
+        family.restart().await;
+        assert_eq!(family.test.world.api.all(PUSHES), Vec::<Json>::new());
+        assert_eq!(family.test.backends.shown(), "main/k=1");
+    }
+}

@@ -236,6 +236,24 @@ async fn a_deletion_that_no_operator_saw_begin_leaves_the_only_copy_of_a_passwor
 }
 
 #[tokio::test]
+async fn a_deletion_that_no_operator_saw_begin_still_passes_a_password_on() {
+    let test = Pushing::new();
+    test.world.api.put("passwords", "ns", "p", json!({"spec": {"length": 24}}));
+    let object =
+        with(once(&["password>k"]), "selector", json!({"generatorRef": {"kind": "Password", "name": "p"}}));
+    let (_, operator) = test.start().await;
+    test.apply("old", object.clone()).await;
+    let before = test.backends.shown();
+    operator.abort();
+    test.apply("new", object).await;
+    test.delete("old").await;
+    test.start().await;
+    test.world.pass(seconds(60)).await;
+    test.expect_message("new", "synced successfully");
+    assert_eq!(test.backends.shown(), before);
+}
+
+#[tokio::test]
 async fn a_value_that_the_provider_leaves_gets_an_event_and_stays_valid() {
     let mut test = Pushing::new();
     let tokens = Tokens::install(&mut test.world);

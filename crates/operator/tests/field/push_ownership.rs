@@ -88,6 +88,19 @@ async fn a_marked_value_that_another_push_secret_left_is_not_deleted() {
 }
 
 #[tokio::test]
+async fn a_placeholder_that_a_person_has_replaced_is_not_deleted() {
+    let test = Pushing::new();
+    test.start().await;
+    test.apply("p", if_not_exists(&["a>replaced", "a>untouched"])).await;
+    test.backends.set("main/replaced", "", "real");
+    test.world.pass(seconds(4000)).await;
+    // A value that differs because the source has changed is still ours.
+    test.source("3");
+    test.world.pass(seconds(8000)).await;
+    assert_eq!(test.finalize("p").await, "main/replaced=real");
+}
+
+#[tokio::test]
 async fn a_marker_alone_permits_no_overwrite() {
     let test = Pushing::new();
     test.store("s", json!({"marker": true}));
@@ -433,7 +446,7 @@ async fn an_equal_value_follows_the_source_once_the_holder_of_its_receipt_is_gon
     test.apply("p", push_secret(&["a>k"])).await;
     test.source("3");
     test.world.pass(seconds(60)).await;
-    test.expect_message("p", "delete that one to take its place");
+    test.expect_message("p", "delete that one to take over the same address");
     assert_eq!(test.finalize("old").await, "main/k=1");
     test.world.pass(seconds(4000)).await;
     assert_eq!(test.backends.shown(), "main/k=3");

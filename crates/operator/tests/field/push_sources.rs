@@ -214,6 +214,23 @@ async fn a_source_that_changed_while_no_operator_ran_is_pushed_at_the_start() {
 }
 
 #[tokio::test]
+async fn a_store_that_is_being_deleted_fails_the_push_and_keeps_its_values() {
+    for (stores, expected) in [(&["s"][..], "main/k=1"), (&["s", "t"], "main/k=1 other/k=2")] {
+        let test = Pushing::new();
+        test.store("t", json!({"backend": "other"}));
+        test.start().await;
+        let references = stores.iter().map(|name| json!({"name": name})).collect();
+        test.apply("p", with(push_secret(&["a>k"]), "secretStoreRefs", references)).await;
+        test.world.api.delete_object(STORES, "ns", "s");
+        test.source("2");
+        test.world.pass(seconds(60)).await;
+        test.expect_message("p", "SecretStore/s is being deleted");
+        assert_eq!(test.backends.shown(), expected);
+        assert_eq!(test.finalize("p").await, "");
+    }
+}
+
+#[tokio::test]
 async fn a_successor_that_selects_nothing_is_not_ready_and_still_gets_the_value() {
     let rule = |key: &str, regexp: &str| json!([{"storeRef": {"name": "s"}, "remoteKey": key, "match": {"regexp": regexp}}]);
     for (key, regexp, source) in [("k", "^z", "source"), ("k", "^a", "typo"), ("", "^a", "typo")] {

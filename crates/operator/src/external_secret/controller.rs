@@ -48,6 +48,8 @@ pub(super) struct Memory {
     pub(super) attempted: Option<u64>,
     /// The generated values of the last refresh, if it failed.
     pub(super) undelivered: Option<Box<Undelivered>>,
+    /// Whether the Secret had the reference of a waiting successor when it was last seen.
+    pub(super) is_awaited: bool,
     /// Whether the last refresh failed.
     pub(super) failed: bool,
     /// The exact time of the last refresh; the object holds whole seconds.
@@ -155,6 +157,7 @@ impl Controller {
         released?;
         if !work.cancelled.is_cancelled() {
             self.patch_metadata(object, None).await?;
+            Box::pin(self.reserve(object)).await?;
         }
         Ok(outcome)
     }

@@ -5,6 +5,7 @@ use coffer_runtime::events::Severity;
 
 use super::controller::Controller;
 use super::machine::Ending;
+use super::origin;
 use super::refresh::{End, failed};
 use super::spec::ExternalSecret;
 use super::target;
@@ -33,7 +34,7 @@ impl Controlled {
 }
 
 pub(crate) fn may_delete(owner: &ExternalSecret, secret: &Secret) -> bool {
-    Controlled::check(owner, secret).is_some()
+    Controlled::check(owner, secret).is_some() && !origin::must_stay(owner, secret)
 }
 
 #[derive(PartialEq, Eq)]
@@ -71,13 +72,9 @@ impl Controller {
             if key != *target
                 && self.shared.caches.secrets.get(&key).is_some_and(|meta| meta.controller == object.uid)
                 && let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &key).await?
-                && let Some(proof) = Controlled::check(object, &secret)
+                && self.dispose(object, &key, secret).await? == Deletion::Done
             {
-                if target::has_only_foreign_values(&secret) {
-                    self.give_back(object, &key, secret).await?;
-                } else if self.delete_secret(&key, &proof).await? == Deletion::Done {
-                    self.event(object, Severity::Normal, "Deleted", "secret deleted because it was orphaned");
-                }
+                self.event(object, Severity::Normal, "Deleted", "secret deleted because it was orphaned");
             }
         }
         Ok(())
@@ -91,13 +88,20 @@ impl Controller {
         let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, key).await? else {
             return Ok(Deletion::Absent);
         };
-        match Controlled::check(object, &secret) {
-            Some(proof) => self.delete_secret(key, &proof).await,
-            None => Ok(Deletion::NotOurs),
-        }
+        self.dispose(object, key, secret).await
     }
 
-    async fn delete_secret(&self, key: &ObjectKey, proof: &Controlled) -> Result<Deletion, ApiError> {
+    /// Deletes a Secret that `object` controls, or releases it if it was taken over.
+    async fn dispose(
+        &self,
+        object: &ExternalSecret,
+        key: &ObjectKey,
+        secret: Secret,
+    ) -> Result<Deletion, ApiError> {
+        let Some(proof) = Controlled::check(object, &secret) else { return Ok(Deletion::NotOurs) };
+        if origin::must_stay(object, &secret) {
+            return self.give_back(object, key, secret).await.map(|()| Deletion::NotOurs);
+        }
         let preconditions = Preconditions { uid: &proof.uid, resource_version: &proof.resource_version };
         let deleted = self.shared.api.delete(&SECRETS, key, preconditions).await?;
         Ok(if deleted { Deletion::Done } else { Deletion::Absent })

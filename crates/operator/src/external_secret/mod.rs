@@ -8,6 +8,7 @@ pub(crate) mod generic;
 mod idle;
 pub(crate) mod machine;
 pub(crate) mod offline;
+pub(crate) mod origin;
 mod parse;
 pub(crate) mod provenance;
 mod refresh;

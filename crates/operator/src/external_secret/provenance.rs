@@ -42,6 +42,9 @@ pub(crate) struct Provenance {
     /// The [`identity`] of each entry whose credentials may have been revoked once that ExternalSecret is gone.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     revocable: BTreeSet<String>,
+    /// Whether a periodic refresh was going to replace the values.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    rotates: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -96,6 +99,7 @@ impl Provenance {
                 .filter(|(index, _)| refresh.revocable.contains(&index.to_string()))
                 .map(|(index, reference)| identity(spec, index, reference))
                 .collect(),
+            rotates: spec.is_periodic() && !spec.target.immutable,
         }
     }
 
@@ -140,6 +144,18 @@ impl Provenance {
             }
         }
         keys
+    }
+
+    /// The keys with values that other names generated to last. An earlier release did not record whether values
+    /// rotate, so only an equal `spec` shows it there.
+    pub(crate) fn lasting_of_others(
+        secret: &Secret,
+        owner: &ExternalSecret,
+        spec: &Spec,
+    ) -> BTreeSet<String> {
+        let records = Self::of_others(secret, owner).into_iter().map(|(_, record)| record);
+        let lasting = records.filter(|record| !record.rotates && !record.has_spec(spec));
+        lasting.flat_map(|record| record.generated_keys(secret, &BTreeSet::new())).collect()
     }
 
     /// The records of other names, each with its annotation.
@@ -212,10 +228,13 @@ impl Provenance {
         !self.revocable.is_empty()
     }
 
-    /// Whether a later refresh of `owner` may have had its credentials revoked, as in a Secret from a backup.
-    pub(crate) fn is_superseded(&self, owner: &ExternalSecret, spec: &Spec) -> bool {
+    /// Whether its credentials may have been revoked, as in a Secret from a backup: by a later refresh of `owner`,
+    /// or with the ExternalSecret that wrote it. The latter counts only if a refresh can keep all other values.
+    pub(crate) fn is_superseded(&self, owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> bool {
         let is_older = self.time().zip(owner.status.refresh_time).is_some_and(|(own, last)| own < last);
-        is_older && self.is_revocable() && !spec.target.immutable
+        self.is_revocable()
+            && !spec.target.immutable
+            && (is_older || !self.is_by(owner) && self.accounts_for(spec, secret))
     }
 
     pub(crate) fn is_by(&self, owner: &ExternalSecret) -> bool {
@@ -239,12 +258,17 @@ impl Provenance {
     pub(crate) fn abandoned(&self, spec: &Spec, secret: &Secret) -> BTreeSet<String> {
         let current: BTreeSet<String> =
             spec.generators().map(|(index, reference)| identity(spec, index, reference)).collect();
-        let abandoned = self.generated.values().filter(|entry| {
-            !current.contains(&entry.generator)
+        self.generated_keys(secret, &current)
+    }
+
+    /// The keys of `secret` with values that do not get revoked, except those of the entries in `ignored`.
+    fn generated_keys(&self, secret: &Secret, ignored: &BTreeSet<String>) -> BTreeSet<String> {
+        let entries = self.generated.values().filter(|entry| {
+            !ignored.contains(&entry.generator)
                 && !self.revocable.contains(&entry.generator)
                 && entry.extract(&secret.data).is_some()
         });
-        abandoned.flat_map(|entry| entry.values.values().map(|(key, ..)| key.clone())).collect()
+        entries.flat_map(|entry| entry.values.values().map(|(key, ..)| key.clone())).collect()
     }
 
     /// Whether it has the positions of all values that `refresh` recovered.

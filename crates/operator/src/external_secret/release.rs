@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use super::controller::Controller;
 use super::provenance::Provenance;
 use super::spec::{CreationPolicy, ExternalSecret, Spec};
-use super::{takeover, target};
+use super::{origin, takeover, target};
 use crate::secret::Secret;
 use crate::{hash, wire};
 
@@ -20,35 +20,91 @@ impl Controller {
     pub(super) async fn release(&self, object: &ExternalSecret) -> Result<(), ApiError> {
         let spec = object.spec.as_deref().ok();
         let keeps_target = spec.is_some_and(|spec| spec.target.creation != CreationPolicy::Owner);
-        // `kubectl delete --cascade=orphan` asks for the values to stay, so a successor has to pass a takeover.
-        let hands_over = object.deleting && !object.finalizers.iter().any(|finalizer| finalizer == "orphan");
-        if spec.is_some_and(|spec| spec.target.manifest.is_some()) || !(keeps_target || hands_over) {
+        if spec.is_some_and(|spec| spec.target.manifest.is_some()) || !(keeps_target || object.deleting) {
             return Ok(());
         }
         if keeps_target {
             self.release_inherited(object).await?;
         }
+        let label = hash::owner_label(&object.key.namespace, &object.key.name);
         for key in object.previous_target().into_iter().chain([object.target()]) {
-            if self.shared.caches.secrets.get(&key).is_some_and(|meta| meta.controller == object.uid)
-                && (keeps_target || !self.waiting_for(&key).is_empty())
-                && let Some(mut secret) = self.shared.api.get::<Secret>(&SECRETS, &key).await?
-                && target::is_controlled_by(&secret, object)
-            {
-                disown(object, &mut secret);
-                let waiting = if keeps_target { Vec::new() } else { self.waiting_for(&key) };
-                let successor = hand_over(object, &waiting, &mut secret);
-                if keeps_target || successor.is_some() {
-                    self.update_metadata(object, &key, &secret).await?;
-                }
-                if let Some(successor) = successor {
-                    let text = format!(
-                        "secret {} holds the values of the deleted ExternalSecret {} until this one has synced",
-                        key.name, object.key.name
-                    );
-                    self.event(successor, Severity::Normal, "HandedOver", text);
-                }
+            // In a foreground or orphaning deletion, the garbage collector may have removed the reference already.
+            let is_ours = self.shared.caches.secrets.get(&key).is_some_and(|meta| {
+                meta.controller == object.uid || object.deleting && meta.created_by == label
+            });
+            if is_ours && let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &key).await? {
+                self.let_go(object, &key, secret, keeps_target).await?;
             }
         }
+        Ok(())
+    }
+
+    async fn let_go(
+        &self,
+        object: &ExternalSecret,
+        key: &ObjectKey,
+        mut secret: Secret,
+        keeps_target: bool,
+    ) -> Result<(), ApiError> {
+        let was_awaited = is_awaited(object, &secret);
+        if !(target::is_controlled_by(&secret, object)
+            || was_awaited && takeover::is_labelled(object, &secret))
+        {
+            return Ok(());
+        }
+        set_waiting(object, &mut secret, None);
+        let mut released = secret.clone();
+        disown(object, &mut released);
+        if keeps_target {
+            return self.update_metadata(object, key, &released).await;
+        }
+        // `kubectl delete --cascade=orphan` asks for the values to stay, so a successor has to pass a takeover.
+        if !object.finalizers.iter().any(|finalizer| finalizer == "orphan") {
+            let waiting = self.waiting_for(key);
+            if let Some(successor) = hand_over(object, &waiting, &mut released) {
+                self.update_metadata(object, key, &released).await?;
+                let text = format!(
+                    "secret {} holds the values of the deleted ExternalSecret {} until this one has synced",
+                    key.name, object.key.name
+                );
+                self.event(successor, Severity::Normal, "HandedOver", text);
+                return Ok(());
+            }
+            if origin::must_stay(object, &secret) {
+                return self.give_back(object, key, secret).await;
+            }
+        }
+        if was_awaited {
+            self.update_metadata(object, key, &secret).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes a successor that would keep the lasting values of `object` a second owner of the Secret, for as long as
+    /// it waits. That keeps the garbage collector away in a foreground deletion, which precedes any hand-over.
+    pub(super) async fn reserve(&self, object: &ExternalSecret) -> Result<(), ApiError> {
+        let key = object.target();
+        if object.spec.is_err() || !object.targets_secret(&key) {
+            return Ok(());
+        }
+        let mut waiting =
+            if takeover::has_only_copy(object, None) { self.waiting_for(&key) } else { Vec::new() };
+        waiting.retain(|other| other.uid != object.uid);
+        if waiting.is_empty() && !self.remember(object, |memory| memory.is_awaited) {
+            return Ok(());
+        }
+        let Some(mut secret) = self.shared.api.get::<Secret>(&SECRETS, &key).await? else { return Ok(()) };
+        let mut is_awaited = false;
+        if target::is_controlled_by(&secret, object) {
+            let (before, successor) =
+                (secret.metadata.owner_references.clone(), keeper(object, &waiting, &secret));
+            set_waiting(object, &mut secret, successor);
+            if secret.metadata.owner_references != before {
+                self.update_metadata(object, &key, &secret).await?;
+            }
+            is_awaited = successor.is_some();
+        }
+        self.remember(object, |memory| memory.is_awaited = is_awaited);
         Ok(())
     }
 
@@ -67,7 +123,7 @@ impl Controller {
         Ok(())
     }
 
-    /// Leaves a Secret that a person made as it was before its takeover.
+    /// Leaves a Secret that was taken over without an owner.
     pub(super) async fn give_back(
         &self,
         object: &ExternalSecret,
@@ -77,7 +133,11 @@ impl Controller {
         disown(object, &mut secret);
         secret.metadata.labels.get_or_insert_default().remove(target::MANAGED_LABEL);
         secret.metadata.annotations.get_or_insert_default().remove(target::HASH_ANNOTATION);
-        self.update_metadata(object, key, &secret).await
+        set_waiting(object, &mut secret, None);
+        self.update_metadata(object, key, &secret).await?;
+        let text = format!("secret {} was released instead of deleted, because it was taken over", key.name);
+        self.event(object, Severity::Normal, "Released", text);
+        Ok(())
     }
 
     /// The living ExternalSecrets whose target is the Secret `key`.
@@ -105,30 +165,62 @@ fn disown(owner: &ExternalSecret, secret: &mut Secret) {
     secret.metadata.labels.get_or_insert_default().remove(target::OWNER_LABEL);
 }
 
+fn is_waiting(owner: &ExternalSecret, reference: &OwnerReference) -> bool {
+    target::is_external_secret(reference) && reference.controller != Some(true) && reference.uid != owner.uid
+}
+
+/// Whether `secret` has the reference of a successor of `owner`.
+pub(super) fn is_awaited(owner: &ExternalSecret, secret: &Secret) -> bool {
+    secret.metadata.owner_references.iter().flatten().any(|reference| is_waiting(owner, reference))
+}
+
+/// Makes `successor` the only one that waits for the Secret of `owner`.
+fn set_waiting(owner: &ExternalSecret, secret: &mut Secret, successor: Option<&ExternalSecret>) {
+    let references = secret.metadata.owner_references.get_or_insert_default();
+    references.retain(|reference| !is_waiting(owner, reference));
+    // A controller reference would pass for the successor's first write.
+    references
+        .extend(successor.map(|it| OwnerReference { controller: None, ..target::controller_reference(it) }));
+}
+
+/// The first of `waiting` that would keep the generated values of `owner` for good.
+fn keeper<'a>(
+    owner: &ExternalSecret,
+    waiting: &'a [Arc<ExternalSecret>],
+    secret: &Secret,
+) -> Option<&'a ExternalSecret> {
+    let record = Provenance::of(secret, owner)?;
+    let keeps = |spec: &Spec| {
+        takeover::generates_once(spec)
+            && (can_continue(owner, spec, secret) || record.has_spec(spec) && record.is_in(secret))
+    };
+    waiting.iter().map(Arc::as_ref).find(|other| other.spec.as_deref().is_ok_and(keeps))
+}
+
 /// Chooses the successor of `owner`, if there is one, and marks `secret` for it.
 fn hand_over<'a>(
     owner: &ExternalSecret,
     waiting: &'a [Arc<ExternalSecret>],
     secret: &mut Secret,
 ) -> Option<&'a ExternalSecret> {
+    let preferred = keeper(owner, waiting, secret);
     let mut waiting = waiting.iter().filter_map(|other| Some((&**other, other.spec.as_deref().ok()?)));
-    // Lasting values get no mark, so that the checks of a takeover protect them from a faulty successor.
+    let generating = waiting.clone().find(|(_, spec)| spec.has_generators() || spec.renders_random);
+    // Lasting values get no label, so that the checks of a takeover protect them from a faulty successor.
     if takeover::has_only_copy(owner, Some(&*secret))
-        && let Some((successor, _)) =
-            waiting.clone().find(|(_, spec)| spec.has_generators() || spec.renders_random)
+        && let Some(successor) = preferred.or(generating.map(|(other, _)| other))
     {
+        let annotations = secret.metadata.annotations.get_or_insert_default();
+        annotations.insert(origin::HANDED_TO.to_owned(), successor.uid.clone());
         return Some(successor);
     }
     let (successor, spec) = waiting.find(|(_, spec)| can_continue(owner, spec, secret))?;
     // With its label, the successor's first write is no takeover.
     let label = hash::owner_label(&successor.key.namespace, &successor.key.name);
     secret.metadata.labels.get_or_insert_default().insert(target::OWNER_LABEL.to_owned(), label);
-    if spec.target.creation == CreationPolicy::Owner {
-        // The Secret goes with a successor that never syncs. A controller reference would pass for its first write.
-        let reference = OwnerReference { controller: None, ..target::controller_reference(successor) };
-        let references = secret.metadata.owner_references.get_or_insert_default();
-        references.retain(|other| other.uid != successor.uid);
-        references.push(reference);
+    if spec.target.creation == CreationPolicy::Owner && !origin::must_stay(successor, secret) {
+        // The Secret goes with a successor that never syncs.
+        set_waiting(owner, secret, Some(successor));
     }
     Some(successor)
 }

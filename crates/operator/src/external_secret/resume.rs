@@ -151,7 +151,7 @@ impl Evidence {
         .spread(&object.key);
         // Under the policy None, the status moves on without the Secret.
         let is_latest = object.status.refresh_time <= record.time()
-            || (is_policy_edit && why == Why::Changed && !record.is_superseded(object, spec));
+            || (is_policy_edit && why == Why::Changed && !record.is_superseded(object, spec, &secret));
         let is_current = is_latest && machine::observe(&snapshot).is_none();
         let keeps_values = is_current || why == Why::Drifted;
         // If the generated values can be recovered, the stores are read again.
@@ -210,7 +210,9 @@ impl Cleared {
                 // A Secret from a backup can hold a credential that was revoked with the earlier ExternalSecret,
                 // and the record of a credential names the Secret that it was delivered to.
                 if !revocable
-                    || (record.is_by(object) && !evidence.renamed && !record.is_superseded(object, spec))
+                    || (record.is_by(object)
+                        && !evidence.renamed
+                        && !record.is_superseded(object, spec, secret))
                 {
                     run.keep(key, time, values, revocable);
                 }

@@ -8,6 +8,7 @@ use std::fmt;
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::informer::Informer;
 
+use super::origin;
 use super::provenance::Provenance;
 use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Rewrite, Spec};
 use super::target::{self, Wanted};
@@ -76,7 +77,9 @@ impl<'a> Write<'a> {
         if keeps_values {
             self.check_kept()?;
         }
-        Ok(Replaceable { secret: self.existing, dropped: self.check_values(wanted)? })
+        let dropped = self.check_values(wanted)?;
+        self.check_lasting()?;
+        Ok(Replaceable { secret: self.existing, dropped })
     }
 
     /// The keys of others that writing `wanted` drops, if the write is allowed.
@@ -169,7 +172,7 @@ impl<'a> Write<'a> {
         }
         let is_edited = !owner.status.synced.starts_with(&format!("{}-", owner.generation));
         let is_tracked = existing.metadata.managed_fields.as_ref().is_some_and(|all| !all.is_empty());
-        (is_edited && is_tracked && !self.is_labelled()).then(|| {
+        (is_edited && is_tracked && !is_labelled(owner, existing)).then(|| {
             let own = target::written_keys(owner, existing);
             existing.data.keys().filter(|key| !own.contains(*key)).cloned().collect()
         })
@@ -213,32 +216,30 @@ impl<'a> Write<'a> {
         }
     }
 
+    /// The keys that were generated once under another name, and that a later refresh of this one would replace.
+    fn endangered_values(&self) -> BTreeSet<String> {
+        let (owner, spec, existing) = (self.owner, self.spec, self.existing);
+        // `protected_values` covers the policies that merge.
+        let rotates =
+            spec.has_generators() && !values_last(spec) && !spec.target.creation.keeps_foreign_keys();
+        if rotates && self.is_takeover() && !origin::is_inherited(owner, existing) {
+            Provenance::lasting_of_others(existing, owner, spec)
+        } else {
+            BTreeSet::new()
+        }
+    }
+
+    /// The part of [`Self::check`] that needs no generated value.
+    pub(crate) fn check_lasting(&self) -> Result<(), Blocked> {
+        let replaced = Vec::from_iter(self.endangered_values());
+        if replaced.is_empty() || is_adopted(self.owner) {
+            return Ok(());
+        }
+        Err(Blocked::NotAdopted { dropped: Vec::new(), replaced })
+    }
+
     fn is_takeover(&self) -> bool {
-        !self.has_written() && !self.is_labelled()
-    }
-
-    /// Whether an ExternalSecret of this name has written it under the policy Owner.
-    fn is_labelled(&self) -> bool {
-        let label = hash::owner_label(&self.owner.key.namespace, &self.owner.key.name);
-        self.existing.label(target::OWNER_LABEL) == Some(&label)
-    }
-
-    /// Whether the status shows a write to this Secret. ESO sets the binding before a write that may fail, and
-    /// a sync that writes nothing sets the version.
-    fn has_synced(&self) -> bool {
-        self.owner.is_bound() && !self.owner.status.synced.is_empty()
-    }
-
-    /// Whether anything stronger than a label shows an earlier write under this ExternalSecret's name.
-    fn has_written(&self) -> bool {
-        let (owner, metadata) = (self.owner, &self.existing.metadata);
-        // Nothing restores a deleted Orphan at once, so a person may have made another of its name.
-        let is_replaced = self.spec.target.creation == CreationPolicy::Orphan
-            && self.existing.annotation(target::HASH_ANNOTATION).is_none();
-        self.has_synced() && !is_replaced
-            || target::manages_content(owner, self.existing)
-            || metadata.owner_references.iter().flatten().any(|reference| target::names(reference, owner))
-            || Provenance::of(self.existing, owner).is_some()
+        is_takeover(self.owner, self.spec, self.existing)
     }
 
     /// The keys whose values a generator must not replace.
@@ -252,7 +253,7 @@ impl<'a> Write<'a> {
         }
         let record = Provenance::of(existing, owner);
         // Labels and a field manager outlast an earlier ExternalSecret of this name, but do not locate its values.
-        let is_restored = !self.has_synced()
+        let is_restored = !has_synced(owner)
             && !record.as_ref().is_some_and(|it| it.is_by(owner) || it.accounts_for(spec, existing));
         let is_repair = spec.refresh != RefreshPolicy::OnChange || owner.status.synced == owner.current();
         let mut keys: BTreeSet<String> =
@@ -269,7 +270,7 @@ impl<'a> Write<'a> {
         if let Some(record) = Provenance::of_predecessor(existing, owner, spec, self.living)
             && record.is_in(existing)
             && (spec.is_periodic() || record.accounts_for(spec, existing))
-            && (record.has_spec(spec) || self.is_labelled())
+            && (record.has_spec(spec) || is_labelled(owner, existing))
         {
             keys.retain(|key| !record.keys().contains(key));
         }
@@ -277,7 +278,35 @@ impl<'a> Write<'a> {
     }
 }
 
-fn is_adopted(owner: &ExternalSecret) -> bool {
+pub(super) fn is_takeover(owner: &ExternalSecret, spec: &Spec, existing: &Secret) -> bool {
+    !has_written(owner, spec, existing) && !is_labelled(owner, existing)
+}
+
+/// Whether an ExternalSecret of this name has written it under the policy Owner.
+pub(super) fn is_labelled(owner: &ExternalSecret, existing: &Secret) -> bool {
+    let label = hash::owner_label(&owner.key.namespace, &owner.key.name);
+    existing.label(target::OWNER_LABEL) == Some(&label)
+}
+
+/// Whether the status shows a write to this Secret. ESO sets the binding before a write that may fail, and
+/// a sync that writes nothing sets the version.
+fn has_synced(owner: &ExternalSecret) -> bool {
+    owner.is_bound() && !owner.status.synced.is_empty()
+}
+
+/// Whether anything stronger than a label shows an earlier write under this ExternalSecret's name.
+fn has_written(owner: &ExternalSecret, spec: &Spec, existing: &Secret) -> bool {
+    // Nothing restores a deleted Orphan at once, so a person may have made another of its name.
+    let is_replaced = spec.target.creation == CreationPolicy::Orphan
+        && existing.annotation(target::HASH_ANNOTATION).is_none();
+    let mut references = existing.metadata.owner_references.iter().flatten();
+    has_synced(owner) && !is_replaced
+        || target::manages_content(owner, existing)
+        || references.any(|reference| reference.controller == Some(true) && target::names(reference, owner))
+        || Provenance::of(existing, owner).is_some()
+}
+
+pub(super) fn is_adopted(owner: &ExternalSecret) -> bool {
     owner.annotations.get(ADOPT).is_some_and(|value| value == "true")
 }
 

@@ -96,7 +96,7 @@ pub(crate) fn is_intact(
         }
     };
     match Provenance::of(secret, owner) {
-        Some(record) if record.is_in(secret) => !record.is_superseded(owner, spec),
+        Some(record) if record.is_in(secret) => !record.is_superseded(owner, spec, secret),
         record if spec.target.creation.keeps_foreign_keys() && were_dropped(&record) => false,
         _ if stored == Some(&hash::data_hash(&secret.data)) => true,
         _ if stored.is_some() && stored == written_hash(owner, secret).as_deref() => true,
@@ -111,10 +111,10 @@ pub(crate) fn is_intact(
     }
 }
 
-/// Whether `secret` has credentials of `owner` that a later refresh may have revoked, as after a restore.
+/// Whether `secret` has credentials of `owner` that may have been revoked, as after a restore.
 pub(crate) fn has_revoked_values(owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> bool {
     Provenance::of(secret, owner)
-        .is_some_and(|record| record.is_in(secret) && record.is_superseded(owner, spec))
+        .is_some_and(|record| record.is_in(secret) && record.is_superseded(owner, spec, secret))
 }
 
 /// Whether a key that `owner` recorded was removed from `secret`.
@@ -141,14 +141,6 @@ pub(crate) fn written_hash(owner: &ExternalSecret, secret: &Secret) -> Option<St
 pub(super) fn manages_content(owner: &ExternalSecret, secret: &Secret) -> bool {
     let owned = Owned::of(secret, &field_manager(owner, Some(secret)));
     !owned.data.is_empty() || owned.annotations.contains(HASH_ANNOTATION)
-}
-
-/// Whether `managedFields` show that others wrote values, and that no ExternalSecret wrote any.
-pub(super) fn has_only_foreign_values(secret: &Secret) -> bool {
-    let managers =
-        secret.metadata.managed_fields.iter().flatten().filter_map(|entry| entry.manager.as_deref());
-    let writers: Vec<&str> = managers.filter(|manager| !Owned::of(secret, manager).data.is_empty()).collect();
-    !writers.is_empty() && !writers.iter().any(|manager| manager.starts_with(hash::MANAGER_PREFIX))
 }
 
 pub(crate) fn is_controlled_by(secret: &Secret, owner: &ExternalSecret) -> bool {
@@ -375,11 +367,13 @@ fn take_ownership(
             None => references.push(wanted),
         }
     } else {
-        // A predecessor leaves the label and a reference that is no controller's.
+        // A predecessor leaves the label, or a reference that is no controller's.
         let label = metadata.labels.as_ref().and_then(|labels| labels.get(OWNER_LABEL));
         let is_labelled = label == Some(&hash::owner_label(&owner.key.namespace, &owner.key.name));
-        references
-            .retain(|reference| !(is_ours(reference) && (is_labelled || reference.controller == Some(true))));
+        references.retain(|reference| {
+            let is_stale = is_labelled || reference.controller == Some(true) || reference.uid == owner.uid;
+            !(is_ours(reference) && is_stale)
+        });
     }
     if references.is_empty() {
         metadata.owner_references = None;
@@ -405,7 +399,11 @@ pub(crate) fn check_controller(owner: &ExternalSecret, spec: &Spec, secret: &Sec
 
 /// Whether `reference` is to `owner`, or to an earlier ExternalSecret of its name.
 pub(super) fn names(reference: &OwnerReference, owner: &ExternalSecret) -> bool {
-    group(reference) == GROUP && reference.kind == "ExternalSecret" && reference.name == owner.key.name
+    is_external_secret(reference) && reference.name == owner.key.name
+}
+
+pub(super) fn is_external_secret(reference: &OwnerReference) -> bool {
+    group(reference) == GROUP && reference.kind == "ExternalSecret"
 }
 
 fn group(reference: &OwnerReference) -> &str {

@@ -9,6 +9,7 @@ use coffer_runtime::queue::Urgency;
 
 use super::controller::{Controller, FINALIZER};
 use super::spec::ExternalSecret;
+use super::takeover;
 use crate::access::SecretMeta;
 use crate::store::spec::Store;
 use crate::{hash, wire};
@@ -88,6 +89,12 @@ impl Controller {
             // A successor may be waiting to continue from this one's record.
             let target = old.target();
             self.wake(&target, &Link::Secret(&target.name), &|object| object.status.ready() != "True");
+        }
+        // The owner of lasting values keeps track of the successor that waits for them.
+        for target in [&change.old, &change.new].into_iter().flatten().map(|object| object.target()) {
+            self.wake(&target, &Link::Secret(&target.name), &|object| {
+                object.key != *change.key && takeover::has_only_copy(object, None)
+            });
         }
         let urgency = match (&change.old, &change.new) {
             (_, None) => Urgency::Deletion,

@@ -6,8 +6,10 @@ use coffer_runtime::events::Severity;
 
 use super::controller::Controller;
 use super::machine::{self, Ending, Step};
+use super::origin;
 use super::provenance::{self, Provenance, Refresh};
 use super::refresh::{End, failed};
+use super::release;
 use super::spec::{ExternalSecret, Spec};
 use super::takeover::{self, Blocked, NothingOmitted, Replaceable};
 use super::target::{self, Refusal, Wanted};
@@ -51,6 +53,7 @@ impl Controller {
             .then(|| target::Own::found(object, &secret));
         self.remember(object, |memory| {
             memory.saw(&key, secret.resource_version(), intact, None);
+            memory.is_awaited = release::is_awaited(object, &secret);
             if let Some(found) = found {
                 memory.own = found;
             }
@@ -116,6 +119,7 @@ impl Controller {
             .unwrap_or_else(|| hash::data_hash(&current.data));
         target::mark(&mut wanted.metadata, object, spec.target.creation, hash)
             .map_err(|refusal| refused(object, refusal))?;
+        origin::record(object, spec, current, &mut wanted);
         let living = &self.shared.caches.external_secrets;
         if let Some(record) = Provenance::of_predecessor(current, object, spec, living) {
             record.write(object, spec, living, Some(current), &mut wanted);
@@ -179,6 +183,9 @@ impl Controller {
         });
         let (mut wanted, replaced) =
             self.build(object, spec, content, whole, write.as_ref(), kept.is_some())?;
+        if let Some(current) = &current {
+            origin::record(object, spec, current, &mut wanted.secret);
+        }
         // An immutable target keeps its values.
         let takes_values = current.is_none() || !spec.target.immutable;
         let delivery = if takes_values { Delivery::Complete } else { Delivery::NotWanted };

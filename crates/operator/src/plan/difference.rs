@@ -5,11 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value as Json;
 
 use crate::external_secret::target::{HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL};
-use crate::external_secret::{unmatched, versions};
+use crate::external_secret::{origin, unmatched, versions};
 
 /// Metadata that only the operator reads.
-const BOOKKEEPING: [&str; 5] =
-    [HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL, versions::ANNOTATION, crate::key_changes::ANNOTATION];
+const BOOKKEEPING: [&str; 7] = [
+    HASH_ANNOTATION,
+    MANAGED_LABEL,
+    OWNER_LABEL,
+    versions::ANNOTATION,
+    crate::key_changes::ANNOTATION,
+    origin::TAKEN_OVER,
+    origin::HANDED_TO,
+];
 
 /// Every field that was added, changed or removed.
 pub(super) fn between(old: &Json, new: &Json) -> BTreeSet<String> {

@@ -17,6 +17,7 @@ use crate::external_secret::budgeted;
 use crate::external_secret::delete;
 use crate::external_secret::generic::{self, Kinds, render::Inputs};
 use crate::external_secret::machine::{self, Ending, Snapshot, Step, Why};
+use crate::external_secret::origin;
 use crate::external_secret::provenance::Provenance;
 use crate::external_secret::sources::TemplateSources;
 use crate::external_secret::spec::{CreationPolicy, ExternalSecret, Spec};
@@ -92,6 +93,7 @@ impl<'a> Rehearsal<'a> {
             let secret = shared.caches.secrets.get(&object.target());
             let verdict = match secret.is_some_and(|secret| secret.controller == object.uid) {
                 _ if spec.target.manifest.is_some() => Verdict::Unknown,
+                true if self.must_stay(object).await? => Verdict::Unchanged,
                 true => Verdict::WouldBeDeleted,
                 false => Verdict::Unchanged,
             };
@@ -118,6 +120,12 @@ impl<'a> Rehearsal<'a> {
             }
         };
         Ok(Case { shared, object, spec, data, is_partial, unmatched, sources, existing, secret })
+    }
+
+    async fn must_stay(&self, object: &ExternalSecret) -> Result<bool, Finding> {
+        let secret: Option<Secret> =
+            self.shared.api.get(&SECRETS, &object.target()).await.map_err(unknown)?;
+        Ok(secret.is_some_and(|secret| origin::must_stay(object, &secret)))
     }
 
     async fn check_support(&self, object: &ExternalSecret, spec: &Spec) -> Result<(), Finding> {
@@ -268,6 +276,9 @@ impl Case<'_> {
             return Err(unknown(format!(
                 "spec.dataFrom[{index}].find matches nothing, so the refresh fails if it would drop or shorten a value"
             )));
+        }
+        if let Some(Err(blocked)) = self.write().map(|write| write.check_lasting()) {
+            return Err(unknown(format!("the existing Secret would not be taken over: {blocked}")));
         }
         if let Some(write) = self.write().filter(|_| out_of_date)
             && Provenance::of_predecessor(write.existing, self.object, self.spec, living).is_none()

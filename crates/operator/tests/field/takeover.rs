@@ -1055,18 +1055,163 @@ async fn a_password_that_outlived_its_external_secret_is_not_overwritten() {
 }
 
 #[tokio::test]
-async fn a_rename_releases_a_secret_whose_values_a_person_wrote() {
-    let world = setting();
-    world.api.put(SECRETS, "ns", "theirs", json!({"data": {"k": encode("v")}}));
-    world.api.put(ES, "ns", "es", reading(json!({"name": "theirs"})));
-    let operator = world.start("operator", |_| {}).await;
-    assert_eq!(state(&world, "es"), SYNCED);
-    world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "es".into());
-    world.settle().await;
-    world.api.delete_object(ES, "ns", "es");
-    world.pass_collecting(seconds(5)).await;
-    assert_eq!(["theirs", "es"].map(|name| shown(world.secret(name))), ["k=v", "-"]);
-    operator.end().await;
+async fn a_secret_that_was_taken_over_is_released_instead_of_deleted() {
+    for origin in ["by hand", "Orphan", "CreateOrMerge", "empty", "adopted"] {
+        for end in ["renamed", "deleted", "missing"] {
+            let world = setting();
+            let operator = world.start("operator", |_| {}).await;
+            if matches!(origin, "Orphan" | "CreateOrMerge") {
+                world.api.put(ES, "ns", "theirs", reading(json!({"creationPolicy": origin})));
+                world.settle().await;
+                world.api.delete_object(ES, "ns", "theirs");
+            } else {
+                let value = if origin == "empty" { "" } else { "v" };
+                world.api.put(SECRETS, "ns", "theirs", json!({"data": {"k": encode(value)}}));
+            }
+            world.settle().await;
+            let policy = if end == "missing" { "Delete" } else { "Retain" };
+            world.api.put(ES, "ns", "es", reading(json!({"name": "theirs", "deletionPolicy": policy})));
+            // The record has to outlast a refresh.
+            world.pass(seconds(4000)).await;
+            assert_eq!(state(&world, "es"), SYNCED, "{origin}");
+            if origin == "adopted" {
+                adopt(&world).await;
+            }
+            match end {
+                "renamed" => world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "es".into()),
+                "deleted" => world.api.delete_object(ES, "ns", "es"),
+                _ => world
+                    .api
+                    .edit(ES, "ns", "es", |es| es["spec"]["data"][0]["remoteRef"]["key"] = "gone".into()),
+            }
+            world.pass_collecting(seconds(5)).await;
+            let stays = !matches!(origin, "empty" | "adopted");
+            assert_eq!(shown(world.secret("theirs")), if stays { "k=v" } else { "-" }, "{origin} {end}");
+            assert_eq!(world.events("es").contains("was released"), stays, "{origin} {end}");
+            assert!(owners(&world, "theirs").is_empty(), "{origin} {end}");
+            operator.end().await;
+        }
+    }
+}
+
+fn owners(world: &World, name: &str) -> Vec<String> {
+    let secret = world.api.get(SECRETS, "ns", name).unwrap_or_default();
+    let references = secret["metadata"]["ownerReferences"].as_array().into_iter().flatten();
+    references.map(|reference| reference["name"].as_str().unwrap().to_owned()).collect()
+}
+
+#[tokio::test]
+async fn a_periodic_generator_gets_a_lasting_password_only_by_a_hand_over() {
+    for (old, expected, outlasts) in [
+        (password(json!({"name": "t", "creationPolicy": "Orphan"})), FAILED, true),
+        (rotating(json!({"name": "t", "creationPolicy": "Orphan"})), SYNCED, true),
+        (password(json!({"name": "t"})), SYNCED, false),
+    ] {
+        let world = setting();
+        world.api.put(ES, "ns", "old", old.clone());
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("t");
+        if outlasts {
+            world.api.delete_object(ES, "ns", "old");
+            world.settle().await;
+        }
+        replace_old(&world, rotating(json!({"name": "t"}))).await;
+        assert_eq!(state(&world, "es"), expected, "{old}");
+        assert!(world.secret("t") == before, "{old}");
+        let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+        assert_eq!(
+            report.items[0].detail.contains("password would be replaced"),
+            expected == FAILED,
+            "{old}"
+        );
+        world.api.delete_object(ES, "ns", "es");
+        world.pass_collecting(seconds(5)).await;
+        assert_eq!(world.secret("t").is_some(), outlasts, "{old}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_waiting_successor_keeps_a_password_through_a_foreground_deletion() {
+    for (creation, expected) in [("Owner", &["es"][..]), ("Orphan", &[])] {
+        let world = setting();
+        world.api.put(ES, "ns", "old", password(json!({"name": "t"})));
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("t");
+        world.api.put(ES, "ns", "es", password(json!({"name": "t", "creationPolicy": creation})));
+        world.settle().await;
+        operator.end().await;
+        assert_eq!(owners(&world, "t"), ["old", "es"]);
+        // The garbage collector only removes the reference if another owner remains.
+        world.api.delete_object(ES, "ns", "old");
+        world.api.edit(SECRETS, "ns", "t", |secret| {
+            secret["metadata"]["ownerReferences"].as_array_mut().unwrap().remove(0);
+        });
+        let operator = world.start("operator", |_| {}).await;
+        world.pass_collecting(seconds(5)).await;
+        assert!(world.secret("t") == before, "{creation}");
+        assert_eq!(state(&world, "es"), SYNCED, "{creation}");
+        assert_eq!(owners(&world, "t"), expected);
+        world.api.delete_object(ES, "ns", "es");
+        world.pass_collecting(seconds(5)).await;
+        assert_eq!(world.secret("t").is_some(), creation == "Orphan");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_successor_that_stops_waiting_is_no_owner() {
+    for restarts in [false, true] {
+        let world = setting();
+        world.api.put(ES, "ns", "old", password(json!({"name": "t"})));
+        let mut operator = world.start("operator", |_| {}).await;
+        world.api.put(ES, "ns", "es", password(json!({"name": "t"})));
+        world.settle().await;
+        assert_eq!(owners(&world, "t"), ["old", "es"]);
+        let correct = || world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "es".into());
+        if restarts {
+            operator.end().await;
+            correct();
+            operator = world.start("operator", |_| {}).await;
+        } else {
+            correct();
+        }
+        world.pass(seconds(5)).await;
+        assert_eq!(owners(&world, "t"), ["old"], "{restarts}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_restored_status_keeps_a_password_but_no_revoked_token() {
+    for policy in ["Periodic", "CreatedOnce"] {
+        let mut world = setting();
+        let tokens = Tokens::install(&mut world);
+        let mut es = with(generated("Token", "t", "1h"), "refreshPolicy", json!(policy));
+        es["spec"]["dataFrom"]
+            .as_array_mut()
+            .unwrap()
+            .push(rotating(json!({}))["spec"]["dataFrom"][0].clone());
+        world.api.put(ES, "ns", "es", es);
+        let operator = world.start("operator", |_| {}).await;
+        let (before, backup) = (world.secret("es").unwrap(), object(&world, "es"));
+        let mut secret = world.api.get(SECRETS, "ns", "es").unwrap();
+        world.api.delete_object(ES, "ns", "es");
+        world.pass_collecting(seconds(61)).await;
+        operator.end().await;
+        assert!(tokens.0.lock().live.is_empty(), "{policy}");
+        secret["metadata"]["ownerReferences"] = Json::Null;
+        world.api.put(SECRETS, "ns", "es", secret);
+        world.api.put(ES, "ns", "es", backup);
+        let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+        assert!(!report.is_unchanged(), "{policy}");
+        let operator = world.start("operator", |_| {}).await;
+        world.pass(seconds(5)).await;
+        let after = world.secret("es").unwrap();
+        assert!(after["password"] == before["password"], "{policy}");
+        assert_eq!((after["token"].as_str(), state(&world, "es").as_str()), ("2", SYNCED), "{policy}");
+        operator.end().await;
+    }
 }
 
 #[tokio::test]

@@ -95,6 +95,8 @@ impl Snapshot {
         // Only Coffer records the refresh that generated a value.
         if let Some(annotations) = secret.pointer_mut("/metadata/annotations").and_then(Json::as_object_mut) {
             annotations.retain(|key, _| !key.starts_with("coffer.dev/provenance-"));
+            // The same holds for a takeover.
+            annotations.remove("coffer.dev/taken-over");
         }
         // Only ESO copies the source's manifest, and it does so at its next push.
         if id.ends_with("/pushed") {

@@ -141,8 +141,12 @@ impl Evidence {
     ) -> Self {
         let current = object.current();
         let is_policy_edit = record.precedes_policy_edit(object, spec);
+        // A restore starts the generation again, so a status from a later one shows no edit.
+        let synced_generation =
+            object.status.synced.split_once('-').and_then(|(generation, _)| generation.parse::<i64>().ok());
+        let is_restored = Some(object.generation) < synced_generation;
         // A re-created or renamed ExternalSecret continues where its predecessor stopped.
-        let is_successor = !record.is_by(object) && object.status.synced.is_empty();
+        let is_successor = !record.is_by(object) && (object.status.synced.is_empty() || is_restored);
         let snapshot = Snapshot {
             synced: if is_successor || is_policy_edit { &current } else { &record.version },
             refresh_time: record.time(),

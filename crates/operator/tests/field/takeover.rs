@@ -1183,6 +1183,33 @@ async fn a_successor_that_stops_waiting_is_no_owner() {
 }
 
 #[tokio::test]
+async fn a_restored_status_of_a_later_generation_is_no_edit() {
+    for policy in ["OnChange", "Periodic"] {
+        let world = setting();
+        world.api.put(ES, "ns", "es", with(rotating(json!({})), "refreshPolicy", json!(policy)));
+        let operator = world.start("operator", |_| {}).await;
+        world.api.edit(ES, "ns", "es", |es| es["spec"]["refreshInterval"] = "2h".into());
+        world.pass(seconds(5)).await;
+        let (before, backup) = (world.secret("es"), object(&world, "es"));
+        let mut secret = world.api.get(SECRETS, "ns", "es").unwrap();
+        world.api.delete_object(ES, "ns", "es");
+        world.pass_collecting(seconds(5)).await;
+        operator.end().await;
+        secret["metadata"]["ownerReferences"] = Json::Null;
+        world.api.put(SECRETS, "ns", "es", secret);
+        world.api.put(ES, "ns", "es", backup);
+        let operator = world.start("operator", |_| {}).await;
+        world.pass(seconds(5)).await;
+        assert!(world.secret("es") == before, "{policy}");
+        assert_eq!(state(&world, "es"), SYNCED, "{policy}");
+        world.api.edit(ES, "ns", "es", |es| es["metadata"]["annotations"] = json!({"force-sync": "1"}));
+        world.pass(seconds(5)).await;
+        assert!(world.secret("es") != before, "{policy}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
 async fn a_restored_status_keeps_a_password_but_no_revoked_token() {
     for policy in ["Periodic", "CreatedOnce"] {
         let mut world = setting();

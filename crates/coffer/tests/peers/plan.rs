@@ -59,10 +59,10 @@ fn the_plan_shows_what_pushing_and_deleting_the_guides_push_secret_would_do() {
     let json = |text: &str| serde_json::from_str::<Value>(text).expect("JSON");
     let stored = || json(&kubectl.ok(&["get", "pushsecret/db", "-o", "json"]));
     let before = stored();
-    assert_eq!(
-        before["status"]["syncedPushSecrets"]["SecretStore/demo"]["db-password"]["metadata"],
-        json(blocks(PUSH_GUIDE, "json\n").next().expect("a record"))
-    );
+    let mut record = json(blocks(PUSH_GUIDE, "json\n").next().expect("a record"));
+    let source = json(&kubectl.ok(&["get", "secret/db", "-o", "json"]));
+    record["coffer.dev/receipts"][0]["input"]["version"] = source["metadata"]["resourceVersion"].clone();
+    assert_eq!(before["status"]["syncedPushSecrets"]["SecretStore/demo"]["db-password"]["metadata"], record);
     let [table, report, names] = ["table", "json", "name"].map(|format| {
         let plan = coffer.ask(&["operator", "plan", "-o", format]);
         assert_eq!(plan.code, 0, "{}", plan.stderr);

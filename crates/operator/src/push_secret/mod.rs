@@ -94,7 +94,8 @@ impl PushSecret {
         let keeps = self
             .generated_once(spec)
             .is_some_and(|origin| !self.ledger.records().any(|record| origin.replaces(record)));
-        Rules { policy: spec.update_policy, adopt: self.adopts(), keeps }
+        let has_written = self.ledger.records().any(|record| record.standing.is_receipt());
+        Rules { policy: spec.update_policy, adopt: self.adopts(), keeps, has_written }
     }
 
     /// The origin of the values, if they are generated, and replaced only on request.

@@ -79,6 +79,8 @@ pub(super) struct Rules {
     pub(super) adopt: bool,
     /// Replace leaves generated values that exist, because nobody asked for new ones.
     pub(super) keeps: bool,
+    /// It has a receipt somewhere, so what it finds at a new address is not left from a predecessor.
+    pub(super) has_written: bool,
 }
 
 /// What to do with one entry, and its standing afterwards.
@@ -117,13 +119,14 @@ impl Rules {
     pub(super) fn after_reading(self, prior: Option<Standing>, found: Found) -> Step {
         let step = if self.is_entitled(prior) { write(prior) } else { self.policy.step(prior, found) };
         let adopts = prior < Some(Standing::Legacy) && found == Found::Unknown;
+        let may_inherit = prior.is_some() || !self.has_written;
         match step {
             Step::Write(_) if self.keeps && prior == Some(Standing::Legacy) && found == Found::Unknown => {
                 Step::Skip(Standing::Legacy)
             }
             Step::Write(_) if self.keeps && !adopts => UpdatePolicy::IfNotExists.step(prior, found),
             // Keeping what an earlier PushSecret generated destroys nothing.
-            Step::Block if self.keeps && matches!(found, Found::Marked { .. }) => {
+            Step::Block if self.keeps && may_inherit && matches!(found, Found::Marked { .. }) => {
                 UpdatePolicy::IfNotExists.step(prior, found)
             }
             step => step,
@@ -301,14 +304,16 @@ mod tests {
 
     #[test]
     fn a_generated_value_of_upstream_stays_in_a_store_that_cannot_be_inspected() {
-        let rules = Rules { policy: UpdatePolicy::Replace, adopt: false, keeps: true };
+        let rules = Rules { policy: UpdatePolicy::Replace, adopt: false, keeps: true, has_written: false };
         assert_eq!(rules.after_reading(Some(Standing::Legacy), Found::Unknown), Step::Skip(Standing::Legacy));
     }
 
     #[test]
     fn a_store_that_cannot_be_inspected_blocks_without_a_receipt() {
-        let step =
-            |policy, prior| Rules { policy, adopt: false, keeps: false }.after_reading(prior, Found::Unknown);
+        let step = |policy, prior| {
+            Rules { policy, adopt: false, keeps: false, has_written: false }
+                .after_reading(prior, Found::Unknown)
+        };
         for prior in [None, Some(Standing::Skipped), Some(Standing::Equal), Some(Standing::Intended)] {
             assert_eq!(step(UpdatePolicy::Replace, prior), Step::Unverifiable);
             assert_eq!(step(UpdatePolicy::IfNotExists, prior), Step::Unverifiable);

@@ -64,8 +64,8 @@ impl<'a> Survey<'a> {
         // Without an error its entries would count as removed, although the spec still wants them.
         for store in stores.values().filter(|store| store.deleting && self.shared.is_ours(store)) {
             errors.push(format!(
-                "{} is being deleted; set deletionPolicy None to let it go and leave its values, or stop selecting \
-                 it in secretStoreRefs",
+                "{} is being deleted; under deletionPolicy None it goes and its values stay, and under Delete they \
+                 are deleted once secretStoreRefs no longer selects it",
                 store_id(&store.key)
             ));
         }

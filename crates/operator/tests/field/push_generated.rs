@@ -254,6 +254,21 @@ async fn a_deletion_that_no_operator_saw_begin_still_passes_a_password_on() {
 }
 
 #[tokio::test]
+async fn a_value_at_a_new_address_is_not_taken_for_one_that_was_generated_here() {
+    for data in [&["token>t#p", "token>theirs"][..], &["token>t"]] {
+        let test = setting();
+        test.backends.set("main/theirs", "", "x");
+        test.backends.objects.lock().get_mut("main/theirs").unwrap().marked = true;
+        test.start().await;
+        test.apply("p", once(&["token>t#p"])).await;
+        test.world.pass(seconds(1)).await;
+        test.edit("p", "data", entries(data)).await;
+        test.expect_message("p", "exists and was not written by this PushSecret");
+        assert_eq!(test.backends.shown(), "main/t#p=1 main/theirs=x");
+    }
+}
+
+#[tokio::test]
 async fn a_value_that_the_provider_leaves_gets_an_event_and_stays_valid() {
     let mut test = Pushing::new();
     let tokens = Tokens::install(&mut test.world);

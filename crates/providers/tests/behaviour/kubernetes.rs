@@ -34,6 +34,7 @@ async fn passes_the_suite_and_follows_esos_rules() {
     a_whole_secret_is_equal_only_to_the_same_data(&remote, &clients).await;
     a_property_leaks_no_other_key_and_leaves_a_foreign_secret_as_it_was(&remote, &clients).await;
     a_secret_that_something_else_manages_is_left(&remote, &clients).await;
+    the_data_of_a_secret_that_an_external_secret_owns_is_not_changed(&remote, &clients).await;
     find_pages_past_large_secrets(&remote, &clients).await;
     #[cfg(feature = "crd")]
     crate::crd::passes_the_suite_and_follows_esos_rules(&remote.server).await;
@@ -197,6 +198,41 @@ async fn a_secret_that_something_else_manages_is_left(remote: &Remote, clients: 
         assert_eq!(remote.get(name), expected.map_or(Json::Null, |_| before), "{name}");
         assert_eq!(entry.writer.delete(&entry.destination.remote).await, Ok(()), "{name}");
         assert_eq!(remote.get(name), Json::Null, "{name}");
+    }
+}
+
+async fn the_data_of_a_secret_that_an_external_secret_owns_is_not_changed(
+    remote: &Remote,
+    clients: &Clients,
+) {
+    let own = |name: &str, api_version: &str, kind: &str, controller: bool| {
+        remote.seed(name, b"v");
+        let owner = json!({"apiVersion": api_version, "kind": kind, "name": "o", "uid": "1", "controller": controller});
+        let patch = json!({"metadata": {"ownerReferences": [owner]}});
+        let manager = "externalsecrets.external-secrets.io/o";
+        remote.kubectl(&format!("patch secret {name} --type=merge --field-manager={manager} -p {patch}"));
+    };
+    own("owned", "external-secrets.io/v1", "ExternalSecret", true);
+    let before = remote.get("owned");
+    for (property, secret_key) in [("extra", "value"), ("value", "value"), ("", "")] {
+        let mut entry = Entry::new(clients, "owned", property);
+        entry.destination.secret_key = secret_key.to_owned();
+        let error = entry.deliver(b"w").await.err().unwrap();
+        assert!(error.to_string().contains("Secret remote/owned is owned by an ExternalSecret"), "{error}");
+        assert_eq!(remote.get("owned"), before, "{property}");
+    }
+    let unchanged = Entry::new(clients, "owned", "value").with_metadata(json!({"labels": {"a": "1"}}));
+    unchanged.deliver(b"v").await.unwrap();
+    assert_eq!(remote.get("owned")["metadata"]["labels"], json!({"a": "1"}));
+
+    for (name, api_version, kind, controller) in [
+        ("not-controller", "external-secrets.io/v1", "ExternalSecret", false),
+        ("other-kind", "external-secrets.io/v1alpha1", "PushSecret", true),
+        ("other-group", "example.com/v1", "ExternalSecret", true),
+    ] {
+        own(name, api_version, kind, controller);
+        push(clients, &push_ref(name, "extra"), b"w").await.unwrap();
+        assert_eq!(read(clients, name, "extra").await.unwrap(), "w", "{name}");
     }
 }
 

@@ -52,6 +52,13 @@ impl SecretWriter for Client {
             updated(current.clone().unwrap_or_else(|| Secret::named(&push.remote.key)), push, options)?;
         match current {
             Some(current) if current == secret => Ok(()),
+            Some(current) if current.data != secret.data && current.is_owned_by_external_secret() => {
+                Err(config(format!(
+                    "Secret {namespace}/{} is owned by an ExternalSecret, whose next refresh would undo this push; \
+                     push to another Secret, or set creationPolicy to Merge or CreateOrMerge in that ExternalSecret",
+                    push.remote.key
+                )))
+            }
             Some(_) => self.update(namespace, &secret).await,
             None => {
                 let request = self.api.request(Method::POST, &secrets_path(namespace)?).json(&json!(secret));

@@ -54,11 +54,28 @@ impl Secret {
     /// Whether it has a controller, or an ExternalSecret has written it under any creation policy. ESO's label
     /// and annotation prove nothing, because a push copies them from its source.
     pub(super) fn is_controlled(&self) -> bool {
-        let list = |name: &str| self.metadata.other.get(name).and_then(Json::as_array).into_iter().flatten();
-        list("ownerReferences").any(|owner| owner["controller"] == true)
-            || list("managedFields")
+        self.controller().is_some()
+            || self
+                .metadata_list("managedFields")
+                .iter()
                 .filter_map(|entry| entry["manager"].as_str())
                 .any(|manager| manager.starts_with(EXTERNAL_SECRET_MANAGER))
+    }
+
+    /// Whether its controller is an ExternalSecret, which replaces all data at each refresh.
+    pub(super) fn is_owned_by_external_secret(&self) -> bool {
+        self.controller().is_some_and(|owner| {
+            let api_version = owner["apiVersion"].as_str().unwrap_or_default();
+            owner["kind"] == "ExternalSecret" && api_version.starts_with("external-secrets.io/")
+        })
+    }
+
+    fn controller(&self) -> Option<&Json> {
+        self.metadata_list("ownerReferences").iter().find(|owner| owner["controller"] == true)
+    }
+
+    fn metadata_list(&self, name: &str) -> &[Json] {
+        self.metadata.other.get(name).and_then(Json::as_array).map(Vec::as_slice).unwrap_or_default()
     }
 
     pub(super) fn values(&self) -> Result<SecretMap> {

@@ -10,7 +10,9 @@ use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
 use crate::suite;
-use crate::world::{Entry, NAMESPACE, World, push, push_ref, read, remote_ref, scope, shown, strings};
+use crate::world::{
+    Entry, NAMESPACE, World, push, push_ref, read, remote_ref, scope, shown, source, strings,
+};
 
 /// One test, because starting the server takes longer than all the checks.
 #[tokio::test]
@@ -35,6 +37,7 @@ async fn passes_the_suite_and_follows_esos_rules() {
     a_property_leaks_no_other_key_and_leaves_a_foreign_secret_as_it_was(&remote, &clients).await;
     a_secret_that_something_else_manages_is_left(&remote, &clients).await;
     the_data_of_a_secret_that_an_external_secret_owns_is_not_changed(&remote, &clients).await;
+    a_property_keeps_the_type_of_an_existing_secret(&remote, &clients).await;
     find_pages_past_large_secrets(&remote, &clients).await;
     #[cfg(feature = "crd")]
     crate::crd::passes_the_suite_and_follows_esos_rules(&remote.server).await;
@@ -234,6 +237,25 @@ async fn the_data_of_a_secret_that_an_external_secret_owns_is_not_changed(
         push(clients, &push_ref(name, "extra"), b"w").await.unwrap();
         assert_eq!(read(clients, name, "extra").await.unwrap(), "w", "{name}");
     }
+}
+
+async fn a_property_keeps_the_type_of_an_existing_secret(remote: &Remote, clients: &Clients) {
+    let typed = |secret_type: &str| SourceSecret { secret_type: secret_type.to_owned(), ..source(b"v") };
+    let (tls, opaque) = (typed("kubernetes.io/tls"), typed("Opaque"));
+    remote.seed("bundle", b"theirs");
+    remote.kubectl("create secret generic pair --type=kubernetes.io/tls --from-literal=tls.crt=c --from-literal=tls.key=k");
+    for (name, secret, expected) in [("bundle", &tls, "Opaque"), ("pair", &opaque, "kubernetes.io/tls")] {
+        let entry = Entry::new(clients, name, "ca.crt");
+        entry.writer.push(&entry.push(secret)).await.unwrap();
+        assert_eq!(remote.get(name)["type"], expected, "{name}");
+        assert_eq!(read(clients, name, "ca.crt").await.unwrap(), "v", "{name}");
+    }
+
+    let entry = Entry::new(clients, "new-bundle", "ca.crt");
+    let error = entry.writer.push(&entry.push(&tls)).await.unwrap_err();
+    assert!(error.to_string().contains("Required value"), "a new Secret has the source's type: {error}");
+    entry.writer.push(&entry.push(&opaque)).await.unwrap();
+    assert_eq!(remote.get("new-bundle")["type"], "Opaque");
 }
 
 async fn find_pages_past_large_secrets(remote: &Remote, clients: &Clients) {

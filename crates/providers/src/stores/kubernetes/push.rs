@@ -146,11 +146,14 @@ impl Client {
 
 fn updated(mut secret: Secret, push: &Push<'_>, options: &Options) -> Result<Secret> {
     let source = push.secret;
-    secret.secret_type =
-        if source.secret_type.is_empty() { "Opaque" } else { &source.secret_type }.to_owned();
     let (mut labels, mut annotations) = (source.labels.clone(), source.annotations.clone());
     annotations.retain(|key, _| key != LAST_APPLIED && key != FOUND_EMPTY);
     let joins = !push.remote.property.is_empty() && !secret.metadata.resource_version.is_empty();
+    // The type is immutable, and the source's type does not describe a single property.
+    if !joins {
+        secret.secret_type =
+            if source.secret_type.is_empty() { "Opaque" } else { &source.secret_type }.to_owned();
+    }
     let found_empty =
         joins && (secret.data.is_empty() || secret.metadata.annotations.contains_key(FOUND_EMPTY));
     let is_foreign = |(key, value): (&String, &SecretBytes)| {

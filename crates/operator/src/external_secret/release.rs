@@ -47,9 +47,10 @@ impl Controller {
         keeps_target: bool,
     ) -> Result<(), ApiError> {
         let was_awaited = is_awaited(object, &secret);
-        if !(target::is_controlled_by(&secret, object)
-            || was_awaited && takeover::is_labelled(object, &secret))
-        {
+        // A successor that has not synced yet is no controller, but the Secret would be deleted with it.
+        let is_held =
+            takeover::is_labelled(object, &secret) && (was_awaited || origin::is_inherited(object, &secret));
+        if !(target::is_controlled_by(&secret, object) || is_held) {
             return Ok(());
         }
         set_waiting(object, &mut secret, None);
@@ -190,11 +191,11 @@ fn keeper<'a>(
     secret: &Secret,
 ) -> Option<&'a ExternalSecret> {
     let record = Provenance::of(secret, owner)?;
-    let keeps = |spec: &Spec| {
+    let keeps = |other: &ExternalSecret, spec: &Spec| {
         takeover::generates_once(spec)
-            && (can_continue(owner, spec, secret) || record.has_spec(spec) && record.is_in(secret))
+            && (can_continue(owner, other, spec, secret) || record.has_spec(spec) && record.is_in(secret))
     };
-    waiting.iter().map(Arc::as_ref).find(|other| other.spec.as_deref().is_ok_and(keeps))
+    waiting.iter().map(Arc::as_ref).find(|other| other.spec.as_deref().is_ok_and(|spec| keeps(other, spec)))
 }
 
 /// Chooses the successor of `owner`, if there is one, and marks `secret` for it.
@@ -214,7 +215,7 @@ fn hand_over<'a>(
         annotations.insert(origin::HANDED_TO.to_owned(), successor.uid.clone());
         return Some(successor);
     }
-    let (successor, spec) = waiting.find(|(_, spec)| can_continue(owner, spec, secret))?;
+    let (successor, spec) = waiting.find(|(other, spec)| can_continue(owner, other, spec, secret))?;
     // With its label, the successor's first write is no takeover.
     let label = hash::owner_label(&successor.key.namespace, &successor.key.name);
     secret.metadata.labels.get_or_insert_default().insert(target::OWNER_LABEL.to_owned(), label);
@@ -225,8 +226,8 @@ fn hand_over<'a>(
     Some(successor)
 }
 
-/// Whether `spec` can get by an update of `secret` what it would get by creating it again.
-fn can_continue(owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> bool {
+/// Whether `successor` can get by an update of `secret` what it would get by creating it again.
+fn can_continue(owner: &ExternalSecret, successor: &ExternalSecret, spec: &Spec, secret: &Secret) -> bool {
     let wanted = spec.target.template.as_ref().map(|template| template.secret_type.as_str());
     let [old_type, new_type] = [secret.secret_type.as_deref(), wanted]
         .map(|name| name.filter(|name| !name.is_empty()).unwrap_or("Opaque"));
@@ -242,9 +243,10 @@ fn can_continue(owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> bool {
     } else {
         secret.immutable != Some(true)
     };
+    // After a reverted rename, the record may still be that of the successor's name.
+    let record = Provenance::of(secret, owner).or_else(|| Provenance::of(secret, successor));
     !matches!(spec.target.creation, CreationPolicy::Merge | CreationPolicy::None)
         && old_type == new_type
         && is_updatable
-        && (!takeover::generates_once(spec)
-            || Provenance::of(secret, owner).is_some_and(|record| record.accounts_for(spec, secret)))
+        && (!takeover::generates_once(spec) || record.is_some_and(|record| record.accounts_for(spec, secret)))
 }

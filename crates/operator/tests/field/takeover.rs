@@ -1364,3 +1364,29 @@ async fn a_successor_that_never_synced_releases_its_secret_as_an_orphan() {
     assert_eq!(shown(world.secret("t")), "k=v");
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_successor_that_never_synced_hands_its_secret_on() {
+    let target = json!({"name": "t"});
+    let failing = with(external_secret("s", "1h", &["k=typo"]), "target", target.clone());
+    for (first, name, last, expected) in [
+        (reading(target.clone()), "old", failing.clone(), FAILED),
+        (reading(target.clone()), "third", failing.clone(), FAILED),
+        (password(target.clone()), "old", password(target.clone()), SYNCED),
+    ] {
+        let world = setting();
+        world.api.put(ES, "ns", "old", first);
+        let operator = world.start("operator", |_| {}).await;
+        let (identity, before) = (uid(&world, "t"), world.secret("t"));
+        replace_old(&world, failing.clone()).await;
+        assert_eq!(owners(&world, "t"), ["es"], "{name} {last}");
+        world.api.put(ES, "ns", name, last.clone());
+        world.settle().await;
+        world.api.delete_object(ES, "ns", "es");
+        world.pass_collecting(seconds(5)).await;
+        assert_eq!((uid(&world, "t"), state(&world, name).as_str()), (identity, expected), "{name} {last}");
+        assert!(world.secret("t") == before, "{name} {last}");
+        assert!(owners(&world, "t").iter().any(|owner| owner == name), "{name} {last}");
+        operator.end().await;
+    }
+}

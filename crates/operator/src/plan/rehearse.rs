@@ -215,6 +215,10 @@ impl Case<'_> {
                 Err(unknown("the store returned no values, and this ExternalSecret did not write the target"))
             }
             Step::Delete if exists => Ok(finding(Verdict::WouldBeDeleted, "the store returned no values")),
+            Step::Leave(Ending::MergeTargetMissing) => Ok(finding(
+                Verdict::Unchanged,
+                "the target does not exist and creationPolicy=Merge does not create it, so nothing is written",
+            )),
             Step::Leave(_) | Step::Delete => Ok(finding(Verdict::Unchanged, "")),
             Step::Write { .. } if target.immutable && self.secret.is_some() => {
                 match self.write().map(|write| write.check_kept()) {

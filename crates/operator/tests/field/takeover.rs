@@ -1390,3 +1390,18 @@ async fn a_successor_that_never_synced_hands_its_secret_on() {
         operator.end().await;
     }
 }
+
+#[tokio::test]
+async fn a_plan_says_that_a_merge_target_does_not_exist() {
+    let merging = reading(json!({"creationPolicy": "Merge"}));
+    for es in [merging.clone(), once(merging)] {
+        let world = setting();
+        hand_made(&world, "es", &["a"]);
+        world.api.put(ES, "ns", "es", es);
+        world.start("operator", |_| {}).await.end().await;
+        world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "typo".into());
+        let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+        assert!(report.is_unchanged());
+        assert!(report.items[0].detail.starts_with("the target does not exist"), "{report:?}");
+    }
+}

@@ -42,6 +42,8 @@ pub(super) enum Deletion {
     Done,
     Absent,
     NotOurs,
+    /// The Secret was taken over, so it stays.
+    TakenOver,
 }
 
 impl Controller {
@@ -59,6 +61,7 @@ impl Controller {
             }
             Ok(Deletion::Absent) => Ending::Deleted.into(),
             Ok(Deletion::NotOurs) => not_ours("secret", &key.name),
+            Ok(Deletion::TakenOver) => refused("secret", &key.name, "it existed before it was taken over"),
             Err(error) if error.is_conflict() => Ending::Conflict.into(),
             Err(error) => failed(Ending::DeleteFailed, error.to_string()),
         }
@@ -98,9 +101,13 @@ impl Controller {
         key: &ObjectKey,
         secret: Secret,
     ) -> Result<Deletion, ApiError> {
-        let Some(proof) = Controlled::check(object, &secret) else { return Ok(Deletion::NotOurs) };
+        let Some(proof) = Controlled::check(object, &secret) else {
+            // The annotation outlasts the release, so a retry gives the same reason.
+            let is_taken_over = secret.annotation(origin::TAKEN_OVER).is_some();
+            return Ok(if is_taken_over { Deletion::TakenOver } else { Deletion::NotOurs });
+        };
         if origin::must_stay(object, &secret) {
-            return self.give_back(object, key, secret).await.map(|()| Deletion::NotOurs);
+            return self.give_back(object, key, secret).await.map(|()| Deletion::TakenOver);
         }
         let preconditions = Preconditions { uid: &proof.uid, resource_version: &proof.resource_version };
         let deleted = self.shared.api.delete(&SECRETS, key, preconditions).await?;
@@ -109,8 +116,12 @@ impl Controller {
 }
 
 pub(super) fn not_ours(kind: &str, name: &str) -> End {
+    refused(kind, name, "this ExternalSecret did not write it")
+}
+
+fn refused(kind: &str, name: &str, cause: &str) -> End {
     let why = format!(
-        "unable to delete {kind} {name}: this ExternalSecret did not write it. The store returned no values; \
+        "unable to delete {kind} {name}: {cause}. The store returned no values; \
          check the remote keys, or delete it by hand"
     );
     failed(Ending::DeletionRefused, why)

@@ -212,7 +212,11 @@ impl Case<'_> {
                 Ok(finding(Verdict::Unchanged, "retained: the store returned no values"))
             }
             Step::Delete if exists && !self.is_deletable() => {
-                Err(unknown("the store returned no values, and this ExternalSecret did not write the target"))
+                let cause = match self.secret.as_ref().and_then(|it| it.annotation(origin::TAKEN_OVER)) {
+                    Some(_) => "the target existed before it was taken over",
+                    None => "this ExternalSecret did not write the target",
+                };
+                Err(unknown(format!("the store returned no values, and {cause}")))
             }
             Step::Delete if exists => Ok(finding(Verdict::WouldBeDeleted, "the store returned no values")),
             Step::Leave(Ending::MergeTargetMissing) => Ok(finding(

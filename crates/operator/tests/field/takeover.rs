@@ -1405,3 +1405,18 @@ async fn a_plan_says_that_a_merge_target_does_not_exist() {
         assert!(report.items[0].detail.starts_with("the target does not exist"), "{report:?}");
     }
 }
+
+#[tokio::test]
+async fn a_refused_deletion_says_that_the_secret_existed_before() {
+    let world = setting();
+    world.api.put(SECRETS, "ns", "es", json!({"data": {"k": encode("v")}}));
+    world.api.put(ES, "ns", "es", reading(json!({"deletionPolicy": "Delete"})));
+    let operator = world.start("operator", |_| {}).await;
+    world.api.edit(ES, "ns", "es", |es| es["spec"]["data"][0]["remoteRef"]["key"] = "gone".into());
+    world.pass(seconds(4000)).await;
+    let events = world.events("es");
+    assert!(events.contains("it existed before") && !events.contains("did not write"), "{events}");
+    let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+    assert!(report.items[0].detail.contains("existed before"), "{report:?}");
+    operator.end().await;
+}

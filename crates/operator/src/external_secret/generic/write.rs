@@ -75,7 +75,7 @@ impl Controller {
             }
             Step::Leave(ending) => ending.into(),
             Step::Delete => match self.delete_generic(object, inputs.kind).await {
-                Ok(Deletion::NotOurs) => not_ours(resource.kind, &object.target().name),
+                Ok(Deletion::NotOurs | Deletion::TakenOver) => not_ours(resource.kind, &object.target().name),
                 Ok(_) => Ending::Deleted.into(),
                 Err(error) => {
                     failed(Ending::DeleteFailed, format!("failed to delete target resource: {error}"))

@@ -1369,10 +1369,12 @@ async fn a_successor_that_never_synced_releases_its_secret_as_an_orphan() {
 async fn a_successor_that_never_synced_hands_its_secret_on() {
     let target = json!({"name": "t"});
     let failing = with(external_secret("s", "1h", &["k=typo"]), "target", target.clone());
+    let failing_password = with(password(target.clone()), "data", failing["spec"]["data"].clone());
     for (first, name, last, expected) in [
         (reading(target.clone()), "old", failing.clone(), FAILED),
         (reading(target.clone()), "third", failing.clone(), FAILED),
         (password(target.clone()), "old", password(target.clone()), SYNCED),
+        (password(target.clone()), "old", failing_password, FAILED),
     ] {
         let world = setting();
         world.api.put(ES, "ns", "old", first);

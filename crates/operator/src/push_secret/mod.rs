@@ -94,8 +94,9 @@ impl PushSecret {
         let keeps = self
             .generated_once(spec)
             .is_some_and(|origin| !self.ledger.records().any(|record| origin.replaces(record)));
-        let has_written = self.ledger.records().any(|record| record.standing.is_receipt());
-        Rules { policy: spec.update_policy, adopt: self.adopts(), keeps, has_written }
+        let has_pushed = !self.status.synced_resource_version.is_empty()
+            || self.ledger.records().any(|record| record.standing.is_receipt());
+        Rules { policy: spec.update_policy, adopt: self.adopts(), keeps, has_pushed }
     }
 
     /// The origin of the values, if they are generated, and replaced only on request.

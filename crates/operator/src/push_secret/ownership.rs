@@ -16,7 +16,8 @@
 //! A marker alone permits nothing, because every PushSecret in every cluster uses the same one. An equal value that
 //! is marked is written instead of skipped, so that its tags follow the spec, but this gives no receipt.
 //! An equal record, or a receipt under IfNotExists, counts as skipped once the value has changed without its source.
-//! While generated values are kept, Replace skips an existing value instead of writing it.
+//! While generated values are kept, Replace skips an existing value instead of writing it. Before its first push, it
+//! also skips a marked one instead of blocking, because a predecessor may have left it.
 //!
 //! Without a receipt, a legacy record or the annotation, Replace also blocks at a different value that overlaps a
 //! receipt of another PushSecret.
@@ -79,8 +80,8 @@ pub(super) struct Rules {
     pub(super) adopt: bool,
     /// Replace leaves generated values that exist, because nobody asked for new ones.
     pub(super) keeps: bool,
-    /// It has a receipt somewhere, so what it finds at a new address is not left from a predecessor.
-    pub(super) has_written: bool,
+    /// It has a receipt or has completed a push, so what it finds at a new address is not left from a predecessor.
+    pub(super) has_pushed: bool,
 }
 
 /// What to do with one entry, and its standing afterwards.
@@ -119,7 +120,7 @@ impl Rules {
     pub(super) fn after_reading(self, prior: Option<Standing>, found: Found) -> Step {
         let step = if self.is_entitled(prior) { write(prior) } else { self.policy.step(prior, found) };
         let adopts = prior < Some(Standing::Legacy) && found == Found::Unknown;
-        let may_inherit = prior.is_some() || !self.has_written;
+        let may_inherit = prior.is_some() || !self.has_pushed;
         match step {
             Step::Write(_) if self.keeps && prior == Some(Standing::Legacy) && found == Found::Unknown => {
                 Step::Skip(Standing::Legacy)
@@ -304,14 +305,14 @@ mod tests {
 
     #[test]
     fn a_generated_value_of_upstream_stays_in_a_store_that_cannot_be_inspected() {
-        let rules = Rules { policy: UpdatePolicy::Replace, adopt: false, keeps: true, has_written: false };
+        let rules = Rules { policy: UpdatePolicy::Replace, adopt: false, keeps: true, has_pushed: false };
         assert_eq!(rules.after_reading(Some(Standing::Legacy), Found::Unknown), Step::Skip(Standing::Legacy));
     }
 
     #[test]
     fn a_store_that_cannot_be_inspected_blocks_without_a_receipt() {
         let step = |policy, prior| {
-            Rules { policy, adopt: false, keeps: false, has_written: false }
+            Rules { policy, adopt: false, keeps: false, has_pushed: false }
                 .after_reading(prior, Found::Unknown)
         };
         for prior in [None, Some(Standing::Skipped), Some(Standing::Equal), Some(Standing::Intended)] {

@@ -269,6 +269,20 @@ async fn a_value_at_a_new_address_is_not_taken_for_one_that_was_generated_here()
 }
 
 #[tokio::test]
+async fn a_push_secret_that_only_kept_its_values_takes_none_at_a_new_address() {
+    let test = setting();
+    for path in ["main/t", "main/theirs"] {
+        test.backends.set(path, "", path);
+        test.backends.objects.lock().get_mut(path).unwrap().marked = true;
+    }
+    test.start().await;
+    test.apply("p", once(&["token>t"])).await;
+    test.expect_message("p", "synced successfully");
+    test.edit("p", "data", entries(&["token>t", "token>theirs"])).await;
+    test.expect_message("p", "theirs at main exists and was not written by this PushSecret");
+}
+
+#[tokio::test]
 async fn a_value_that_the_provider_leaves_gets_an_event_and_stays_valid() {
     let mut test = Pushing::new();
     let tokens = Tokens::install(&mut test.world);

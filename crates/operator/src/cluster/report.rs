@@ -60,7 +60,7 @@ impl Report {
                 kind.parent.kind
             ),
             None => format!(
-                "to replace it, run: kubectl delete {} {} -n {} --cascade=orphan",
+                "to replace it without losing its values, run: kubectl delete {} {} -n {} --cascade=orphan",
                 kind.child.plural, key.name, key.namespace
             ),
         };

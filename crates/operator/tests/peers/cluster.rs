@@ -72,8 +72,8 @@ async fn external_secrets_follow_their_parent_and_the_namespace() {
         .patch(&PARENTS, "app", json!({"spec": {"externalSecretName": "taken", "namespaces": [namespace]}}))
         .await;
     let reason = format!(
-        "external secret already exists in namespace; change externalSecretName, or to replace it, run: \
-         kubectl delete externalsecrets taken -n {namespace} --cascade=orphan"
+        "external secret already exists in namespace; change externalSecretName, or to replace it without losing \
+         its values, run: kubectl delete externalsecrets taken -n {namespace} --cascade=orphan"
     );
     let failed = json!([{"namespace": namespace, "reason": reason}]);
     world.field(&PARENTS, "app", "/status/failedNamespaces", failed).await;

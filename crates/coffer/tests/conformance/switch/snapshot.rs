@@ -103,8 +103,8 @@ impl Snapshot {
             secret["metadata"]["annotations"]["kubectl.kubernetes.io/last-applied-configuration"].take();
             secret["metadata"]["resourceVersion"].take();
         }
-        // ESO removes that record at its first refresh of a Secret that Coffer generated.
-        if id.ends_with("/several-sources") {
+        // ESO removes those records at its first refresh of a Secret that Coffer generated or took over.
+        if id.ends_with("/several-sources") || id.ends_with("/merge") {
             secret["metadata"]["resourceVersion"].take();
         }
         let owners = items(&secret["metadata"]["ownerReferences"]).iter();

@@ -40,6 +40,25 @@ pub(super) struct Parent {
     status: Json,
 }
 
+impl Parent {
+    pub(super) fn parse(kind: &Kind, meta: Meta, object: &Json) -> Self {
+        Self {
+            meta,
+            spec: crate::tree::check(object).and_then(|()| Self::parse_spec(kind, &object["spec"])),
+            status: object["status"].clone(),
+        }
+    }
+
+    fn parse_spec(kind: &Kind, spec: &Json) -> Result<(Spec, Duration), String> {
+        let spec = (kind.parse)(spec).map_err(|error| format!("invalid spec: {error}"))?;
+        for selector in &spec.selectors {
+            selector.valid().map_err(|error| format!("failed to convert label selector: {error}"))?;
+        }
+        let refresh = spec.refresh_time.as_deref().map_or(Ok(DEFAULT_REFRESH), duration::parse_non_negative);
+        Ok((spec, refresh.map_err(|error| format!("invalid refreshTime: {error}"))?))
+    }
+}
+
 /// The controller of one kind.
 pub(crate) struct Controller {
     pub(super) kind: &'static Kind,
@@ -71,7 +90,7 @@ impl Controller {
     /// Fills the caches. Children and namespaces are watched only once a parent exists.
     pub(crate) async fn watch(self: Arc<Self>, watches: Watches) {
         let needed = watches.stop.child_token();
-        let parse = |meta, object: &Json| self.parse_parent(meta, object);
+        let parse = |meta, object: &Json| Parent::parse(self.kind, meta, object);
         let parents = watches.run(&self.kind.parent, &self.parents, parse, |change| {
             needed.cancel();
             self.enqueue(&change.key.name);
@@ -90,23 +109,6 @@ impl Controller {
             );
         };
         tokio::join!(parents, dependents);
-    }
-
-    pub(super) fn parse_parent(&self, meta: Meta, object: &Json) -> Parent {
-        Parent {
-            meta,
-            spec: crate::tree::check(object).and_then(|()| self.parse_spec(&object["spec"])),
-            status: object["status"].clone(),
-        }
-    }
-
-    fn parse_spec(&self, spec: &Json) -> Result<(Spec, Duration), String> {
-        let spec = (self.kind.parse)(spec).map_err(|error| format!("invalid spec: {error}"))?;
-        for selector in &spec.selectors {
-            selector.valid().map_err(|error| format!("failed to convert label selector: {error}"))?;
-        }
-        let refresh = spec.refresh_time.as_deref().map_or(Ok(DEFAULT_REFRESH), duration::parse_non_negative);
-        Ok((spec, refresh.map_err(|error| format!("invalid refreshTime: {error}"))?))
     }
 
     fn enqueue(&self, name: &str) {

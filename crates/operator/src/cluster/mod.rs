@@ -2,6 +2,7 @@
 
 mod child;
 mod controller;
+mod promotion;
 mod removal;
 mod report;
 pub(crate) mod spec;
@@ -17,6 +18,7 @@ use crate::push_secret::PUSH_SECRETS;
 use crate::shared::EXTERNAL_SECRETS;
 use crate::watches::Watches;
 use controller::Controller;
+pub(crate) use promotion::make_way;
 
 /// The enabled controllers. An operator that is limited to one namespace has none.
 pub(crate) fn controllers(watches: &Watches, registry: &Registry) -> Vec<Arc<Controller>> {

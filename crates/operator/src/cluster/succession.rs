@@ -5,12 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use coffer_runtime::api::{ApiError, ObjectKey};
+use coffer_runtime::api::{Api, ApiError, ObjectKey};
 use coffer_runtime::informer;
 use kube::api::ListParams;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
+use super::Kind;
 use super::child::owner_reference;
 use super::controller::{Controller, Parent};
 use super::removal::Existing;
@@ -57,7 +58,7 @@ impl Controller {
         if children.is_empty() {
             return Ok(unwanted);
         }
-        let living = self.living_parents().await?;
+        let living = living_parents(&self.shared.api, self.kind).await?;
         for child in children {
             match living.iter().find(|other| self.wants(other, &child.key)) {
                 Some(successor) => {
@@ -68,25 +69,6 @@ impl Controller {
             }
         }
         Ok(unwanted)
-    }
-
-    /// Reads from the API server, because the cache may still show a successor that is gone, or miss a new one.
-    async fn living_parents(&self) -> Result<Vec<Parent>, ApiError> {
-        let api: kube::Api<wire::Object> =
-            informer::dynamic(self.shared.api.client().clone(), &self.kind.parent, "");
-        let (mut living, mut params) = (Vec::new(), ListParams::default().limit(PAGE_SIZE));
-        loop {
-            let page = api.list(&params).await?;
-            for object in page.items {
-                let object = object.into_json();
-                let meta = Meta::of(&object).filter(|meta| !meta.is_deleting());
-                living.extend(meta.map(|meta| self.parse_parent(meta, &object)));
-            }
-            params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
-            if params.continue_token.is_none() {
-                return Ok(living);
-            }
-        }
     }
 
     fn wants(&self, parent: &Parent, key: &ObjectKey) -> bool {
@@ -124,6 +106,24 @@ impl Controller {
         let result: Result<IgnoredAny, ApiError> =
             self.shared.api.merge_patch(&self.kind.child, key, "", &patch, FIELD_MANAGER).await;
         report.record(&key.namespace, &format!("could not update the owners of {}", key.name), result);
+    }
+}
+
+/// Reads from the API server, because the cache may still show a successor that is gone, or miss a new one.
+pub(super) async fn living_parents(api: &Api, kind: &Kind) -> Result<Vec<Parent>, ApiError> {
+    let api: kube::Api<wire::Object> = informer::dynamic(api.client().clone(), &kind.parent, "");
+    let (mut living, mut params) = (Vec::new(), ListParams::default().limit(PAGE_SIZE));
+    loop {
+        let page = api.list(&params).await?;
+        for object in page.items {
+            let object = object.into_json();
+            let meta = Meta::of(&object).filter(|meta| !meta.is_deleting());
+            living.extend(meta.map(|meta| Parent::parse(kind, meta, &object)));
+        }
+        params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+        if params.continue_token.is_none() {
+            return Ok(living);
+        }
     }
 }
 

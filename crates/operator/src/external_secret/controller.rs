@@ -14,7 +14,8 @@ use serde_json::{Value as Json, json};
 use super::spec::{DeletionPolicy, ExternalSecret, Spec};
 use super::target::Own;
 use super::triggers::{Indexes, Writing, counts};
-use super::versions;
+use super::{takeover, versions};
+use crate::cluster;
 use crate::generator::{Holder, Run, Undelivered};
 use crate::shared::{EXTERNAL_SECRETS, FIELD_MANAGER, Shared};
 use crate::watches::Watches;
@@ -236,9 +237,18 @@ impl Controller {
         if left.len() == object.finalizers.len() {
             return Ok(Outcome::Done);
         }
-        self.release(object).await?;
         // `kubectl delete --cascade=orphan` asks for the target to stay.
         let orphans = left.iter().any(|finalizer| *finalizer == "orphan");
+        // Any other Secret is simply written again by a parent's child.
+        let is_irreplaceable = takeover::has_only_copy(object, None)
+            || object.spec.as_deref().is_ok_and(|spec| spec.has_generators() || spec.renders_random);
+        if !orphans
+            && is_irreplaceable
+            && cluster::make_way(&self.shared, &EXTERNAL_SECRETS, &object.key, &object.uid, FINALIZER).await?
+        {
+            return Ok(Outcome::Done);
+        }
+        self.release(object).await?;
         match deleting_spec(object).filter(|_| !orphans).map(|spec| &spec.target.manifest) {
             Some(None) => _ = self.delete_own(object, &object.target()).await?,
             Some(Some(kind)) if self.shared.options.generic_targets => {

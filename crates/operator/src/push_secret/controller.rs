@@ -24,6 +24,7 @@ use super::spec::{Spec, UpdatePolicy};
 use super::sync::{Attempt, Finished, SOURCE_DELETED};
 use super::{PUSH_SECRETS, PushSecret, SYNCED_IF_NOT_EXISTS, interval};
 use crate::access::SecretMeta;
+use crate::cluster;
 use crate::external_secret::status::{conditions_json, set_condition};
 use crate::generator::{Delivery, Holder, Run, Undelivered};
 use crate::metrics::KindMetrics;
@@ -258,6 +259,10 @@ impl Controller {
         let orphaning = self.orphaning.lock().get(&object.meta.uid).copied();
         let orphans = object.is_orphaning() || orphaning == Some(Orphaning::Seen);
         if object.deletes() && object.meta.has_finalizer(FINALIZER) && !orphans {
+            let meta = &object.meta;
+            if cluster::make_way(&self.shared, &PUSH_SECRETS, &meta.key(), &meta.uid, FINALIZER).await? {
+                return Ok(Outcome::Done);
+            }
             // An orphaning deletion takes the owner from its GeneratorStates.
             attempt.may_orphan = orphaning == Some(Orphaning::Possible)
                 && object.has_only_copy()

@@ -40,6 +40,7 @@ const PUSH: Kind = Kind {
 struct Family {
     kind: Kind,
     test: Pushing,
+    tokens: Arc<Tokens>,
     operator: Option<(CancellationToken, JoinHandle<Ended>)>,
 }
 
@@ -51,7 +52,7 @@ impl Family {
     /// `fields` replace those of the child's spec.
     fn new(kind: Kind, fields: &Json) -> Self {
         let mut test = Pushing::new();
-        Tokens::install(&mut test.world);
+        let tokens = Tokens::install(&mut test.world);
         test.world.namespace("ns", json!({"team": "a"}));
         let mut child = if kind.children == ES {
             generated("Token", "t", "1h")
@@ -69,7 +70,7 @@ impl Family {
         }
         let parent = json!({"spec": {"namespaceSelectors": [team("a")]}});
         test.world.api.put(kind.parents, "", "app", with(parent, kind.spec_field, child["spec"].take()));
-        Self { kind, test, operator: None }
+        Self { kind, test, tokens, operator: None }
     }
 
     async fn running(kind: Kind, fields: &Json) -> Self {
@@ -702,5 +703,46 @@ async fn a_policy_that_leaves_values_also_reaches_a_child_that_is_held_back() {
         family.restart().await;
         assert_eq!(family.test.world.api.all(PUSHES), Vec::<Json>::new());
         assert_eq!(family.test.backends.shown(), "main/k=1");
+    }
+}
+
+/// Applies a parent for an object of its child's name, prunes that object, and returns the earlier state.
+async fn promote(family: &mut Family, generator: &str, operator_runs: bool) -> Json {
+    let (api, kind) = (family.test.world.api.clone(), family.kind);
+    api.put("passwords", "ns", "t", json!({"spec": {"length": 24}}));
+    let spec = api.get(kind.parents, "", "app").unwrap()["spec"].to_string();
+    let spec = spec.replace("Token", generator).replace("token", &generator.to_lowercase());
+    let spec: Json = serde_json::from_str(&spec).unwrap();
+    api.delete_object(kind.parents, "", "app");
+    api.put(kind.children, "ns", "app", json!({"spec": spec[kind.spec_field]}));
+    family.restart().await;
+    let before = family.state();
+    if !operator_runs {
+        family.operator.take().unwrap().1.abort();
+    }
+    api.put(kind.parents, "", "app", json!({"spec": spec}));
+    api.delete_object(kind.children, "ns", "app");
+    family.restart().await;
+    family.test.world.pass_collecting(seconds(600)).await;
+    assert_ne!(family.state()[0], before[0]);
+    before
+}
+
+#[tokio::test]
+async fn an_object_that_is_pruned_in_favour_of_a_parent_leaves_its_password_and_its_token() {
+    for (index, (kind, fields)) in generated_once().into_iter().enumerate() {
+        let mut family = Family::new(kind, &fields);
+        let before = promote(&mut family, "Password", index % 2 == 0).await;
+        assert_eq!(family.state()[4], before[4], "{fields}");
+        if fields["refreshInterval"] == "0s" {
+            // Under Replace, the child has another password to push and may not overwrite this one.
+            family.expect_listed("push secret is not ready");
+        } else {
+            family.expect_ready(&["ns"]);
+        }
+
+        let mut family = Family::new(kind, &fields);
+        promote(&mut family, "Token", index % 2 == 1).await;
+        assert!(family.tokens.0.lock().live.contains(&1), "{fields}");
     }
 }

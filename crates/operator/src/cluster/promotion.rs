@@ -1,0 +1,76 @@
+//! Keeps the values of a deleted object whose name a parent wants for its child, as after an apply and a prune.
+
+use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey, Preconditions, Resource};
+use coffer_runtime::events::Severity;
+use serde_json::Value as Json;
+
+use super::child::Child;
+use super::succession::living_parents;
+use super::{CLUSTER_EXTERNAL_SECRET, CLUSTER_PUSH_SECRET, Kind};
+use crate::object::Meta;
+use crate::shared::Shared;
+
+/// Attempts to remove the finalizer while the garbage collector edits the same list.
+const ATTEMPTS: usize = 3;
+
+/// If a parent waits for the name of this deleted object, makes the deletion an orphaning one, removes `finalizer`
+/// and returns true. Reads from the API server, because the parent may be only milliseconds old.
+pub(crate) async fn make_way(
+    shared: &Shared,
+    resource: &Resource,
+    key: &ObjectKey,
+    uid: &str,
+    finalizer: &str,
+) -> Result<bool, ApiError> {
+    let (kind, enabled) = if *resource == CLUSTER_EXTERNAL_SECRET.child {
+        (&CLUSTER_EXTERNAL_SECRET, shared.options.cluster_external_secrets)
+    } else {
+        (&CLUSTER_PUSH_SECRET, shared.options.cluster_push_secrets)
+    };
+    let Some(parent) = (if enabled { waiting_parent(shared, kind, key).await? } else { None }) else {
+        return Ok(false);
+    };
+    let api = &shared.api;
+    let read = async || {
+        let object: Json = api.get(resource, key).await?.unwrap_or_default();
+        Ok::<_, ApiError>(Meta::of(&object).filter(|meta| meta.uid == uid).map(|meta| (meta, object)))
+    };
+    let Some((meta, object)) = read().await? else { return Ok(true) };
+    let reference = meta.reference(resource);
+    // Deleting a parent's own child asks for new values.
+    if Child::parse(kind, meta, &object).is_some() {
+        return Ok(false);
+    }
+    api.delete_orphaning(resource, key, Preconditions { uid, resource_version: "" }).await?;
+    let text = format!("its values stay for the child of {} {parent}", kind.parent.kind);
+    shared.recorder.record(&reference, Severity::Normal, "HandedOver", text);
+    let mut result = Ok(());
+    for _ in 0..ATTEMPTS {
+        let Some((meta, _)) = read().await? else { return Ok(true) };
+        result = meta.set_finalizer(api, resource, finalizer, false).await.map(drop);
+        if !result.as_ref().is_err_and(ApiError::is_conflict) {
+            break;
+        }
+    }
+    result.map(|()| true)
+}
+
+/// The name of a living parent that wants a child at `key`.
+async fn waiting_parent(shared: &Shared, kind: &Kind, key: &ObjectKey) -> Result<Option<String>, ApiError> {
+    let mut parents = match living_parents(&shared.api, kind).await {
+        // Without the CRD or the permission, no parent gets a child.
+        Err(error) if error.is_not_found() || error.code == 403 => return Ok(None),
+        parents => parents?,
+    };
+    parents.retain(|it| it.spec.as_ref().is_ok_and(|(spec, _)| spec.child_name(&it.meta) == key.name));
+    if parents.is_empty() {
+        return Ok(None);
+    }
+    let namespace: Option<Json> = shared.api.get(&NAMESPACES, &ObjectKey::new("", &key.namespace)).await?;
+    let Some(namespace) = namespace.as_ref().and_then(Meta::of).filter(|it| !it.is_deleting()) else {
+        return Ok(None);
+    };
+    let waiting =
+        parents.into_iter().find(|it| it.spec.as_ref().is_ok_and(|(spec, _)| spec.selects(&namespace)));
+    Ok(waiting.map(|parent| parent.meta.name))
+}

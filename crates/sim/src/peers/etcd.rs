@@ -1,16 +1,26 @@
-//! etcd, one member.
+//! etcd: one member, or three with TLS.
 
 use std::io::Write;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
-use super::{Process, free_port, program, request};
+use super::{Pki, Process, free_port, program, request, run};
 
 /// A running etcd with a directory of its own.
 pub struct Etcd {
-    process: Process,
+    processes: Vec<Process>,
     directory: TempDir,
+    members: Vec<Member>,
+    /// The members' client URLs, separated by commas.
+    client: String,
+    /// The authority, the client's certificate and its key.
+    tls: Option<[PathBuf; 3]>,
+}
+
+struct Member {
+    name: String,
     client: String,
     peer: String,
 }
@@ -21,23 +31,50 @@ impl Etcd {
     /// # Panics
     /// When it is not installed or does not start.
     pub fn start() -> Self {
+        Self::start_members(&["e"], tempfile::tempdir().expect("a directory"), None)
+    }
+
+    /// Starts three members that require TLS and client certificates, and waits until they are healthy.
+    ///
+    /// # Panics
+    /// When it is not installed or does not start.
+    pub fn start_cluster() -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        let client = format!("http://127.0.0.1:{}", free_port());
-        let peer = format!("http://127.0.0.1:{}", free_port());
-        let process = launch(&directory, &client, &peer);
-        let mut etcd = Self { process, directory, client, peer };
-        etcd.wait();
+        let pki = Pki::create(&directory.path().join("tls"));
+        pki.certificate("member", "etcd", &[], &["127.0.0.1"]);
+        let tls = ["ca.crt", "admin.crt", "admin.key"].map(|name| pki.path(name));
+        Self::start_members(&["e", "f", "g"], directory, Some(tls))
+    }
+
+    fn start_members(names: &[&str], directory: TempDir, tls: Option<[PathBuf; 3]>) -> Self {
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let url = || format!("{scheme}://127.0.0.1:{}", free_port());
+        let member = |name: &&str| Member { name: (*name).to_owned(), client: url(), peer: url() };
+        let members = Vec::from_iter(names.iter().map(member));
+        let client = Vec::from_iter(members.iter().map(|member| member.client.as_str())).join(",");
+        let mut etcd = Self { processes: Vec::new(), directory, members, client, tls };
+        etcd.restart();
         etcd
     }
 
-    /// The address for clients.
+    /// The address for clients; those of several members are separated by commas.
     pub fn url(&self) -> &str {
         &self.client
     }
 
-    /// The process id.
+    /// The TLS flags that accompany `--PREFIXservers`, for a prefix such as `etcd-`.
+    pub fn tls_flags(&self, prefix: &str) -> Vec<String> {
+        self.name_files(["cafile", "certfile", "keyfile"].map(|name| format!("{prefix}{name}")))
+    }
+
+    /// The flags with which etcdctl reaches the first member.
+    pub fn ctl_flags(&self) -> Vec<String> {
+        self.endpoint_flags(&self.members[0].client)
+    }
+
+    /// The process id of the first member.
     pub fn id(&self) -> u32 {
-        self.process.id()
+        self.processes[0].id()
     }
 
     /// The directory that holds its data.
@@ -47,14 +84,26 @@ impl Etcd {
 
     /// Kills it at once, as a crash would.
     pub fn kill(&mut self) {
-        self.process.kill();
+        self.processes.iter_mut().for_each(Process::kill);
     }
 
     /// Starts it again on the same data and address.
     pub fn restart(&mut self) {
-        self.process.terminate();
-        self.process = launch(&self.directory, &self.client, &self.peer);
-        self.wait();
+        self.processes.clear();
+        self.processes = self.members.iter().map(|member| self.launch(member)).collect();
+        (0..self.members.len()).for_each(|index| self.wait(index));
+    }
+
+    /// Kills one member of a cluster, and waits until the others have a leader.
+    pub fn kill_member(&mut self, index: usize) {
+        self.processes[index].kill();
+        (0..self.members.len()).filter(|other| *other != index).for_each(|other| self.wait(other));
+    }
+
+    /// Starts a member again after [`Etcd::kill_member`].
+    pub fn restart_member(&mut self, index: usize) {
+        self.processes[index] = self.launch(&self.members[index]);
+        self.wait(index);
     }
 
     /// Runs etcdctl against it and gives what it printed.
@@ -62,11 +111,8 @@ impl Etcd {
     /// # Panics
     /// When etcdctl is missing or fails.
     pub fn ctl(&self, arguments: &[&str]) -> Vec<u8> {
-        let output = Command::new(program("etcdctl"))
-            .arg(format!("--endpoints={}", self.client))
-            .args(arguments)
-            .output()
-            .expect("etcdctl runs");
+        let output =
+            etcdctl(&self.endpoint_flags(&self.client)).args(arguments).output().expect("etcdctl runs");
         assert!(
             output.status.success(),
             "etcdctl {arguments:?}: {}",
@@ -88,8 +134,7 @@ impl Etcd {
     /// # Panics
     /// When etcdctl is missing or fails.
     pub fn put(&self, key: &str, value: &[u8]) {
-        let mut child = Command::new(program("etcdctl"))
-            .arg(format!("--endpoints={}", self.client))
+        let mut child = etcdctl(&self.endpoint_flags(&self.client))
             .args(["put", key])
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
@@ -99,30 +144,60 @@ impl Etcd {
         assert!(child.wait().expect("etcdctl ends").success(), "etcdctl put {key} failed");
     }
 
-    fn wait(&mut self) {
-        let client = self.client.clone();
-        self.process.wait_until(|| {
-            request(&client, "GET", "/health", &[], "").is_some_and(|answer| answer.status == 200)
+    fn endpoint_flags(&self, endpoints: &str) -> Vec<String> {
+        let mut flags = self.name_files(["cacert", "cert", "key"].map(str::to_owned));
+        flags.push(format!("--endpoints={endpoints}"));
+        flags
+    }
+
+    fn name_files(&self, flags: [String; 3]) -> Vec<String> {
+        let files = self.tls.iter().flatten();
+        flags.iter().zip(files).map(|(flag, file)| format!("--{flag}={}", file.display())).collect()
+    }
+
+    fn wait(&mut self, index: usize) {
+        let client = &self.members[index].client;
+        let (flags, tls) = (self.endpoint_flags(client), self.tls.is_some());
+        self.processes[index].wait_until(|| {
+            if tls {
+                run(etcdctl(&flags).args(["endpoint", "health"])).code == 0
+            } else {
+                request(client, "GET", "/health", &[], "").is_some_and(|answer| answer.status == 200)
+            }
         });
+    }
+
+    fn launch(&self, Member { name, client, peer }: &Member) -> Process {
+        let peers = self.members.iter().map(|member| format!("{}={}", member.name, member.peer));
+        let suffix = if self.members.len() == 1 { String::new() } else { format!("-{name}") };
+        let mut command = Command::new(program("etcd"));
+        command
+            .args(["--name", name, "--log-level", "warn", "--quota-backend-bytes", "8589934592"])
+            .arg("--data-dir")
+            .arg(self.directory().join(format!("data{suffix}")))
+            .args(["--listen-client-urls", client, "--advertise-client-urls", client])
+            .args(["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer])
+            .args(["--initial-cluster", &Vec::from_iter(peers).join(",")]);
+        if self.tls.is_some() {
+            let flags =
+                ["cert-file=member.crt", "key-file=member.key", "trusted-ca-file=ca.crt", "client-cert-auth"];
+            command.args(flags.iter().flat_map(|flag| [format!("--{flag}"), format!("--peer-{flag}")]));
+            // A member that stalls on a busy machine must not cause an election.
+            command.arg("--election-timeout=5000").current_dir(self.directory().join("tls"));
+        }
+        Process::start(&format!("etcd{suffix}"), &mut command, self.directory())
     }
 }
 
 impl Drop for Etcd {
     /// Skips the graceful shutdown: the data is deleted next.
     fn drop(&mut self) {
-        self.process.kill();
+        self.kill();
     }
 }
 
-fn launch(directory: &TempDir, client: &str, peer: &str) -> Process {
-    let mut command = Command::new(program("etcd"));
+fn etcdctl(flags: &[String]) -> Command {
+    let mut command = Command::new(program("etcdctl"));
+    command.args(flags);
     command
-        .args(["--name", "e", "--log-level", "warn", "--quota-backend-bytes", "8589934592"])
-        .arg("--data-dir")
-        .arg(directory.path().join("data"))
-        .args(["--listen-client-urls", client, "--advertise-client-urls", client])
-        .args(["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer])
-        .arg("--initial-cluster")
-        .arg(format!("e={peer}"));
-    Process::start("etcd", &mut command, directory.path())
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::{Etcd, Kubectl, Pki, Process, free_port, program};
+use super::{Etcd, Kubectl, Pki, Process, free_port, kubernetes_program};
 
 /// How it is started.
 #[derive(Default)]
@@ -35,6 +35,7 @@ impl ApiserverOptions<'_> {
         if !self.more.iter().any(|flag| flag.starts_with("--authorization-")) {
             flags.push("--authorization-mode=Node,RBAC".to_owned());
         }
+        flags.extend(etcd.tls_flags("etcd-"));
         flags.extend(pki.server_flags());
         flags.extend(self.feature_gates.map(|gates| format!("--feature-gates={gates}")));
         flags.extend(self.encryption.map(|path| format!("--encryption-provider-config={}", path.display())));
@@ -57,7 +58,7 @@ pub struct KubeApiserver {
 }
 
 impl KubeApiserver {
-    /// Starts one and waits until it is ready.
+    /// Starts the version that `COFFER_KUBERNETES` names, or else the newest, and waits until it is ready.
     ///
     /// # Panics
     /// When it is not installed or does not start.
@@ -66,7 +67,7 @@ impl KubeApiserver {
         let pki = Pki::create(&directory.path().join("pki"));
         let port = free_port();
         let url = format!("https://127.0.0.1:{port}");
-        let mut command = Command::new(program("kube-apiserver"));
+        let mut command = Command::new(kubernetes_program("kube-apiserver"));
         command.args([
             "--advertise-address=127.0.0.1",
             "--endpoint-reconciler-type=none",

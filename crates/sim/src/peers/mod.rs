@@ -9,6 +9,7 @@ mod eso;
 mod etcd;
 mod http;
 mod kube_apiserver;
+mod kube_controller_manager;
 mod kubectl;
 mod moto;
 mod openbao;
@@ -23,6 +24,7 @@ pub use eso::Eso;
 pub use etcd::Etcd;
 pub use http::{Answer, request};
 pub use kube_apiserver::{ApiserverOptions, KubeApiserver};
+pub use kube_controller_manager::KubeControllerManager;
 pub use kubectl::Kubectl;
 pub use moto::Moto;
 pub use openbao::OpenBao;
@@ -44,4 +46,12 @@ pub fn program(name: &str) -> PathBuf {
     let path = cache.join("bin").join(name);
     assert!(path.exists(), "{} is missing; install it with: cargo xtask peers {name}", path.display());
     path
+}
+
+/// A server of Kubernetes in the minor version that `COFFER_KUBERNETES` names, such as `1.30`.
+fn kubernetes_program(name: &str) -> PathBuf {
+    match std::env::var("COFFER_KUBERNETES") {
+        Ok(version) if !version.is_empty() => program(&format!("{name}-{version}")),
+        _ => program(name),
+    }
 }

@@ -57,15 +57,6 @@ pub(crate) fn etcd() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The replicator through 100,000 random operations, then the runbooks on two sites of each server.
-pub(crate) fn dr(servers: &[&str]) -> anyhow::Result<()> {
-    install(&["etcd", "etcdctl", "kube-apiserver", "kubectl"])?;
-    Suite::new("keys/it", &["sync::"])?.env("COFFER_SYNC_OPERATIONS", 100_000).run()?;
-    servers
-        .iter()
-        .try_for_each(|server| Suite::new("coffer/peers", &["dr::"])?.env("COFFER_DR_SERVER", server).run())
-}
-
 /// Restores 50 snapshots that were taken under write load.
 pub(crate) fn backup() -> anyhow::Result<()> {
     install(&["etcdctl"])?;
@@ -80,13 +71,6 @@ pub(crate) fn vault() -> anyhow::Result<()> {
         .args(["test", "--package", "coffer-providers", "--features", "peers", "--test", "conformance"])
         .args(["--config", &format!("target.'cfg(unix)'.runner = {RUNNER}")])
         .env("COFFER_PEERS", cache()?))
-}
-
-/// Key rotation: the long simulation, then kube-apiserver with its reload period, and 10,000 Secrets.
-pub(crate) fn keys(seeds: u32) -> anyhow::Result<()> {
-    install(&["etcd", "etcdctl", "kube-apiserver", "kubectl"])?;
-    Suite::new("keys/it", &["rotation::"])?.env("COFFER_SEEDS", seeds).run()?;
-    Suite::new("coffer/peers", &["rotation::"])?.env("COFFER_FULL_ROTATION", 1).run()
 }
 
 /// Programs that are built on client-go and controller-runtime, through so many changes each.

@@ -15,6 +15,7 @@ mod dist;
 mod files;
 mod fuzz;
 mod generate;
+mod keys;
 mod kubernetes;
 mod lint;
 mod node;
@@ -66,8 +67,11 @@ Long suites:
                          Check concurrent clients under faults for N minutes per engine (default: 5)
   conformance backup     Take 50 snapshots under write load and start a server from each
   conformance etcd       Run the store's suites on etcd 3.4, 3.5, 3.6 and 3.7
-  conformance dr [coffer|kube-apiserver]
-                         Run the disaster-recovery runbooks on two sites under load (default: both servers)
+  conformance dr [simulation | coffer | kube-apiserver ...] [--seeds N] [--kubernetes VERSION]
+                         Simulate the replicator with N seeds (10,000), and run the disaster-recovery runbooks
+                         on each server; kube-apiserver (1.34) runs with its controllers and needs micromamba
+  conformance upgrade    Finish rotations and a pair that commit df2d590 began; builds that commit unless
+                         COFFER_RELEASED names its binary
   conformance vault      Run the provider suite on HashiCorp Vault, with LDAP and AWS logins; needs micromamba
   conformance kubernetes [--alone] [--json] [--focus EXPRESSION]
                          Run Kubernetes' API conformance tests; --alone omits kube-controller-manager,
@@ -79,8 +83,9 @@ Long suites:
   conformance node [--focus EXPRESSION]
                          Run the conformance tests for Secrets, projected volumes, service accounts and
                          webhooks with the upstream kubelet and kube-scheduler (needs root)
-  conformance keys [--seeds N]
-                         Simulate key rotation with N seeds (10,000), and rotate the keys of kube-apiserver
+  conformance keys [simulation | migration | kube-apiserver ...] [--seeds N] [--kubernetes VERSION]
+                         Simulate key rotation with N seeds (10,000), migrate 10,000 Secrets, and rotate the
+                         keys of kube-apiserver (1.37 and 1.30); needs micromamba
   conformance clients [--changes N]
                          Run client-go and controller-runtime programs through N changes (default: 20000)
   conformance trace      Compare trace's verdicts with what containers hold on the upstream kubelet (needs root)
@@ -175,10 +180,9 @@ fn main() -> ExitCode {
         ["conformance", "vault"] => conformance::vault(),
         ["conformance", "backup"] => conformance::backup(),
         ["conformance", "etcd"] => conformance::etcd(),
-        ["conformance", "dr"] => conformance::dr(&["coffer", "kube-apiserver"]),
-        ["conformance", "dr", server @ ("coffer" | "kube-apiserver")] => conformance::dr(&[server]),
-        ["conformance", "keys"] => conformance::keys(10_000),
-        ["conformance", "keys", "--seeds", seeds] => number(seeds).and_then(conformance::keys),
+        ["conformance", "dr", arguments @ ..] => keys::dr(arguments),
+        ["conformance", "keys", arguments @ ..] => keys::rotation(arguments),
+        ["conformance", "upgrade"] => keys::upgrade(),
         ["conformance", "clients"] => conformance::clients(20_000),
         ["conformance", "clients", "--changes", changes] => number(changes).and_then(conformance::clients),
         ["conformance", "kubernetes", options @ ..] => kubernetes_run(options),

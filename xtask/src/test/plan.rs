@@ -52,6 +52,13 @@ const LONG: Selection = &[
     ("coffer/peers", "isolation::"),
 ];
 
+/// Tests that only `cargo xtask conformance dr` and `upgrade` run. Most need peers that only those install.
+const OWN_TASK: Selection = &[
+    ("coffer/peers", "dr::members::"),
+    ("coffer/peers", "dr::upgrade::"),
+    ("coffer/peers", "dr::volumes::"),
+];
+
 /// Tests at a time in each binary. Many wait for a server, so this exceeds a worker's one core.
 const THREADS: usize = 4;
 /// It takes longer than all others together. One more thread keeps it from running alone at the end.
@@ -74,6 +81,9 @@ pub(super) fn jobs(tier: Tier, filters: &[&str]) -> anyhow::Result<Vec<Job>> {
     for binary in build(tier)? {
         let mut tests = binary.tests()?;
         let mut waiting = take(&mut tests, &binary.name, WAITING)?;
+        for test in take(&mut tests, &binary.name, OWN_TASK)? {
+            eprintln!("xtask: left to `conformance dr` or `upgrade`: {}::{test}", binary.name);
+        }
         if tier == Tier::Gate {
             for test in take(&mut tests, &binary.name, LONG)? {
                 eprintln!("xtask: left to `conformance differential`: {}::{test}", binary.name);

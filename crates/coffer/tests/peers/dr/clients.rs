@@ -1,5 +1,6 @@
 //! Clients that use the Secrets of a site while the runbooks run.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -33,8 +34,12 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn start(site: &Site, work: Work) -> Self {
+        Self::on(&site.kubeconfig, work)
+    }
+
+    pub(super) fn on(kubeconfig: &Path, work: Work) -> Self {
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-        let sources = Sources { kubeconfig: Some(site.kubeconfig.clone()), ..Sources::default() };
+        let sources = Sources { kubeconfig: Some(kubeconfig.to_owned()), ..Sources::default() };
         let stop = CancellationToken::new();
         let stopped = stop.clone();
         let thread = std::thread::spawn(move || run(&sources, work, &stopped));

@@ -1,14 +1,21 @@
 //! A disaster-recovery pair of real processes. `cargo xtask conformance dr` runs the long versions.
 
 mod clients;
+mod members;
 mod replicator;
 mod runbook;
 mod site;
+mod stored;
+mod upgrade;
+mod volumes;
+mod workloads;
 
-use coffer_sim::peers::{run, until};
+use coffer_sim::peers::{Etcd, run, until};
 
 use clients::{Client, SECRETS, Work};
 use runbook::{Runbook, section};
+use site::{Site, is_upstream};
+use workloads::Workloads;
 
 const CHECK: &str = "coffer sync check $SITES --wait 5m";
 const ROOT: &str = "etcd-derivation-root";
@@ -18,12 +25,9 @@ fn is_long() -> bool {
     std::env::var_os("COFFER_DR_SERVER").is_some()
 }
 
-fn installed() -> Runbook {
-    let mut book = Runbook::start();
+fn fill(book: &mut Runbook) {
     book.ok("kubectl --kubeconfig $ACTIVE create namespace shop");
     Client::start(&book.active, Work::Fill).finish();
-    book.follow("Install");
-    book
 }
 
 /// Both sites serve the same Secrets, stored under the Active's write key, which each derived for itself.
@@ -59,12 +63,18 @@ fn assert_short_delay_is_reported(book: &mut Runbook) {
     assert!(code == 1 && shown, "{output}");
 }
 
-fn fail_over(book: &mut Runbook) {
+fn fail_over(book: &mut Runbook, workloads: Option<&Workloads>) {
     book.follow("Fail over");
+    if let Some(workloads) = workloads {
+        workloads.assert_standby_is_harmless(book);
+    }
     book.follow("Promote the Standby");
     let (code, output) = book.run("coffer sync run $SITES");
     assert!(code == 1 && output.contains("the target was promoted"), "{output}");
     book.swap_roles();
+    if let Some(workloads) = workloads {
+        workloads.assert_active_runs_them(book);
+    }
 }
 
 fn lose_roots(book: &mut Runbook) {
@@ -84,21 +94,27 @@ fn lose_roots(book: &mut Runbook) {
 #[allow(clippy::print_stderr, reason = "the long run reports its progress")]
 fn the_runbooks_keep_all_secrets_readable_on_both_sites() {
     let long = is_long();
-    let book = &mut installed();
+    let etcd = if long { Etcd::start_cluster() } else { Etcd::start() };
+    let book = &mut Runbook::on(Site::on(etcd, b'a'), Site::start(b'b'));
+    fill(book);
+    let workloads = is_upstream().then(|| Workloads::start(book));
+    let workloads = workloads.as_ref();
+    book.follow("Install");
     let root = book.active.secret(ROOT, "root-key");
     book.follow("Pair");
     let readers = [&book.active, &book.standby].map(|site| Client::start(site, Work::List));
-    let mut writes = rotate_under_load(book, if long { 3 } else { 1 });
+    // Each rotation of kube-apiserver takes minutes.
+    let mut writes = rotate_under_load(book, if long && !is_upstream() { 3 } else { 1 });
     assert_equal_sites(book);
     eprintln!("both sites use key {}", book.active.revision());
     assert_short_delay_is_reported(book);
 
-    fail_over(book);
+    fail_over(book, workloads);
     book.ok("kubectl --kubeconfig $STANDBY -nshop create secret generic never-replicated");
     writes += rotate_under_load(book, 1);
     book.follow("Fail back");
     if long {
-        fail_over(book);
+        fail_over(book, workloads);
         book.follow("Fail back");
     }
     assert_equal_sites(book);
@@ -106,6 +122,9 @@ fn the_runbooks_keep_all_secrets_readable_on_both_sites() {
 
     lose_roots(book);
     assert_equal_sites(book);
+    if let Some(workloads) = workloads {
+        workloads.assert_standby_is_harmless(book);
+    }
     eprintln!("{writes} writes and {:?} complete lists, without a failure", readers.map(Client::finish));
     book.assert_no_key_was_shown(&root);
 }
@@ -131,7 +150,9 @@ fn assert_reported(book: &mut Runbook, reason: &str) {
 #[test]
 fn a_missing_bundle_and_a_different_group_or_root_are_reported_before_ciphertext_flows() {
     const KUBECTL: &str = "kubectl --kubeconfig $STANDBY -nkube-system";
-    let book = &mut installed();
+    let book = &mut Runbook::start();
+    fill(book);
+    book.follow("Install");
     let rule = "ignore-prefix-file.txt=/registry/etcdkeyseedbundles.cluster.alauda.io/";
     book.ok(&format!("{KUBECTL} create configmap etcd-sync-ignore-text --from-literal={rule}"));
     for line in section("Pair").iter().filter(|line| !line.starts_with("coffer sync check")) {

@@ -1,6 +1,7 @@
 //! Runs the commands of `docs/disaster-recovery.md` on two sites.
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -8,6 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use coffer_sim::pages;
 use coffer_sim::peers::{Process, program};
+use regex::{Captures, Regex};
 use tempfile::TempDir;
 
 use super::site::Site;
@@ -19,11 +21,14 @@ const FASTER: [(&str, &str); 4] = [
     ("coffer keys agent", "--poll-interval 3s"),
     ("coffer sync run", "--poll-interval 500ms"),
 ];
+/// Commands that get only the permissions of `deploy/sync/rbac.yaml`.
+const RESTRICTED: [&str; 3] = ["coffer sync run", "coffer sync check", "coffer sync plan"];
 const ROLE_CHANGED: i32 = 3;
 const TIMEOUT: Duration = Duration::from_secs(660);
 
 struct Service {
     name: String,
+    line: String,
     command: Command,
     process: Process,
 }
@@ -34,28 +39,59 @@ pub(super) struct Runbook {
     pub(super) active: Site,
     pub(super) standby: Site,
     home: TempDir,
+    /// The directory of the `coffer` that new commands run.
+    version: PathBuf,
+    /// The shell variables that earlier lines have set.
+    variables: BTreeMap<String, String>,
     /// Every command line so far. Its index names its log.
     lines: Vec<String>,
 }
 
-/// The lines of the first code block after a heading.
+/// The commands in the `sh` blocks between a heading and the next one.
 pub(super) fn section(heading: &str) -> Vec<String> {
     let page = std::fs::read_to_string(pages::path("docs/disaster-recovery.md")).expect("the page");
     let (_, rest) = page.split_once(&format!("# {heading}\n")).expect(heading);
-    rest.split("```").nth(1).expect("a code block").lines().skip(1).map(str::to_owned).collect()
+    let parts = Vec::from_iter(rest.split("```"));
+    let blocks = parts.chunks_exact(2).take_while(|pair| !pair[0].contains("\n#"));
+    let script =
+        String::from_iter(blocks.filter_map(|pair| pair[1].strip_prefix("sh\n"))).replace("\\\n", "");
+    let commands = script.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let commands = Vec::from_iter(commands.map(str::to_owned));
+    assert!(!commands.is_empty(), "{heading} has no commands");
+    commands
 }
 
 impl Runbook {
     pub(super) fn start() -> Self {
+        Self::on(Site::start(b'a'), Site::start(b'b'))
+    }
+
+    pub(super) fn on(active: Site, standby: Site) -> Self {
         let home = tempfile::tempdir().expect("a directory");
-        let coffer = std::env::var_os("COFFER_BINARY").unwrap_or(crate::quiet().get_program().to_owned());
-        for (name, path) in
-            [("coffer", coffer.into()), ("kubectl", program("kubectl")), ("etcdctl", program("etcdctl"))]
-        {
-            std::os::unix::fs::symlink(path, home.path().join(name)).expect("linked");
+        for name in ["kubectl", "etcdctl"] {
+            std::os::unix::fs::symlink(program(name), home.path().join(name)).expect("linked");
         }
-        let (active, standby) = (Site::start(b'a'), Site::start(b'b'));
-        Self { replicator: None, services: Vec::new(), active, standby, home, lines: Vec::new() }
+        std::os::unix::fs::symlink(pages::path("deploy"), home.path().join("deploy")).expect("linked");
+        let (services, version, variables, lines) = Default::default();
+        let mut book = Self { replicator: None, services, active, standby, home, version, variables, lines };
+        book.use_current_version();
+        book
+    }
+
+    pub(super) fn use_current_version(&mut self) {
+        let coffer = std::env::var_os("COFFER_BINARY").unwrap_or(crate::quiet().get_program().to_owned());
+        self.use_version(Path::new(&coffer));
+    }
+
+    /// Selects the binary of later commands. Services keep theirs.
+    pub(super) fn use_version(&mut self, coffer: &Path) {
+        self.version = tempfile::tempdir_in(&self.home).expect("a directory").keep();
+        std::os::unix::fs::symlink(coffer, self.version.join("coffer")).expect("linked");
+    }
+
+    /// Stops the agent or manager that a line started.
+    pub(super) fn stop(&mut self, line: &str) {
+        self.services.remove(self.services.iter().position(|service| service.line == line).expect(line));
     }
 
     pub(super) fn follow(&mut self, heading: &str) {
@@ -81,6 +117,11 @@ impl Runbook {
             replicator.terminate();
             return (replicator.wait(), String::new());
         }
+        if let Some(found) = Regex::new("^(?:export )?([A-Z_]+)=").expect("a pattern").captures(line) {
+            let result = self.run(&format!(r#"{{ {line}; }} && printf %s "${}" > variable"#, &found[1]));
+            self.variables.insert(found[1].to_owned(), text(&self.home.path().join("variable")));
+            return result;
+        }
         let (name, mut command) = (self.lines.len().to_string(), self.command(line));
         self.lines.push(line.to_owned());
         let mut process = Process::start(&name, &mut command, self.home.path());
@@ -90,7 +131,7 @@ impl Runbook {
         if line.starts_with("coffer sync run") {
             self.replicator = Some(process);
         } else {
-            self.services.push(Service { name, command, process });
+            self.services.push(Service { name, line: line.to_owned(), command, process });
         }
         (0, String::new())
     }
@@ -118,26 +159,36 @@ impl Runbook {
         let faster = FASTER.iter().find(|(start, _)| line.starts_with(start));
         let script = faster
             .map_or(line.to_owned(), |(_, flags)| format!("exec {} {flags}", line.trim_end_matches('&')));
-        let home = self.home.path();
+        let (script, home) = (self.with_tls(&script), self.home.path());
         let mut command = Command::new("bash");
         command.args(["-o", "pipefail", "-c", &script]).current_dir(home).env_clear().env("HOME", home);
-        command.env("PATH", format!("{}:/usr/bin:/bin", home.display()));
+        command.env("PATH", format!("{}:{}:/usr/bin:/bin", self.version.display(), home.display()));
+        command.envs(&self.variables);
         command.env("GROUP", "6f1b9e2c").env("COFFER_LOG", "warn,coffer_keys=trace");
         let kubeconfig = |site: &Site| {
-            let path = if line.starts_with("coffer sync") { &site.sync_kubeconfig } else { &site.kubeconfig };
+            let restricted = RESTRICTED.iter().any(|command| line.contains(command));
+            let path = if restricted { &site.sync_kubeconfig } else { &site.kubeconfig };
             path.display().to_string()
         };
         for (role, site) in [("ACTIVE", &self.active), ("STANDBY", &self.standby)] {
             command.env(role, kubeconfig(site));
             command.env(format!("{role}_ETCD"), site.etcd.url()).env(format!("{role}_FILE"), &site.file);
         }
-        let (standby, source, target) =
-            (kubeconfig(&self.standby), self.active.etcd.url(), self.standby.etcd.url());
-        command.env(
-            "SITES",
-            format!("--kubeconfig {standby} --source-etcd-servers {source} --target-etcd-servers {target}"),
-        );
+        let (source, target) = (etcd_flags(&self.active, "source-"), etcd_flags(&self.standby, "target-"));
+        command.env("SITES", format!("--kubeconfig {} {source} {target}", kubeconfig(&self.standby)));
         command
+    }
+
+    /// Adds the TLS flags to each etcd address, and gives etcdctl one member, as the page tells its reader to.
+    fn with_tls(&self, script: &str) -> String {
+        let pattern = Regex::new(r"--(?:endpoints|([a-z-]*)etcd-servers) \$(ACTIVE|STANDBY)_ETCD\b");
+        let flags = |found: &Captures<'_>| {
+            let site = if &found[2] == "ACTIVE" { &self.active } else { &self.standby };
+            found
+                .get(1)
+                .map_or_else(|| site.etcd.ctl_flags().join(" "), |side| etcd_flags(site, side.as_str()))
+        };
+        pattern.expect("a pattern").replace_all(script, flags).into_owned()
     }
 
     /// Every command with its output.
@@ -155,7 +206,7 @@ impl Runbook {
             self.ok(&format!("kubectl --kubeconfig {site} get --raw /metrics"));
         }
         let files = text(&self.active.file) + &text(&self.standby.file);
-        let pattern = regex::Regex::new("[A-Za-z0-9+/]{43}=").expect("a pattern");
+        let pattern = Regex::new("[A-Za-z0-9+/]{43}=").expect("a pattern");
         let mut keys: Vec<_> =
             pattern.find_iter(&files).map(|key| STANDARD.decode(key.as_str()).expect("base64")).collect();
         assert!(keys.len() >= 2, "the files contain keys");
@@ -177,6 +228,11 @@ impl Runbook {
             }
         }
     }
+}
+
+fn etcd_flags(site: &Site, side: &str) -> String {
+    let tls = site.etcd.tls_flags(&format!("{side}etcd-"));
+    format!("--{side}etcd-servers {} {}", site.etcd.url(), tls.join(" "))
 }
 
 fn text(path: &Path) -> String {

@@ -1,17 +1,31 @@
 //! One site: an etcd and an API server that starts with an AES-CBC key of its own.
 
-use std::any::Any;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use coffer_sim::pages;
-use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, Kubectl, Pki};
+use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, KubeControllerManager, Kubectl, Pki};
 
 use crate::quiet;
 
+/// The service accounts of `deploy/keys` and `deploy/sync`.
+const ACCOUNTS: [&str; 3] = ["coffer-keys", "coffer-keys-agent", "coffer-sync"];
+const AUDIT_POLICY: &str = "
+apiVersion: audit.k8s.io/v1
+kind: Policy
+omitStages: [RequestReceived]
+rules:
+- {level: Metadata, verbs: [create], resources: [{group: batch, resources: [jobs]}]}
+- level: Metadata
+  verbs: [create]
+  resources: [{group: '', resources: [pods]}]
+  users: ['system:serviceaccount:kube-system:job-controller']
+";
+
 pub(super) struct Site {
-    _server: Box<dyn Any>,
+    controllers: Option<KubeControllerManager>,
+    server: Server,
     pub(super) etcd: Etcd,
     pub(super) kubeconfig: PathBuf,
     /// Has only the permissions of `deploy/sync/rbac.yaml`.
@@ -20,43 +34,98 @@ pub(super) struct Site {
     pub(super) kubectl: Kubectl,
 }
 
-impl Site {
-    /// `COFFER_DR_SERVER=kube-apiserver` selects upstream's server.
-    pub(super) fn start(key_byte: u8) -> Self {
-        let etcd = Etcd::start();
-        let file = etcd.directory().join("encryption-provider.conf");
+pub(super) enum Server {
+    Coffer(Box<Coffer>),
+    Upstream(Box<KubeApiserver>),
+}
+
+/// Whether `COFFER_DR_SERVER` selects upstream's server.
+pub(super) fn is_upstream() -> bool {
+    std::env::var("COFFER_DR_SERVER").is_ok_and(|name| name == "kube-apiserver")
+}
+
+impl Server {
+    /// Creates the encryption file, and a kubeconfig `KUBECONFIG.ACCOUNT` for each service account.
+    pub(super) fn start(etcd: &Etcd, file: &Path, key_byte: u8) -> Self {
         let config = format!(
             "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources:\n\
              - resources: [secrets]\n  providers: [{{aescbc: {{keys: [{{name: key1, secret: {}}}]}}}}]\n",
             STANDARD.encode([key_byte; 32])
         );
-        std::fs::write(&file, config).expect("written");
+        std::fs::write(file, config).expect("written");
         let options =
-            ApiserverOptions { encryption: Some(&file), reload: true, ..ApiserverOptions::default() };
-        let account =
-            |pki: &Pki| pki.certificate("sync", "system:serviceaccount:kube-system:coffer-sync", &[], &[]);
-        let (kubeconfig, server): (_, Box<dyn Any>) =
-            if std::env::var("COFFER_DR_SERVER").is_ok_and(|name| name == "kube-apiserver") {
-                let server = KubeApiserver::start(&etcd, &options);
-                account(server.pki());
-                (server.kubeconfig().to_owned(), Box::new(server))
-            } else {
-                let pki = Pki::create(&etcd.directory().join("pki"));
-                account(&pki);
-                let server = Coffer::apiserver(quiet, &etcd, &pki, &options);
-                (server.kubeconfig().to_owned(), Box::new(server))
-            };
-        let sync_kubeconfig = etcd.directory().join("sync.kubeconfig");
-        let admin = std::fs::read_to_string(&kubeconfig).expect("a kubeconfig");
-        std::fs::write(&sync_kubeconfig, admin.replace("/admin.", "/sync.")).expect("written");
-        let kubectl = Kubectl::new(&kubeconfig);
-        kubectl.ok(&[
-            "create",
-            "--validate=false",
-            "-f",
-            &pages::path("deploy/sync/rbac.yaml").to_string_lossy(),
-        ]);
-        Self { _server: server, etcd, kubeconfig, sync_kubeconfig, file, kubectl }
+            ApiserverOptions { encryption: Some(file), reload: true, ..ApiserverOptions::default() };
+        if is_upstream() {
+            let policy = file.with_extension("policy");
+            std::fs::write(&policy, AUDIT_POLICY).expect("written");
+            let more = &[
+                format!("--audit-policy-file={}", policy.display()),
+                format!("--audit-log-path={}", file.with_extension("audit").display()),
+            ];
+            let server = KubeApiserver::start(etcd, &ApiserverOptions { more, ..options });
+            write_accounts(server.pki(), server.kubeconfig());
+            return Self::Upstream(Box::new(server));
+        }
+        let pki = Pki::create(&file.with_extension("pki"));
+        let server = Coffer::apiserver(quiet, etcd, &pki, &options);
+        write_accounts(&pki, server.kubeconfig());
+        Self::Coffer(Box::new(server))
+    }
+
+    pub(super) fn kubeconfig(&self) -> &Path {
+        match self {
+            Self::Coffer(server) => server.kubeconfig(),
+            Self::Upstream(server) => server.kubeconfig(),
+        }
+    }
+}
+
+fn write_accounts(pki: &Pki, kubeconfig: &Path) {
+    let admin = std::fs::read_to_string(kubeconfig).expect("a kubeconfig");
+    for account in ACCOUNTS {
+        pki.certificate(account, &format!("system:serviceaccount:kube-system:{account}"), &[], &[]);
+        let restricted = admin.replace("/admin.", &format!("/{account}."));
+        std::fs::write(kubeconfig.with_extension(account), restricted).expect("written");
+    }
+}
+
+impl Site {
+    pub(super) fn start(key_byte: u8) -> Self {
+        Self::on(Etcd::start(), key_byte)
+    }
+
+    pub(super) fn on(etcd: Etcd, key_byte: u8) -> Self {
+        let file = etcd.directory().join("encryption-provider.conf");
+        let server = Server::start(&etcd, &file, key_byte);
+        let kubeconfig = server.kubeconfig().to_owned();
+        let (sync_kubeconfig, kubectl) =
+            (kubeconfig.with_extension("coffer-sync"), Kubectl::new(&kubeconfig));
+        let site = Self { controllers: None, server, etcd, kubeconfig, sync_kubeconfig, file, kubectl };
+        site.manifest("create", "deploy/sync/rbac.yaml");
+        site
+    }
+
+    /// Runs a verb of kubectl on a file in the repository.
+    pub(super) fn manifest(&self, verb: &str, path: &str) {
+        let path = format!("--filename={}", pages::path(path).display());
+        let validation = (verb != "delete").then_some("--validate=false");
+        self.kubectl.ok(&Vec::from_iter([verb, &path].into_iter().chain(validation)));
+    }
+
+    /// Installs the fence, and starts kube-controller-manager.
+    pub(super) fn start_controllers(&mut self) {
+        self.manifest("apply", "deploy/sync/fence.yaml");
+        let Server::Upstream(server) = &self.server else { panic!("set COFFER_DR_SERVER=kube-apiserver") };
+        self.controllers = Some(KubeControllerManager::start(server));
+    }
+
+    pub(super) fn has_controllers(&mut self) -> bool {
+        self.controllers.as_mut().is_some_and(KubeControllerManager::is_running)
+    }
+
+    /// kube-apiserver's audit events for each attempt to create a Job or a Job's Pod.
+    pub(super) fn audit_log(&self) -> String {
+        std::fs::read_to_string(self.file.with_extension("audit")).expect("the audit log")
     }
 
     /// A data field of a Secret in `kube-system`.

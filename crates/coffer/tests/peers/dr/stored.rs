@@ -1,0 +1,63 @@
+//! Data that the binary of commit df2d590 stored. If a test fails, fix the code and keep the data.
+
+use coffer_keys::rotation::machine::State;
+use coffer_sim::pages;
+use coffer_sim::peers::{Etcd, Process, run};
+use serde_json::Value;
+
+use crate::quiet;
+
+const CHECKPOINT: &str = r#"{"complete":true,"marked":false,"revision":4,"source":"active"}"#;
+
+#[test]
+fn the_replicator_resumes_from_a_released_checkpoint() {
+    let (source, target) = (Etcd::start(), Etcd::start());
+    let [changed, deleted] = ["/registry/roles/shop/changed", "/registry/roles/shop/deleted"];
+    source.put("/registry/namespaces/kube-system", br#"{"metadata":{"uid":"active"}}"#);
+    target.put("coffer-sync/registry/owner", b"vm_22bed62b-1b63-4527-b32c-605b29a033b8");
+    for key in [changed, deleted] {
+        source.put(key, b"old");
+        target.put(key, b"old");
+    }
+    target.put("coffer-sync/registry/checkpoint", CHECKPOINT.as_bytes());
+    source.put(changed, b"new");
+    source.ctl(&["del", deleted]);
+
+    let sync = |verb| {
+        let mut command = quiet();
+        command.args(["sync", verb, "--no-api-server"]);
+        command.args(["--source-etcd-servers", source.url(), "--target-etcd-servers", target.url()]);
+        command
+    };
+    let replicator = Process::start("sync", &mut sync("run"), target.directory());
+    assert_eq!(run(sync("check").arg("--wait=2m")).code, 0, "{}", replicator.log());
+    assert_eq!([target.value(changed), target.value(deleted)], [&b"new"[..], b""]);
+}
+
+/// The file has `status.rotation` of each phase. A field that is no longer known would silently become its default.
+#[test]
+fn every_field_of_a_released_manager_state_is_kept() {
+    let path = pages::path("crates/coffer/tests/peers/dr/released/states.jsonl");
+    let lines = std::fs::read_to_string(path).expect("the states");
+    assert_eq!(lines.lines().count(), 4);
+    for line in lines.lines() {
+        let state: State = serde_json::from_str(line).expect("a state");
+        assert_kept(&serde_json::from_str(line).expect("JSON"), &serde_json::json!(state), "rotation");
+    }
+}
+
+fn assert_kept(old: &Value, new: &Value, path: &str) {
+    match old {
+        Value::Object(fields) => {
+            fields.iter().for_each(|(name, old)| assert_kept(old, &new[name], &format!("{path}.{name}")));
+        }
+        Value::Array(items) if !items.is_empty() => {
+            items
+                .iter()
+                .enumerate()
+                .for_each(|(at, old)| assert_kept(old, &new[at], &format!("{path}[{at}]")));
+        }
+        Value::Array(_) if new.is_null() => {}
+        _ => assert_eq!(old, new, "{path}"),
+    }
+}

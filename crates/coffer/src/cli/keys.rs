@@ -46,6 +46,15 @@ pub(crate) enum KeysSubcommand {
     Resume(rotation::Pause),
     /// List the steps of recent rotations
     History,
+    /// Check the preconditions of a rotation or a pair; changes nothing
+    ///
+    /// Exits with 1 if a check fails, and with 4 if a result is unknown.
+    Doctor(rotation::Doctor),
+    /// Write every key that a backup may need to one file
+    ///
+    /// Run it on a control-plane node. The file is written even if it is incomplete:
+    /// the exit code is then 1 if a key is missing, and 4 if one may be.
+    Export(rotation::Export),
     /// Rebuild the EncryptionConfiguration of a backup; needs no cluster
     Recover(rotation::Recover),
     /// Manage the root from which both sites of a pair derive their keys

@@ -192,6 +192,68 @@ pub(crate) struct Pause {
     pub(crate) dry_run: bool,
 }
 
+/// `coffer keys doctor`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Doctor {
+    /// Also check the pair with this Standby; --kubeconfig names the Active
+    #[arg(long, value_name = "FILE")]
+    pub(crate) standby_kubeconfig: Option<PathBuf>,
+
+    /// Context of the Standby, in --standby-kubeconfig or else in the Active's kubeconfig
+    #[arg(long, value_name = "NAME")]
+    pub(crate) standby_context: Option<String>,
+}
+
+/// `coffer keys export`.
+#[derive(Debug, Clone, Args)]
+#[command(group = clap::ArgGroup::new("protection").args(["recipient", "plain"]))]
+pub(crate) struct Export {
+    /// New file for the export
+    #[arg(long, value_name = "FILE", required_unless_present = "dry_run", requires = "protection")]
+    pub(crate) out: Option<PathBuf>,
+
+    /// Encrypt to this age public key; repeat the flag for several
+    #[arg(long, value_name = "KEY")]
+    pub(crate) recipient: Vec<String>,
+
+    /// Do not encrypt the file
+    #[arg(long)]
+    pub(crate) plain: bool,
+
+    /// A node's EncryptionConfiguration, with the history and backups next to it; repeatable
+    /// [default: /etc/kubernetes/encryption-provider.conf, if it exists]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Vec<PathBuf>,
+
+    /// Another history file; repeatable
+    #[arg(long, value_name = "FILE")]
+    pub(crate) history: Vec<PathBuf>,
+
+    /// File with a root; repeatable
+    #[arg(long, value_name = "FILE")]
+    pub(crate) root_file: Vec<PathBuf>,
+
+    /// An earlier export, whose keys are included; repeatable
+    #[arg(long, value_name = "FILE")]
+    pub(crate) merge: Vec<PathBuf>,
+
+    /// File of age-keygen that decrypts --merge; repeatable
+    #[arg(long, value_name = "FILE", requires = "merge")]
+    pub(crate) identity: Vec<PathBuf>,
+
+    /// Do not fail because the key of this name is missing; repeatable
+    #[arg(long, value_name = "NAME", conflicts_with = "offline")]
+    pub(crate) allow_missing: Vec<String>,
+
+    /// Export only the given files, without a cluster
+    #[arg(long)]
+    pub(crate) offline: bool,
+
+    /// List the keys and write nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
 /// `coffer keys recover`.
 #[derive(Debug, Clone, Args)]
 #[command(group = clap::ArgGroup::new("sources").required(true).multiple(true))]
@@ -200,17 +262,25 @@ pub(crate) struct Recover {
     #[arg(long, value_name = "FILE")]
     pub(crate) snapshot: PathBuf,
 
+    /// File of coffer keys export; repeat the flag for several
+    #[arg(long, value_name = "FILE", group = "sources")]
+    pub(crate) export: Vec<PathBuf>,
+
+    /// File of age-keygen that decrypts --export; repeat the flag for several
+    #[arg(long, value_name = "FILE", requires = "export")]
+    pub(crate) identity: Vec<PathBuf>,
+
     /// File with a root; repeat the flag for several
     #[arg(long, value_name = "FILE", group = "sources")]
     pub(crate) root_file: Vec<PathBuf>,
 
-    /// A node's history file, for random and adopted keys
+    /// A node's history file, for random and adopted keys; repeat the flag for several
     #[arg(long, value_name = "FILE", group = "sources")]
-    pub(crate) history: Option<PathBuf>,
+    pub(crate) history: Vec<PathBuf>,
 
-    /// An older EncryptionConfiguration, for adopted keys
+    /// An older EncryptionConfiguration, for adopted keys; repeat the flag for several
     #[arg(long, value_name = "FILE", group = "sources")]
-    pub(crate) config: Option<PathBuf>,
+    pub(crate) config: Vec<PathBuf>,
 
     /// Prefix of all keys in etcd
     #[arg(long, value_name = "PREFIX", default_value = "/registry")]

@@ -1,6 +1,8 @@
 //! Output for people: columns and colours.
 
 pub(crate) mod audit;
+pub(crate) mod doctor;
+pub(crate) mod export;
 pub(crate) mod inspect;
 pub(crate) mod keys;
 pub(crate) mod progress;

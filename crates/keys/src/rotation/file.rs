@@ -1,13 +1,15 @@
 //! Converts between configuration files and their [`Rule`]s, and reads and writes the history of keys.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use coffer_config::encryption::{
-    self, EncryptionConfiguration, Key, Keys, ProviderRule, Reload, ResourceRule,
+    self, EncryptionConfiguration, Key, Keys, ProviderRule, Reload, ResourceRule, Transformers,
 };
-use coffer_crypto::Provider;
+use coffer_crypto::{Provider, Transformer};
 use coffer_types::SecretBytes;
 use coffer_types::go::duration;
+use coffer_types::random::Random;
 use coffer_types::time::{Timestamp, rfc3339};
 use serde_json::{Value as Json, json};
 
@@ -21,6 +23,8 @@ pub struct KeyFile {
     pub rules: Vec<Rule>,
     /// Each value is a provider with at most one key.
     providers: BTreeMap<KeyId, ProviderRule>,
+    /// The rules of the files that were merged in.
+    merged: Vec<Vec<Rule>>,
 }
 
 impl KeyFile {
@@ -46,23 +50,61 @@ impl KeyFile {
     /// Adds the keys of a history file and returns them. A line that a crash cut short is skipped.
     pub fn add_history(&mut self, content: &[u8]) -> Vec<KeyId> {
         let content = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content);
-        let entries = content.split(|byte| b"\r\n".contains(byte)).filter_map(|line| {
-            let entry: Json = serde_json::from_slice(line).ok()?;
-            let kinds = [Provider::AesGcm, Provider::AesCbc, Provider::Secretbox];
-            let kind = kinds.into_iter().find(|kind| entry["type"] == kind.name())?;
-            let secret = entry["secretBase64"].as_str()?.to_owned().into();
-            Some(single(kind, Key { name: entry["keyName"].as_str()?.to_owned(), secret }))
-        });
+        let lines = content.split(|byte| b"\r\n".contains(byte));
+        let entries = lines.filter_map(|line| entry_provider(&serde_json::from_slice(line).ok()?));
         entries.map(|provider| self.insert(provider)).collect()
+    }
+
+    /// Adds one entry of a history or an export, unless it is malformed or contradicts its check value.
+    pub(super) fn add_entry(&mut self, entry: &Json) -> Option<KeyId> {
+        let provider = entry_provider(entry)?;
+        let found = identify(&provider).check_value;
+        let intact = !found.is_empty() && entry["checkValue"].as_str().is_none_or(|stated| stated == found);
+        intact.then(|| self.insert(provider))
+    }
+
+    pub(super) fn add_aes_gcm(&mut self, name: String, secret: SecretBytes) -> KeyId {
+        self.insert(single(Provider::AesGcm, Key { name, secret }))
+    }
+
+    /// Adds the keys of `other`, and keeps its rules apart from those of this file.
+    pub(super) fn merge(&mut self, other: Self) {
+        other.layouts().for_each(|rules| self.add_layout(rules.to_vec()));
+        self.providers.extend(other.providers);
+    }
+
+    pub(super) fn add_layout(&mut self, rules: Vec<Rule>) {
+        if !self.merged.contains(&rules) {
+            self.merged.push(rules);
+        }
+    }
+
+    /// The rules of this file and of each merged one.
+    pub(super) fn layouts(&self) -> impl Iterator<Item = &[Rule]> {
+        [&self.rules].into_iter().chain(&self.merged).map(Vec::as_slice).filter(|rules| !rules.is_empty())
+    }
+
+    /// The transformer that has only this key.
+    pub(super) fn transformer(&self, id: &KeyId, random: Arc<dyn Random>) -> Option<Arc<dyn Transformer>> {
+        let providers = vec![self.providers.get(id)?.clone()];
+        let resources = vec![ResourceRule { resources: vec!["secrets".to_owned()], providers }];
+        let built = Transformers::build("", &EncryptionConfiguration { resources }, random).ok()?;
+        Some(built.transformer_for("", "secrets"))
+    }
+
+    /// A local key as a history or an export records it.
+    pub(super) fn entry(&self, id: &KeyId) -> Option<Json> {
+        let (kind, [key]) = local_keys(self.providers.get(id)?)? else { return None };
+        Some(json!({
+            "revision": id.revision(), "type": kind.name(), "keyName": key.name, "checkValue": id.check_value,
+            "secretBase64": String::from_utf8_lossy(key.secret.expose()),
+        }))
     }
 
     /// The history file's line for a local key.
     pub(super) fn history_line(&self, id: &KeyId, now: Timestamp) -> Option<SecretBytes> {
-        let (kind, [key]) = local_keys(self.providers.get(id)?)? else { return None };
-        let entry = json!({
-            "revision": id.revision(), "type": kind.name(), "keyName": key.name, "checkValue": id.check_value,
-            "secretBase64": String::from_utf8_lossy(key.secret.expose()), "createdAt": rfc3339(now),
-        });
+        let mut entry = self.entry(id)?;
+        entry["createdAt"] = rfc3339(now).into();
         Some(format!("{entry}\n").into())
     }
 
@@ -128,19 +170,30 @@ impl KeyFile {
     }
 
     fn insert(&mut self, provider: ProviderRule) -> KeyId {
-        let rule = ResourceRule { resources: Vec::new(), providers: vec![provider.clone()] };
-        let shown = EncryptionConfiguration { resources: vec![rule] }.shown();
-        let id = shown.iter().flat_map(|rule| &rule.providers).find_map(|shown| {
-            let key = shown.keys.first()?;
-            Some(KeyId {
-                prefix: format!("{}{}:", shown.provider.prefix(), key.name),
-                check_value: key.check_value.clone(),
-            })
-        });
-        let id = id.unwrap_or_default();
+        let id = identify(&provider);
         self.providers.entry(id.clone()).or_insert(provider);
         id
     }
+}
+
+fn identify(provider: &ProviderRule) -> KeyId {
+    let rule = ResourceRule { resources: Vec::new(), providers: vec![provider.clone()] };
+    let shown = EncryptionConfiguration { resources: vec![rule] }.shown();
+    let id = shown.iter().flat_map(|rule| &rule.providers).find_map(|shown| {
+        let key = shown.keys.first()?;
+        Some(KeyId {
+            prefix: format!("{}{}:", shown.provider.prefix(), key.name),
+            check_value: key.check_value.clone(),
+        })
+    });
+    id.unwrap_or_default()
+}
+
+fn entry_provider(entry: &Json) -> Option<ProviderRule> {
+    let kinds = [Provider::AesGcm, Provider::AesCbc, Provider::Secretbox];
+    let kind = kinds.into_iter().find(|kind| entry["type"] == kind.name())?;
+    let secret = entry["secretBase64"].as_str()?.to_owned().into();
+    Some(single(kind, Key { name: entry["keyName"].as_str()?.to_owned(), secret }))
 }
 
 fn local_keys(provider: &ProviderRule) -> Option<(Provider, &[Key])> {

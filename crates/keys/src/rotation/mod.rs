@@ -7,6 +7,8 @@
 pub mod agent;
 mod changes;
 pub mod control;
+pub mod doctor;
+pub mod export;
 pub mod file;
 mod kinds;
 pub mod layout;

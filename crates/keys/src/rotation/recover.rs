@@ -1,4 +1,10 @@
 //! Rebuilds the EncryptionConfiguration of a backup from roots and surviving key files.
+//!
+//! The backup is read three times: for its bundles and state, to find the key of each value, and to read each
+//! value with the finished file as an API server would.
+
+mod rules;
+mod trial;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,11 +22,14 @@ use serde_json::Value as Json;
 use super::Error;
 use super::file::KeyFile;
 use super::kinds::{BUNDLES, CONFIGS, GROUP, to_json};
-use super::layout::{KeyId, Plan, Rule, prefix_of};
+use super::layout::{KeyId, distinct, prefix_of};
 use super::machine::State;
 use super::material::derive_bundle;
+use trial::{Trial, is_object};
 
 const NAME: &str = "the recovered configuration";
+/// The number of unreadable values whose etcd keys are listed.
+const LISTED: usize = 100;
 
 /// Calls its argument with the key and value of every live record of a backup.
 pub type Scan<'a> = &'a mut dyn FnMut(&mut dyn FnMut(&[u8], &[u8])) -> Result<(), String>;
@@ -43,16 +52,22 @@ pub struct Recovered {
     /// The configuration.
     #[serde(skip)]
     pub content: SecretBytes,
-    /// Its keys, the write key first.
+    /// Its keys, the write key of the first rule first.
     pub keys: Vec<String>,
     /// Its resources.
     pub resources: Vec<String>,
-    /// The number of values that it decrypts, by key name.
+    /// The number of values that it decrypts to an object, by key name.
     pub decrypted: BTreeMap<String, u64>,
-    /// The number of values that it does not decrypt, by key name.
+    /// The number of other encrypted values, by key name.
     pub undecryptable: BTreeMap<String, u64>,
     /// The reasons for which bundles yielded no key.
     pub skipped_bundles: Vec<String>,
+    /// The etcd keys of the first 100 undecryptable values.
+    pub unreadable: Vec<String>,
+    /// The number of undecryptable values whose key is in the file, behind an aescbc key that accepts them.
+    pub shadowed: u64,
+    /// The write key that was generated because no known key was safe to write with.
+    pub generated_key: Option<String>,
 }
 
 /// The content of a backup that matters for its configuration.
@@ -60,43 +75,60 @@ pub struct Recovered {
 struct Inventory {
     bundles: Vec<Json>,
     state: State,
-    /// The prefixes of each resource's values.
-    prefixes: BTreeMap<String, BTreeSet<String>>,
+    /// The prefixes of the encrypted values.
+    prefixes: BTreeSet<String>,
 }
 
-/// Builds a configuration and tries it on every encrypted value.
+/// Builds a configuration, and decrypts and decodes every encrypted value with it.
 pub fn recover(scan: Scan<'_>, mut sources: Sources, random: Arc<dyn Random>) -> Result<Recovered, Error> {
     let root = clean_prefix(&sources.prefix).map_err(Error::rejected)?;
     let known: Vec<KeyId> = sources.keys.keys().cloned().collect();
     let mut inventory = Inventory::default();
     each_object(scan, &root, &mut |resource, _, value| inventory.add(resource, value, &known))?;
-    inventory.prefixes.retain(|_, prefixes| prefixes.iter().any(|prefix| !prefix.is_empty()));
     if inventory.prefixes.is_empty() {
         return Err(Error::Rejected(format!("the backup has no encrypted value under {root}")));
     }
     let skipped_bundles = sources.derive(&inventory.bundles);
-    let (keys, resources) = (inventory.needed_keys(&sources.keys), inventory.resources());
-    if keys.iter().all(KeyId::is_identity) {
+    if !sources.keys.keys().any(|key| inventory.prefixes.contains(&key.prefix)) {
         let cause = skipped_bundles
             .last()
-            .map_or("random and adopted keys need --history or --config", String::as_str);
+            .map_or("random and adopted keys need --export, --history or --config", String::as_str);
         return Err(Error::Rejected(format!("none of the backup's keys was recovered: {cause}")));
     }
-    let names = keys.iter().map(KeyId::to_string).collect();
-    let rules = [Rule { resources: resources.clone(), keys }];
+    let mut trial = Trial::new(&sources.keys, &inventory.prefixes, &random);
+    each_object(scan, &root, &mut |resource, key, value| trial.add(resource, key, value))?;
+    let (rules, generated) = rules::choose(&mut sources.keys, &inventory, &trial.usage, &*random)?;
     let content = sources.keys.render(NAME, &rules, "Recovered by coffer keys recover.")?;
     let parsed = encryption::parse(NAME, content.expose(), Reload::Never).map_err(Error::rejected)?;
     let transformers = Transformers::build(NAME, &parsed, random).map_err(Error::rejected)?;
-    let (mut decrypted, mut undecryptable) = (BTreeMap::new(), BTreeMap::new());
+    let mut recovered = Recovered {
+        content,
+        keys: distinct(rules.iter().flat_map(|rule| &rule.keys)).iter().map(KeyId::to_string).collect(),
+        resources: rules.into_iter().flat_map(|rule| rule.resources).collect(),
+        decrypted: BTreeMap::new(),
+        undecryptable: BTreeMap::new(),
+        skipped_bundles,
+        unreadable: Vec::new(),
+        shadowed: 0,
+        generated_key: generated.map(|key| key.to_string()),
+    };
     each_object(scan, &root, &mut |of, key, value| {
-        if value.starts_with(ENCRYPTED_PREFIX) {
-            let readable =
-                transformers.transformer_for(of.group, of.resource).from_storage(value, key).is_ok();
-            let name = KeyId { prefix: prefix_of(value, &known), ..KeyId::default() }.to_string();
-            *if readable { &mut decrypted } else { &mut undecryptable }.entry(name).or_default() += 1;
+        if !value.starts_with(ENCRYPTED_PREFIX) {
+            return;
+        }
+        let name = KeyId { prefix: prefix_of(value, &known), ..KeyId::default() }.to_string();
+        let plain = transformers.transformer_for(of.group, of.resource).from_storage(value, key);
+        if plain.is_ok_and(|plain| is_object(plain.bytes.expose())) {
+            *recovered.decrypted.entry(name).or_default() += 1;
+            return;
+        }
+        *recovered.undecryptable.entry(name).or_default() += 1;
+        recovered.shadowed += u64::from(trial.can_read(key, value));
+        if recovered.unreadable.len() < LISTED {
+            recovered.unreadable.push(String::from_utf8_lossy(key).into_owned());
         }
     })?;
-    Ok(Recovered { content, keys: names, resources, decrypted, undecryptable, skipped_bundles })
+    Ok(recovered)
 }
 
 type Visit<'a> = &'a mut dyn FnMut(StoredResource<'_>, &[u8], &[u8]);
@@ -129,7 +161,9 @@ impl Sources {
 
 impl Inventory {
     fn add(&mut self, of: StoredResource<'_>, value: &[u8], known: &[KeyId]) {
-        self.prefixes.entry(of.to_string()).or_default().insert(prefix_of(value, known));
+        if value.starts_with(ENCRYPTED_PREFIX) {
+            self.prefixes.insert(prefix_of(value, known));
+        }
         let object = || decode_untyped(value).ok().map(|object| to_json(&object));
         if of.group == GROUP && of.resource == BUNDLES.plural {
             self.bundles.extend(object());
@@ -137,23 +171,5 @@ impl Inventory {
             let config = object().unwrap_or_default();
             self.state = serde::Deserialize::deserialize(&config["status"]["rotation"]).unwrap_or_default();
         }
-    }
-
-    /// The resources with encrypted values, and the managed ones that have no object yet.
-    fn resources(&self) -> Vec<String> {
-        let named = self.state.loaded_resources.iter().filter(|name| !name.starts_with('*'));
-        super::layout::distinct(named.chain(self.prefixes.keys()))
-    }
-
-    fn needed_keys(&self, available: &KeyFile) -> Vec<KeyId> {
-        let Plan { keys: planned, write, .. } = &self.state.plan;
-        let used = |key: &KeyId| self.prefixes.values().any(|prefixes| prefixes.contains(&key.prefix));
-        let needed =
-            available.keys().filter(|key| !key.is_identity() && (used(key) || planned.contains(key)));
-        let mut keys: Vec<KeyId> = needed.cloned().collect();
-        keys.sort_by_key(|key| std::cmp::Reverse((write.as_ref() == Some(key), used(key), key.revision())));
-        // The backup may date from before the end of the first migration. The manager prunes this if unused.
-        keys.push(KeyId::default());
-        keys
     }
 }

@@ -3,7 +3,10 @@
 mod change;
 pub(super) mod cluster;
 mod derive;
+mod doctor;
+mod export;
 mod init;
+mod key_files;
 mod migrate;
 mod recover;
 mod root;
@@ -32,6 +35,8 @@ pub(crate) async fn run(global: &Global, command: &KeysSubcommand) -> Result<Exi
         KeysSubcommand::Pause(flags) => change::pause(&cluster.await?, flags, true).await,
         KeysSubcommand::Resume(flags) => change::pause(&cluster.await?, flags, false).await,
         KeysSubcommand::History => cluster.await?.history().await,
+        KeysSubcommand::Doctor(flags) => doctor::run(&cluster.await?, flags).await,
+        KeysSubcommand::Export(flags) => export::run(global, flags).await,
         KeysSubcommand::Recover(flags) => recover::run(global, flags),
         KeysSubcommand::Root(Root::Create(flags)) => root::create(&cluster.await?, flags).await,
         KeysSubcommand::Root(Root::Check(flags)) => root::check(global, flags).await,

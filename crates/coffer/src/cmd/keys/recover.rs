@@ -1,31 +1,35 @@
 //! `coffer keys recover`.
 
-use std::path::Path;
 use std::sync::Arc;
 
-use coffer_keys::rotation::agent::{create_private, read_bounded};
-use coffer_keys::rotation::file::KeyFile;
-use coffer_keys::rotation::recover::{Sources, recover};
+use coffer_keys::rotation::agent::create_private;
+use coffer_keys::rotation::recover::{Recovered, recover};
 use coffer_runtime::random::SystemRandom;
-use coffer_types::SecretBytes;
 
-use super::root;
+use super::key_files::{KeyFiles, require_new};
 use crate::cli::Global;
 use crate::cli::rotation::Recover;
 use crate::cmd::stored;
 use crate::exit::{Exit, Failure};
+use crate::print::escaped;
 use crate::print::progress::Progress;
 use crate::{print, say};
 
 /// Writes the configuration. Exits with 1 if it does not decrypt every value.
 pub(super) fn run(global: &Global, flags: &Recover) -> Result<Exit, Failure> {
     let out = flags.out.as_deref().filter(|_| !flags.dry_run);
-    if let Some(out) = out.filter(|out| out.exists()) {
-        return Err(Failure::usage(format!("{} exists and may contain keys", out.display()))
-            .next("specify a new file with --out"));
-    }
-    let roots = flags.root_file.iter().map(|file| root::read_file(file)).collect::<Result<_, _>>()?;
-    let sources = Sources { roots, keys: surviving_keys(flags)?, prefix: flags.etcd_prefix.clone() };
+    out.map_or(Ok(()), require_new)?;
+    let files = KeyFiles {
+        configs: &flags.config,
+        nodes: &[],
+        histories: &flags.history,
+        roots: &flags.root_file,
+        exports: &flags.export,
+        identities: &flags.identity,
+    };
+    let collection = files.read()?;
+    collection.damage().iter().for_each(|damage| say(&format!("coffer: warning: {}", escaped(damage))));
+    let sources = collection.into_sources(flags.etcd_prefix.clone());
     let backup = stored::backup(&flags.snapshot)?;
     let (mut bar, mut total) = (Progress::items("reading"), 0);
     let mut scan = move |visit: &mut dyn FnMut(&[u8], &[u8])| {
@@ -41,6 +45,7 @@ pub(super) fn run(global: &Global, flags: &Recover) -> Result<Exit, Failure> {
     let recovered = recover(&mut scan, sources, Arc::new(SystemRandom::new())).map_err(Failure::problem)?;
     drop(scan);
     print::keys::recovered(global, &recovered)?;
+    explain(&recovered);
     let complete = recovered.undecryptable.is_empty();
     match out {
         Some(out) if recovered.decrypted.is_empty() => {
@@ -57,23 +62,22 @@ pub(super) fn run(global: &Global, flags: &Recover) -> Result<Exit, Failure> {
     Ok(if complete { Exit::Done } else { Exit::Problem })
 }
 
-fn surviving_keys(flags: &Recover) -> Result<KeyFile, Failure> {
-    let mut keys = match &flags.config {
-        Some(file) => {
-            KeyFile::parse(&file.display().to_string(), read(file)?.expose()).map_err(Failure::problem)?
-        }
-        None => KeyFile::default(),
-    };
-    if let Some(file) = &flags.history
-        && keys.add_history(read(file)?.expose()).is_empty()
-    {
-        return Err(Failure::problem(format!("{} is not a history of keys in UTF-8", file.display()))
-            .next("specify the file named *-history.bak from a node's configuration directory"));
+/// Names the unreadable values, and a write key that exists nowhere else.
+fn explain(recovered: &Recovered) {
+    for key in &recovered.unreadable {
+        say(&format!("coffer: unreadable: {}", escaped(key)));
     }
-    Ok(keys)
-}
-
-fn read(file: &Path) -> Result<SecretBytes, Failure> {
-    read_bounded(file)
-        .map_err(|error| Failure::unreachable(format!("cannot read {}: {error}", file.display())))
+    if 0 < recovered.shadowed {
+        say(&format!(
+            "coffer: two aescbc keys share a name, and no order of them lets a server read {} of these values\n  \
+             read each with: coffer inspect KEY --snapshot FILE --config FILE_WITH_ITS_KEY_ONLY --reveal",
+            recovered.shadowed
+        ));
+    }
+    if let Some(key) = &recovered.generated_key {
+        say(&format!(
+            "coffer: no known key is safe to write with, so the configuration has the new key {key}\n  \
+             install the same file on every node, and export its keys"
+        ));
+    }
 }

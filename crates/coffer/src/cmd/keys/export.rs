@@ -1,0 +1,107 @@
+//! `coffer keys export`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use coffer_keys::rotation::export::{Collection, Coverage, Protection, Written, record};
+use coffer_runtime::api::Api;
+use coffer_runtime::clock::SystemClock;
+use coffer_types::time::Clock as _;
+use tokio::time::timeout;
+
+use super::key_files::{KeyFiles, require_new};
+use crate::cli::Global;
+use crate::cli::rotation::Export;
+use crate::client;
+use crate::exit::{Exit, Failure};
+use crate::print::export::{self as print, Exported};
+
+const DEFAULT_CONFIG: &str = "/etc/kubernetes/encryption-provider.conf";
+/// A server without its etcd accepts requests and never responds.
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(30);
+const NO_RESPONSE: &str = "the API server did not respond in 30 seconds";
+
+/// Writes the export even if it is incomplete, and reports that with the exit code.
+pub(super) async fn run(global: &Global, flags: &Export) -> Result<Exit, Failure> {
+    let out = flags.out.as_deref().filter(|_| !flags.dry_run);
+    out.map_or(Ok(()), require_new)?;
+    let protection = protection(flags)?;
+    let mut collection = read_files(flags)?;
+    let (api, coverage) = match flags.offline {
+        true => (None, Coverage::default()),
+        false => read_cluster(global, &mut collection).await,
+    };
+    let (allowed_missing, missing) =
+        coverage.missing.into_iter().partition(|key| flags.allow_missing.contains(&key.name));
+    let mut exported = Exported {
+        file: out.map(|out| out.display().to_string()),
+        encrypted: !flags.recipient.is_empty(),
+        keys: collection.keys(),
+        roots: collection.root_count(),
+        plugins: collection.plugins(),
+        missing,
+        allowed_missing,
+        unknown: [collection.damage(), &coverage.unknown].concat(),
+        recorded: false,
+    };
+    if let Some(out) = out {
+        let written = collection.write(out, &protection, SystemClock::new().now()).map_err(|error| {
+            let empty = exported.keys.is_empty() && exported.roots == 0;
+            let hint = [&exported.unknown[..], &["name a node's file with --config".to_owned()]].concat();
+            Failure::problem(error).next(if empty { hint.join("\n  ") } else { String::new() })
+        })?;
+        if let Some(api) = &api {
+            record_in_cluster(api, &written, &mut exported).await;
+        }
+    }
+    print::exported(global, &exported)?;
+    Ok(match (exported.missing.is_empty(), exported.unknown.is_empty()) {
+        (false, _) => Exit::Problem,
+        (true, false) => Exit::Undetermined,
+        (true, true) => Exit::Done,
+    })
+}
+
+fn protection(flags: &Export) -> Result<Protection, Failure> {
+    if flags.plain {
+        return Ok(Protection::Plain);
+    }
+    let recipients = flags.recipient.iter().map(|text| text.parse()).collect::<Result<_, _>>();
+    recipients.map(Protection::Age).map_err(|error| {
+        Failure::usage(format!("--recipient: {error}")).next("print it with: age-keygen -y IDENTITY_FILE")
+    })
+}
+
+fn read_files(flags: &Export) -> Result<Collection, Failure> {
+    let default = [PathBuf::from(DEFAULT_CONFIG)];
+    let use_default = flags.config.is_empty() && default[0].try_exists().unwrap_or(true);
+    let files = KeyFiles {
+        configs: &[],
+        nodes: if use_default { &default } else { &flags.config },
+        histories: &flags.history,
+        roots: &flags.root_file,
+        exports: &flags.merge,
+        identities: &flags.identity,
+    };
+    files.read()
+}
+
+async fn read_cluster(global: &Global, collection: &mut Collection) -> (Option<Api>, Coverage) {
+    let api = match client::connect(global).await {
+        Ok(server) => Api::new(server.client),
+        Err(failure) => return (None, Coverage::unreachable(failure.message)),
+    };
+    match timeout(CLUSTER_TIMEOUT, collection.add_cluster(&api)).await {
+        Ok(coverage) => (Some(api), coverage),
+        Err(_) => (None, Coverage::unreachable(NO_RESPONSE.to_owned())),
+    }
+}
+
+async fn record_in_cluster(api: &Api, written: &Written, exported: &mut Exported) {
+    let cause = match timeout(CLUSTER_TIMEOUT, record(api, written)).await {
+        Ok(Ok(recorded)) => return exported.recorded = recorded,
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => NO_RESPONSE.to_owned(),
+    };
+    exported.unknown.push(format!("cannot record the export in the cluster: {cause}"));
+}

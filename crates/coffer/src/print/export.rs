@@ -1,0 +1,81 @@
+//! The output of `coffer keys export`.
+
+use coffer_keys::rotation::export::{Listed, Missing};
+use serde::Serialize;
+
+use super::keys::either;
+use super::{columns, escaped};
+use crate::cli::Global;
+use crate::exit::Failure;
+use crate::say;
+
+/// What `-o json` shows.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Exported {
+    /// `None` in a dry run.
+    pub(crate) file: Option<String>,
+    pub(crate) encrypted: bool,
+    pub(crate) keys: Vec<Listed>,
+    pub(crate) roots: usize,
+    /// The KMS plugins, whose keys cannot be exported.
+    pub(crate) plugins: Vec<String>,
+    pub(crate) missing: Vec<Missing>,
+    pub(crate) allowed_missing: Vec<Missing>,
+    /// The sources that could not be read, and a record that could not be written.
+    pub(crate) unknown: Vec<String>,
+    /// Whether the cluster's annotation lists the keys.
+    pub(crate) recorded: bool,
+}
+
+pub(crate) fn exported(global: &Global, exported: &Exported) -> Result<(), Failure> {
+    let mut rows = vec![vec!["KEY".to_owned(), "CHECK VALUE".to_owned()]];
+    rows.extend(exported.keys.iter().map(|key| vec![key.name.clone(), key.check_value.clone()]));
+    let content = format!("{} and {}", count(exported.keys.len(), "key"), count(exported.roots, "root"));
+    let summary = match &exported.file {
+        Some(file) if exported.encrypted => format!("Wrote {content} to {}, encrypted.", escaped(file)),
+        Some(file) => format!("Wrote {content} to {}, not encrypted.", escaped(file)),
+        None => format!("Would write {content}."),
+    };
+    let names: String = exported.keys.iter().map(|key| format!("{}\n", key.name)).collect();
+    either(global, exported, &format!("{}\n{summary}\n", columns(&rows, "")), &names)?;
+
+    for plugin in &exported.plugins {
+        say(&format!("coffer: warning: the key of {plugin} stays in its KMS; back it up there"));
+    }
+    for key in &exported.allowed_missing {
+        say(&format!("coffer: warning: {}", missing(key)));
+    }
+    for cause in &exported.unknown {
+        say(&format!("coffer: {}", escaped(cause)));
+    }
+    if !exported.unknown.is_empty() {
+        say("  the export may be incomplete; keep it, and repeat the command once this is fixed");
+    }
+    for key in &exported.missing {
+        say(&format!("coffer: {}", missing(key)));
+    }
+    if !exported.missing.is_empty() {
+        say(
+            "  add a node's files with --config, an earlier export with --merge, or a root with --root-file\n  \
+             if a key is lost for good, accept that with --allow-missing NAME",
+        );
+    }
+    Ok(())
+}
+
+fn missing(key: &Missing) -> String {
+    let (name, nodes) = (&key.name, key.nodes.join(", "));
+    escaped(&match &key.check_value {
+        Some(value) if nodes.is_empty() => format!("the export lacks {name} (check value {value})"),
+        Some(value) => format!("the export lacks {name} (check value {value}), which is on {nodes}"),
+        None if nodes.is_empty() => format!("the export lacks {name}"),
+        None => {
+            format!("the export lacks {name}, which may be in the history of {nodes} or of a former node")
+        }
+    })
+}
+
+fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}

@@ -1,0 +1,87 @@
+//! Detects distributions that write the encryption file themselves, and managed control planes.
+
+use coffer_runtime::api::Api;
+use coffer_types::time::Clock;
+use serde_json::Value as Json;
+
+use super::servers::{CONFIG_FLAG, flag};
+use super::site::Platform;
+use super::{Concern, Finding, Outcome, failed, known, warning};
+use crate::rotation::kinds::{annotation, text};
+
+/// Parts of the server's version.
+const MANAGED_VERSIONS: [(&str, &str); 4] =
+    [("-eks-", "Amazon EKS"), ("-gke.", "Google GKE"), ("-aliyun", "Alibaba ACK"), ("+IKS", "IBM Cloud")];
+/// Labels of worker nodes.
+const MANAGED_LABELS: [(&str, &str); 3] = [
+    ("kubernetes.azure.com/cluster", "Azure AKS"),
+    ("doks.digitalocean.com/node-id", "DigitalOcean"),
+    ("lke.linode.com/pool-id", "Akamai LKE"),
+];
+
+/// The warning for a cluster whose encryption file has another owner, if one is detected.
+pub async fn distribution_warning(api: &Api, clock: &dyn Clock) -> Option<String> {
+    let concern = check(&Platform::read(api, clock).await).err()?;
+    (concern.outcome != Outcome::Unknown).then(|| format!("{}; {}", concern.message, concern.fix))
+}
+
+pub(super) fn check(platform: &Platform) -> Finding {
+    if let Some(concern) = self_hosted(platform).or_else(|| managed(platform)) {
+        return Err(concern);
+    }
+    known(&platform.version)?;
+    known(&platform.groups)?;
+    known(&platform.control_plane)?;
+    known(&platform.any_node)?;
+    Ok("no known distribution owns the encryption file".to_owned())
+}
+
+fn self_hosted(platform: &Platform) -> Option<Concern> {
+    let version = platform.version.as_deref().unwrap_or_default();
+    let nodes = platform.control_plane.as_deref().unwrap_or_default();
+    let owns = |name: &str, instead: &str| {
+        failed(
+            format!(
+                "{name} rewrites the encryption file, which would remove Coffer's keys and make data unreadable"
+            ),
+            format!("run no agent on its file, and {instead}"),
+        )
+    };
+    let mut groups = platform.groups.iter().flat_map(|list| list["groups"].as_array()).flatten();
+    if groups.any(|group| group["name"] == "config.openshift.io") {
+        return Some(owns("OpenShift", "set spec.encryption of the APIServer named cluster instead"));
+    }
+    if nodes.iter().any(|node| text(node, "/status/nodeInfo/osImage").starts_with("Talos")) {
+        return Some(owns("Talos", "manage the keys in the machine configuration instead"));
+    }
+    let (name, program) = [("k3s", "k3s"), ("RKE2", "rke2")]
+        .into_iter()
+        .find(|(_, program)| version.contains(&format!("+{program}")))?;
+    let hashed = nodes
+        .iter()
+        .any(|node| !annotation(node, &format!("{program}.io/encryption-config-hash")).is_empty());
+    let pods = platform.pods.as_deref().unwrap_or_default();
+    let uses_its_file =
+        |pod: &Json| flag(pod, CONFIG_FLAG).is_some_and(|path| path.contains("/server/cred/"));
+    Some(match hashed || pods.iter().any(uses_its_file) {
+        true => owns(name, &format!("rotate with: {program} secrets-encrypt rotate-keys")),
+        false => warning(
+            format!("{name} rewrites the encryption file in its server/cred directory"),
+            "give the agents only a file of your own, outside that directory",
+        ),
+    })
+}
+
+fn managed(platform: &Platform) -> Option<Concern> {
+    let version = platform.version.as_deref().unwrap_or_default();
+    let hidden = platform.control_plane.as_ref().is_ok_and(Vec::is_empty);
+    let labelled = |label: &str| {
+        hidden && platform.any_node.as_ref().is_ok_and(|node| node["metadata"]["labels"][label].is_string())
+    };
+    let by_version = MANAGED_VERSIONS.iter().find(|(part, _)| version.contains(part));
+    let (_, name) = by_version.or_else(|| MANAGED_LABELS.iter().find(|(label, _)| labelled(label)))?;
+    Some(failed(
+        format!("{name} manages the control plane, so no agent can reach the encryption file"),
+        "use the provider's encryption of Secrets instead",
+    ))
+}

@@ -1,0 +1,171 @@
+//! Evaluates the setup of rotation on one cluster: access, CRDs, settings, agents and the manager.
+
+use serde_json::Value as Json;
+
+use super::{Concern, Finding, Site, Subject, failed, known, unknown, warning};
+use crate::rotation::kinds::{Config, text};
+use crate::rotation::status::{Condition, DeployState, STALE_AFTER, is_recent};
+
+const AUDITED: &str = "Audited";
+const START_AGENTS: &str =
+    "on each control-plane node, run: coffer keys agent --node-name NAME --config FILE";
+const START_MANAGER: &str = "start one with: coffer keys run --etcd-servers URL";
+
+pub(super) fn access(site: &Site, paired: bool) -> Finding {
+    let mut denied = known(&site.denied_for_rotation)?.clone();
+    if paired {
+        denied.extend_from_slice(known(&site.denied_for_pair)?);
+    }
+    match denied.is_empty() {
+        true => Ok("the user may set up rotation".to_owned()),
+        false => Err(failed(
+            format!("the user may not {}", denied.join(", ")),
+            "use the kubeconfig of an administrator",
+        )),
+    }
+}
+
+pub(super) fn checks(site: &Site) -> Vec<(Subject, Finding)> {
+    let mut findings = vec![(Subject::Crds, crds(site)), (Subject::Settings, settings(site))];
+    if config(site).is_ok_and(|config| config.spec.derivation().is_some()) {
+        findings.push((Subject::Root, root(site)));
+    }
+    findings.extend([
+        (Subject::Agents, agents(site)),
+        (Subject::Manager, manager(site)),
+        (Subject::Audit, audit(site)),
+    ]);
+    findings.extend(conditions(site).into_iter().map(|finding| (Subject::Conditions, finding)));
+    findings
+}
+
+pub(super) fn config(site: &Site) -> Result<&Config, Concern> {
+    let config = known(&site.config)?.as_ref();
+    config.ok_or_else(|| unknown("nothing reports before rotation is set up", "run: coffer keys init"))
+}
+
+fn crds(site: &Site) -> Finding {
+    match known(&site.missing_crds)?.as_slice() {
+        [] => Ok("all three are installed".to_owned()),
+        missing => {
+            Err(failed(format!("{} of the three CRDs are missing", missing.len()), "run: coffer keys init"))
+        }
+    }
+}
+
+fn settings(site: &Site) -> Finding {
+    let Some(config) = known(&site.config)? else {
+        return Err(failed("key rotation is not set up", "run: coffer keys init"));
+    };
+    config.spec.policy(false).map_err(|rule| failed(rule, "correct it with: kubectl edit eec default"))?;
+    if config.paused() {
+        return Err(warning("rotation is paused", "continue with: coffer keys resume"));
+    }
+    Ok(format!("{} keys for {}", config.spec.key_strategy, config.spec.resources.join(", ")))
+}
+
+fn root(site: &Site) -> Finding {
+    match known(&site.root)? {
+        Ok(_) => Ok("the root Secret is valid".to_owned()),
+        Err(problem) => {
+            Err(failed(&problem.message, "install the group's root file with: coffer keys root create"))
+        }
+    }
+}
+
+fn agents(site: &Site) -> Finding {
+    let config = config(site)?;
+    let mut reports = config.nodes();
+    reports.retain(|(_, report)| is_recent(report.observed_at, site.now, STALE_AFTER));
+    let expected: Vec<Vec<&str>> = match config.spec.nodes.as_slice() {
+        [] => known(&site.platform.control_plane)?.iter().map(aliases).collect(),
+        named => named.iter().map(|name| vec![name.as_str()]).collect(),
+    };
+    let silent =
+        expected.iter().filter(|aliases| !reports.iter().any(|(name, _)| aliases.contains(&name.as_str())));
+    let mut silent: Vec<&str> = silent.map(|aliases| aliases[0]).collect();
+    if silent.is_empty() && manager(site).is_ok() {
+        silent.extend(config.status.missing_nodes.iter().map(String::as_str));
+    }
+    if !silent.is_empty() {
+        return Err(failed(format!("no agent reports for {}", silent.join(", ")), START_AGENTS));
+    }
+    let servers = (*known(&site.running_servers)?).max(1);
+    if reports.len() < servers {
+        return Err(failed(
+            format!("agents report for {} of {servers} servers", reports.len()),
+            START_AGENTS,
+        ));
+    }
+    let broken = |state| matches!(state, DeployState::UpdateFailed | DeployState::RestartFailed);
+    if let Some((name, report)) = reports.iter().find(|(_, report)| broken(report.state)) {
+        return Err(failed(format!("{name}: {}", report.message), "fix this on the node; its agent retries"));
+    }
+    match reports.iter().find(|(_, report)| report.state != DeployState::Success) {
+        Some((name, _)) => Err(unknown(
+            format!("the server of {name} has not loaded its file yet"),
+            "follow it with: coffer keys status --wait",
+        )),
+        None => {
+            let names: Vec<&str> = reports.iter().map(|(name, _)| name.as_str()).collect();
+            Ok(format!("the file is loaded on {}", names.join(", ")))
+        }
+    }
+}
+
+/// A Node's name, then its addresses.
+fn aliases(node: &Json) -> Vec<&str> {
+    let addresses = node["status"]["addresses"].as_array().into_iter().flatten();
+    [text(node, "/metadata/name")].into_iter().chain(addresses.map(|entry| text(entry, "/address"))).collect()
+}
+
+fn manager(site: &Site) -> Finding {
+    let config = config(site)?;
+    if !is_recent(config.status.observed_at, site.now, STALE_AFTER) {
+        return Err(failed("no manager has reported in the last 5 minutes", START_MANAGER));
+    }
+    if config.status.observed_generation != config.generation() {
+        return Err(unknown(
+            "the manager has not seen the latest settings",
+            "follow it with: coffer keys status --wait",
+        ));
+    }
+    Ok("a manager has reported in the last 5 minutes".to_owned())
+}
+
+/// The manager's conditions, if they describe the present.
+fn current_conditions(site: &Site) -> Result<&[Condition], Concern> {
+    let config = config(site)?;
+    manager(site)
+        .map_err(|concern| unknown("only a manager with a current report shows this", concern.fix))?;
+    Ok(&config.status.conditions)
+}
+
+fn audit(site: &Site) -> Finding {
+    let condition = current_conditions(site)?.iter().find(|condition| condition.kind == AUDITED);
+    let condition =
+        condition.ok_or_else(|| unknown("the manager reports no audit", "see: coffer keys status"))?;
+    unhealthy(condition).map_or_else(|| Ok("the manager has counted the values in etcd".to_owned()), Err)
+}
+
+fn conditions(site: &Site) -> Vec<Finding> {
+    let conditions = match current_conditions(site) {
+        Ok([]) => return vec![Err(unknown("the manager reports no condition", "see: coffer keys status"))],
+        Ok(conditions) => conditions,
+        Err(concern) => return vec![Err(concern)],
+    };
+    let others = conditions.iter().filter(|condition| condition.kind != AUDITED);
+    let findings: Vec<Finding> = others.filter_map(unhealthy).map(Err).collect();
+    if findings.is_empty() { vec![Ok("the manager reports no other problem".to_owned())] } else { findings }
+}
+
+fn unhealthy(condition: &Condition) -> Option<Concern> {
+    let Condition { kind, status, reason, message, .. } = condition;
+    let message = format!("{kind} is {status} ({reason}): {message}");
+    let fix = format!("follow the message, or look up {reason} under Problems in docs/keys.md");
+    match status.as_str() {
+        "True" => None,
+        "False" => Some(failed(message, fix)),
+        _ => Some(unknown(message, fix)),
+    }
+}

@@ -1,0 +1,183 @@
+//! Evaluates the API servers' version, flags and mounts.
+//!
+//! Static Pods show every server. Metrics and health checks show only the one that responded.
+
+use std::path::Path;
+
+use serde_json::Value as Json;
+
+use super::{Concern, Finding, Site, failed, known, unknown, warning};
+use crate::rotation::kinds::{Config, text};
+
+pub(super) const CONFIG_FLAG: &str = "--encryption-provider-config";
+const RELOAD_FLAG: &str = "--encryption-provider-config-automatic-reload";
+const RELOAD_HOOK: &str = "poststarthook/start-encryption-provider-config-automatic-reload";
+const CONFIG_INFO: &str = "apiserver_encryption_config_controller_last_config_info";
+const RELOADS: &str = "apiserver_encryption_config_controller_automatic_reloads_total";
+const TRANSFORMATIONS: &str = "apiserver_storage_transformation_operations_total";
+/// The first minor version that reloads the file.
+const RELOADS_SINCE: u32 = 26;
+/// The first minor version that publishes the hash of its file.
+const HASH_SINCE: u32 = 34;
+
+pub(super) fn version(site: &Site) -> Finding {
+    let version = known(&site.platform.version)?;
+    match minor(site) {
+        None => {
+            Err(unknown(format!("cannot parse the version {version:?}"), "check it with: kubectl version"))
+        }
+        Some(..RELOADS_SINCE) => Err(failed(
+            format!("{version} cannot reload its encryption file"),
+            format!("upgrade to Kubernetes 1.{RELOADS_SINCE} or later"),
+        )),
+        Some(..HASH_SINCE) => Err(warning(
+            format!(
+                "{version} does not publish the hash of its file, so a reload is proven only by its time"
+            ),
+            format!("upgrade to Kubernetes 1.{HASH_SINCE} or later"),
+        )),
+        Some(_) => Ok(version.clone()),
+    }
+}
+
+pub(super) fn encryption(site: &Site) -> Finding {
+    let fix =
+        format!("start each API server with {CONFIG_FLAG}=FILE; if one has a file already, use a copy of it");
+    if let Some(names) = pods_where(site, |pod| flag(pod, CONFIG_FLAG).is_none_or(str::is_empty)) {
+        return Err(failed(format!("{CONFIG_FLAG} is missing in {names}"), fix));
+    }
+    if pods_show_all(site) {
+        return Ok(format!("every static Pod has {CONFIG_FLAG}"));
+    }
+    let metrics = known(&site.metrics)?;
+    let encrypts = samples(metrics, TRANSFORMATIONS).any(|sample| sample.contains("\"k8s:enc:"));
+    if samples(metrics, CONFIG_INFO).next().is_some() || encrypts {
+        return only_server(site, "has loaded an encryption file", CONFIG_FLAG);
+    }
+    Err(match minor(site) {
+        Some(HASH_SINCE..) => failed("the server has loaded no encryption file", fix),
+        _ => unknown("the server's metrics show no encryption file", fix),
+    })
+}
+
+pub(super) fn reload(site: &Site) -> Finding {
+    let fix = format!("add {RELOAD_FLAG}, or restart each server whenever its state is Updated");
+    let enabled =
+        |pod: &Json| matches!(flag(pod, RELOAD_FLAG), Some("" | "1" | "t" | "T" | "true" | "True" | "TRUE"));
+    if let Some(names) = pods_where(site, |pod| !enabled(pod)) {
+        return Err(warning(format!("automatic reload is off in {names}"), fix));
+    }
+    if pods_show_all(site) {
+        return Ok(format!("every static Pod has {RELOAD_FLAG}"));
+    }
+    if has_reloaded(site) || known(&site.health_checks)?.contains(RELOAD_HOOK) {
+        return only_server(site, "reloads its file", RELOAD_FLAG);
+    }
+    Err(match known(&site.health_checks)?.contains("poststarthook/") {
+        true => warning("the server does not reload its file", fix),
+        false => unknown("the server does not show whether it reloads its file", fix),
+    })
+}
+
+pub(super) fn mount(site: &Site) -> Finding {
+    let fix = "mount the file's directory into the API server's container, not the file";
+    let is_file = |pod: &Json| mounts(pod).is_some_and(|(file, mounts)| mounts.contains(&file));
+    if let Some(names) = pods_where(site, is_file) {
+        return Err(failed(
+            format!("only the file is mounted in {names}, so a new file stays invisible"),
+            fix,
+        ));
+    }
+    let is_absent = |pod: &Json| {
+        mounts(pod).is_some_and(|(file, mounts)| !mounts.iter().any(|mount| file.starts_with(mount)))
+    };
+    if let Some(names) = pods_where(site, is_absent) {
+        return Err(failed(format!("no volume contains the file in {names}"), fix));
+    }
+    if pods_show_all(site) && pods_where(site, |pod| mounts(pod).is_none()).is_none() {
+        return Ok("every static Pod mounts the file's directory".to_owned());
+    }
+    // An edit in place reaches a mounted file too, so only a file that an agent replaced counts.
+    let loaded = |config: &Config| {
+        let (reports, generation) = (config.nodes(), config.status.rotation.plan.generation);
+        0 < generation
+            && !reports.is_empty()
+            && reports.iter().all(|(_, report)| report.loaded_generation == Some(generation))
+    };
+    if has_reloaded(site) && known(&site.config)?.as_ref().is_some_and(loaded) {
+        return only_server(site, "has reloaded a file that its agent replaced", "the mount");
+    }
+    Err(unknown(
+        "neither a static Pod nor a reload shows that each server sees a replaced file",
+        format!("if the server runs in a container, {fix}"),
+    ))
+}
+
+/// The value of a flag of the API server in `pod`; empty for a switch. The last occurrence counts.
+pub(super) fn flag<'a>(pod: &'a Json, name: &str) -> Option<&'a str> {
+    let lists = ["command", "args"].into_iter().filter_map(|field| container(pod)[field].as_array());
+    // A command may be a shell's script.
+    let words: Vec<&str> = lists.flatten().filter_map(Json::as_str).flat_map(str::split_whitespace).collect();
+    (0..words.len()).rev().find_map(|index| match words[index].strip_prefix(name)? {
+        "" if name == CONFIG_FLAG => words.get(index + 1).copied(),
+        "" => Some(""),
+        rest => rest.strip_prefix('='),
+    })
+}
+
+fn container(pod: &Json) -> &Json {
+    let mut containers = pod["spec"]["containers"].as_array().into_iter().flatten();
+    containers
+        .find(|container| container["name"] == "kube-apiserver")
+        .unwrap_or(&pod["spec"]["containers"][0])
+}
+
+/// The encryption file, and the container's mount points.
+fn mounts(pod: &Json) -> Option<(&Path, Vec<&Path>)> {
+    let file = Path::new(flag(pod, CONFIG_FLAG)?.trim_matches(['"', '\'']));
+    let mounts = container(pod)["volumeMounts"].as_array().into_iter().flatten();
+    file.is_absolute().then(|| (file, mounts.map(|mount| Path::new(text(mount, "/mountPath"))).collect()))
+}
+
+/// The names of the matching Pods, if there is one.
+fn pods_where(site: &Site, matches: impl Fn(&Json) -> bool) -> Option<String> {
+    let pods = site.platform.pods.iter().flatten().filter(|pod| matches(pod));
+    let names: Vec<&str> = pods.map(|pod| text(pod, "/metadata/name")).collect();
+    (!names.is_empty()).then(|| names.join(", "))
+}
+
+fn pods_show_all(site: &Site) -> bool {
+    site.platform.pods.as_ref().is_ok_and(|pods| count(site).is_ok_and(|servers| servers <= pods.len()))
+}
+
+/// The number of API servers, by the source that shows the most.
+fn count(site: &Site) -> Result<usize, Concern> {
+    let config = known(&site.config)?.as_ref();
+    let configured = config.map_or(0, |config| config.spec.nodes.len().max(config.nodes().len()));
+    let seen = known(&site.platform.control_plane)?.len().max(*known(&site.running_servers)?);
+    Ok(seen.max(configured).max(1))
+}
+
+/// Passes on the evidence of the responding server only if there is no other server.
+fn only_server(site: &Site, evidence: &str, to_check: &str) -> Finding {
+    match count(site)? {
+        1 => Ok(format!("the server {evidence}")),
+        servers => Err(unknown(
+            format!("one of {servers} servers {evidence}; no static Pod shows the others"),
+            format!("check {to_check} on each control-plane node"),
+        )),
+    }
+}
+
+fn has_reloaded(site: &Site) -> bool {
+    let succeeded = |sample: &str| sample.contains("status=\"success\"") && !sample.ends_with(" 0");
+    site.metrics.as_ref().is_ok_and(|metrics| samples(metrics, RELOADS).any(succeeded))
+}
+
+fn samples<'a>(metrics: &'a str, name: &'a str) -> impl Iterator<Item = &'a str> {
+    metrics.lines().filter_map(move |line| line.strip_prefix(name)?.strip_prefix('{'))
+}
+
+fn minor(site: &Site) -> Option<u32> {
+    site.platform.version.as_ref().ok()?.strip_prefix("v1.")?.split('.').next()?.parse().ok()
+}

@@ -1,0 +1,221 @@
+//! Gathers the facts about one cluster. It sends only reads and SelfSubjectAccessReviews.
+
+use std::time::Duration;
+
+use coffer_runtime::api::{Api, ApiError, CONFIG_MAPS, LEASES, NAMESPACES, ObjectKey, Resource, SECRETS};
+use coffer_types::SecretBytes;
+use coffer_types::time::{Clock, Timestamp};
+use futures::future::try_join_all;
+use serde_json::{Value as Json, json};
+
+use super::{Fact, unknown};
+use crate::rotation::Error;
+use crate::rotation::kinds::{
+    BUNDLES, CONFIGS, Config, DEFINITIONS, NAMESPACE, ROOT_SECRET, STATES, get_request, list, text,
+};
+use crate::rotation::machine::Problem;
+use crate::rotation::material::read_root;
+use crate::rotation::role::{self, Role};
+use crate::rotation::status::is_recent;
+use crate::sync::pair;
+
+/// The time that the server has for each fact.
+const TIMEOUT: Duration = Duration::from_secs(15);
+/// kube-apiserver renews its identity Lease every 10 seconds.
+const SERVER_SILENCE: Duration = Duration::from_secs(120);
+pub(super) const FENCE: &str = "coffer-standby";
+
+const NODES: Resource = Resource::cluster("", "v1", "nodes", "Node");
+const PODS: Resource = Resource::namespaced("", "v1", "pods", "Pod");
+const REVIEWS: Resource =
+    Resource::cluster("authorization.k8s.io", "v1", "selfsubjectaccessreviews", "SelfSubjectAccessReview");
+const BINDINGS: Resource = Resource::cluster(
+    "admissionregistration.k8s.io",
+    "v1",
+    "validatingadmissionpolicybindings",
+    "ValidatingAdmissionPolicyBinding",
+);
+
+/// The requests of `keys init` and `root create`.
+const ROTATION_NEEDS: [(&str, Resource, &str); 6] = [
+    ("create", DEFINITIONS, ""),
+    ("patch", DEFINITIONS, ""),
+    ("create", CONFIGS, ""),
+    ("patch", CONFIGS, ""),
+    ("get", SECRETS, NAMESPACE),
+    ("create", SECRETS, NAMESPACE),
+];
+/// The requests that set and remove the marker.
+const PAIR_NEEDS: [(&str, Resource, &str); 2] =
+    [("create", CONFIG_MAPS, pair::NAMESPACE), ("delete", CONFIG_MAPS, pair::NAMESPACE)];
+
+/// The facts about one cluster at one time.
+pub struct Site {
+    pub(super) now: Timestamp,
+    pub(super) platform: Platform,
+    /// The requests that the user may not make.
+    pub(super) denied_for_rotation: Fact<Vec<String>>,
+    pub(super) denied_for_pair: Fact<Vec<String>>,
+    /// Of the one server that responded.
+    pub(super) metrics: Fact<String>,
+    pub(super) health_checks: Fact<String>,
+    /// The number of live identity Leases.
+    pub(super) running_servers: Fact<usize>,
+    pub(super) missing_crds: Fact<Vec<String>>,
+    pub(super) config: Fact<Option<Config>>,
+    pub(super) root: Fact<Result<SecretBytes, Problem>>,
+    /// The UID of `kube-system`.
+    pub(super) uid: Fact<String>,
+    /// With the marker.
+    pub(super) role: Fact<(Role, Json)>,
+    pub(super) replicator_lease: Fact<Option<Json>>,
+    pub(super) standby_report: Fact<Option<Json>>,
+    pub(super) fence: Fact<Option<Json>>,
+}
+
+/// The facts that identify a distribution.
+pub(super) struct Platform {
+    /// The `gitVersion`.
+    pub(super) version: Fact<String>,
+    pub(super) groups: Fact<Json>,
+    pub(super) control_plane: Fact<Vec<Json>>,
+    /// Null if there is no Node.
+    pub(super) any_node: Fact<Json>,
+    /// The API servers' Pods.
+    pub(super) pods: Fact<Vec<Json>>,
+}
+
+impl Site {
+    /// Reads the facts. A request that fails or takes more than 15 seconds leaves its fact unknown.
+    pub async fn read(api: &Api, clock: &dyn Clock) -> Self {
+        let get = async |what, resource: &Resource, namespace, name| {
+            fact(clock, what, api.get::<Json>(resource, &ObjectKey::new(namespace, name))).await
+        };
+        let page = async |path| fact(clock, path, async { page(api, path).await }).await;
+        let settings = async {
+            let config = fact(clock, "the EtcdEncryptionConfig", config(api)).await;
+            let root = match &config {
+                Ok(config) => {
+                    let name = config.as_ref().map(|config| config.spec.deterministic.root_secret());
+                    fact(clock, "the root Secret", read_root(api, name.unwrap_or(ROOT_SECRET))).await
+                }
+                Err(concern) => Err(concern.clone()),
+            };
+            (config, root)
+        };
+        let (platform, (config, root), metrics, health_checks, running_servers, missing_crds) = tokio::join!(
+            Platform::read(api, clock),
+            settings,
+            page("/metrics"),
+            page("/livez?verbose"),
+            fact(clock, "the servers' Leases", running_servers(api, clock)),
+            fact(clock, "the CRDs", missing_crds(api)),
+        );
+        let (denied_for_rotation, denied_for_pair, system, role, replicator_lease, standby_report, fence) = tokio::join!(
+            fact(clock, "the permissions", denied(api, &ROTATION_NEEDS)),
+            fact(clock, "the permissions", denied(api, &PAIR_NEEDS)),
+            get("the namespace kube-system", &NAMESPACES, "", NAMESPACE),
+            fact(clock, "the marker", role::read(api)),
+            get("the replicator's Lease", &LEASES, NAMESPACE, pair::LEASE),
+            get("the Standby's report", &CONFIG_MAPS, pair::NAMESPACE, pair::REPORT),
+            get("the admission policy bindings", &BINDINGS, "", FENCE),
+        );
+        Self {
+            now: clock.now(),
+            platform,
+            denied_for_rotation,
+            denied_for_pair,
+            metrics,
+            health_checks,
+            running_servers,
+            missing_crds,
+            config,
+            root,
+            uid: system.map(|system| text(&system.unwrap_or_default(), "/metadata/uid").to_owned()),
+            role,
+            replicator_lease,
+            standby_report,
+            fence,
+        }
+    }
+}
+
+impl Platform {
+    pub(super) async fn read(api: &Api, clock: &dyn Clock) -> Self {
+        let document = async |path| api.request::<Json>(get_request(path)?).await;
+        let (version, groups, control_plane, nodes, pods) = tokio::join!(
+            fact(clock, "the server's version", document("/version")),
+            fact(clock, "the API groups", document("/apis")),
+            fact(clock, "the Nodes", list(api, &NODES, "node-role.kubernetes.io/control-plane")),
+            fact(clock, "the Nodes", document("/api/v1/nodes?limit=1")),
+            fact(clock, "the API servers' Pods", list(api, &PODS, "component=kube-apiserver")),
+        );
+        Self {
+            version: version.map(|version| text(&version, "/gitVersion").to_owned()),
+            groups,
+            control_plane,
+            any_node: nodes.map(|nodes| nodes["items"][0].clone()),
+            pods,
+        }
+    }
+}
+
+async fn fact<T>(clock: &dyn Clock, what: &str, read: impl Future<Output = Result<T, ApiError>>) -> Fact<T> {
+    let result = tokio::select! {
+        biased;
+        result = Box::pin(read) => result,
+        () = clock.sleep(TIMEOUT) => Err(ApiError::unreachable("no response in 15 seconds")),
+    };
+    result.map_err(|error| {
+        let fix = match error.code {
+            401 | 403 => "use the kubeconfig of an administrator",
+            _ => "check that the API server is healthy, and try again",
+        };
+        unknown(format!("cannot read {what}: {error}"), fix)
+    })
+}
+
+async fn page(api: &Api, path: &str) -> Result<String, ApiError> {
+    Ok(api.client().request_text(get_request(path)?).await?)
+}
+
+async fn config(api: &Api) -> Result<Option<Config>, ApiError> {
+    match Config::get(api).await {
+        Ok(config) => Ok(Some(config)),
+        Err(Error::NotConfigured) => Ok(None),
+        Err(Error::Api(error)) => Err(error),
+        Err(Error::Rejected(cause)) => Err(ApiError::unreachable(cause)),
+    }
+}
+
+async fn running_servers(api: &Api, clock: &dyn Clock) -> Result<usize, ApiError> {
+    let leases = list(api, &LEASES, "apiserver.kubernetes.io/identity=kube-apiserver").await?;
+    let live =
+        |lease: &&Json| is_recent(text(lease, "/spec/renewTime").parse().ok(), clock.now(), SERVER_SILENCE);
+    Ok(leases.iter().filter(live).count())
+}
+
+async fn missing_crds(api: &Api) -> Result<Vec<String>, ApiError> {
+    let mut missing = Vec::new();
+    for resource in [CONFIGS, BUNDLES, STATES] {
+        let name = format!("{}.{}", resource.plural, resource.group);
+        let crd: Option<Json> = api.get(&DEFINITIONS, &ObjectKey::new("", &name)).await?;
+        if crd.is_none_or(|crd| !crd["metadata"]["deletionTimestamp"].is_null()) {
+            missing.push(name);
+        }
+    }
+    Ok(missing)
+}
+
+async fn denied(api: &Api, needs: &[(&str, Resource, &str)]) -> Result<Vec<String>, ApiError> {
+    let reviews = needs.iter().map(async |(verb, resource, namespace)| {
+        let attributes =
+            json!({"verb": verb, "group": resource.group, "resource": resource.plural, "namespace": namespace});
+        let body =
+            json!({"apiVersion": REVIEWS.api_version(), "kind": REVIEWS.kind, "spec": {"resourceAttributes": attributes}});
+        let review: Json = api.create(&REVIEWS, &ObjectKey::new("", ""), "", &body, "").await?;
+        let place = if namespace.is_empty() { String::new() } else { format!(" in {namespace}") };
+        Ok::<_, ApiError>((review["status"]["allowed"] != true).then(|| format!("{verb} {}{place}", resource.plural)))
+    });
+    Ok(try_join_all(reviews).await?.into_iter().flatten().collect())
+}

@@ -1,0 +1,196 @@
+//! The cluster's part of an export: its keys and roots, the keys that its status names, and the record.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_crypto::check_value::root_check_value;
+use coffer_runtime::api::{Api, ApiError, SECRETS};
+use coffer_types::SecretBytes;
+use serde::Serialize;
+use serde_json::{Value as Json, json};
+
+use super::{Collection, Written};
+use crate::rotation::Error;
+use crate::rotation::kinds::{self, BUNDLES, CONFIG_NAME, CONFIGS, Config, ROOT_SECRET, annotation, text};
+use crate::rotation::layout::KeyId;
+use crate::rotation::material::{KeySecret, Seed, derive_bundle, read_root};
+
+const EXPORTED_KEYS: &str = "coffer.dev/exported-keys";
+/// Each report of an agent can make an update of the annotation conflict.
+const ATTEMPTS: usize = 20;
+
+/// The comparison of a collection with the keys that the cluster knows.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Coverage {
+    /// The keys that the collection lacks.
+    pub missing: Vec<Missing>,
+    /// The reasons for which more keys may be missing.
+    pub unknown: Vec<String>,
+}
+
+/// A key that the cluster knows and the collection lacks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Missing {
+    /// `key_3`, `aescbc/key1` or `root`.
+    pub name: String,
+    /// Without it, the cluster knows only the key's name.
+    pub check_value: Option<String>,
+    /// The nodes that have the key. If only its name is known, the nodes whose histories may have it.
+    pub nodes: Vec<String>,
+}
+
+impl Collection {
+    /// Adds the cluster's keys, roots and derived keys, as far as they are readable. Call it after the files.
+    pub async fn add_cluster(&mut self, api: &Api) -> Coverage {
+        let mut coverage = Coverage::default();
+        let config = match Config::get(api).await {
+            Ok(config) => Some(config),
+            Err(Error::NotConfigured) => None,
+            Err(error) => {
+                coverage.unknown.push(format!("cannot read the EtcdEncryptionConfig: {error}"));
+                if matches!(error, Error::Api(ApiError { code: 0 | 401, .. })) {
+                    return coverage;
+                }
+                None
+            }
+        };
+        for key in coverage.read("the key Secrets", KeySecret::list(api).await) {
+            self.keys.add_revision(key.revision, &key.secret);
+        }
+        let configured = config.as_ref().map(|config| config.spec.deterministic.root_secret());
+        for name in BTreeSet::from([ROOT_SECRET, configured.unwrap_or(ROOT_SECRET)]) {
+            let root = coverage.read("a root Secret", read_root(api, name).await.map(Result::ok));
+            root.into_iter().for_each(|root| self.add_root(root));
+        }
+        let bundles = match kinds::list(api, &BUNDLES, "").await {
+            Err(error) if error.is_not_found() => Vec::new(),
+            result => coverage.read("the seed bundles", result),
+        };
+        let underived = self.derive(bundles);
+        if !underived.is_empty() {
+            let roots = coverage.read("the earlier roots", roots_of(api, &underived).await);
+            roots.into_iter().for_each(|root| self.add_root(root));
+        }
+        let underived = self.derive(underived);
+        coverage.missing = self.missing(config.as_ref(), &underived);
+        coverage
+    }
+
+    /// Adds the bundles' keys, and returns the bundles that no root fits.
+    fn derive(&mut self, mut bundles: Vec<Json>) -> Vec<Json> {
+        bundles.retain(|bundle| {
+            let keys = self.roots.iter().filter_map(|root| derive_bundle(bundle, root).ok());
+            keys.map(|key| self.keys.add_revision(key.revision, &key.secret)).count() == 0
+        });
+        bundles
+    }
+
+    fn missing(&self, config: Option<&Config>, underived: &[Json]) -> Vec<Missing> {
+        let reports = config.map(Config::nodes).unwrap_or_default();
+        let mut holders: BTreeMap<&KeyId, BTreeSet<&String>> = BTreeMap::new();
+        for (node, report) in &reports {
+            for key in report.rules.iter().flat_map(|rule| &rule.keys) {
+                holders.entry(key).or_default().insert(node);
+            }
+        }
+        for key in config.iter().flat_map(|config| &config.status.rotation.plan.keys) {
+            holders.entry(key).or_default();
+        }
+        holders.retain(|key, _| !key.check_value.is_empty() && !self.keys.has(key));
+        let identified = holders.iter().map(|(key, nodes)| Missing {
+            name: key.to_string(),
+            check_value: Some(key.check_value.clone()),
+            nodes: nodes.iter().copied().cloned().collect(),
+        });
+
+        // Of a pruned key, only the name is left.
+        let revisions = reports.iter().map(|(_, report)| report.highest_revision);
+        let revisions = revisions.chain(underived.iter().map(|bundle| Seed::of(bundle).revision));
+        let mut names: BTreeSet<String> =
+            revisions.filter(|revision| 0 < *revision).map(|revision| format!("key_{revision}")).collect();
+        let steps = config.iter().flat_map(|config| &config.status.history);
+        let steps = steps.filter(|step| matches!(step.event.as_str(), "Promoted" | "Pruned"));
+        names.extend(steps.flat_map(|step| step.keys.split(", ")).map(str::to_owned));
+        names.retain(|name| !matches!(name.as_str(), "" | "identity") && !name.starts_with("kms/"));
+        for name in self.keys.keys().chain(holders.keys().copied()).map(KeyId::to_string) {
+            name.split(", ").for_each(|part| _ = names.remove(part));
+        }
+        let nodes: Vec<String> = reports.iter().map(|(node, _)| node.clone()).collect();
+        let named = names.into_iter().map(|name| Missing { name, check_value: None, nodes: nodes.clone() });
+        identified.chain(named).chain(config.and_then(|config| self.missing_root(config))).collect()
+    }
+
+    fn missing_root(&self, config: &Config) -> Option<Missing> {
+        let (group, published) = (&config.spec.derivation()?.group, &config.status.keyring.root_check_value);
+        let check_value = (!published.is_empty()).then(|| published.clone());
+        let fits = |root: &SecretBytes| {
+            check_value.is_none() || root_check_value(root.expose(), group) == check_value
+        };
+        (!self.roots.iter().any(fits)).then(|| Missing {
+            name: "root".to_owned(),
+            check_value,
+            nodes: Vec::new(),
+        })
+    }
+}
+
+impl Coverage {
+    /// The result for a cluster that cannot be read.
+    pub fn unreachable(cause: String) -> Self {
+        Self { missing: Vec::new(), unknown: vec![cause] }
+    }
+
+    fn read<T: Default>(&mut self, what: &str, result: Result<T, ApiError>) -> T {
+        result.map_err(|error| self.unknown.push(format!("cannot read {what}: {error}"))).unwrap_or_default()
+    }
+}
+
+/// The roots of earlier dimensions. They have no label, so each must prove itself on a bundle.
+async fn roots_of(api: &Api, bundles: &[Json]) -> Result<Vec<SecretBytes>, ApiError> {
+    let mut roots = Vec::new();
+    for secret in kinds::list(api, &SECRETS, "").await? {
+        if secret["data"]["root-key"].is_string() {
+            roots.extend(read_root(api, text(&secret, "/metadata/name")).await?);
+        }
+    }
+    let checked =
+        bundles.iter().filter(|bundle| !annotation(bundle, "coffer.dev/root-check-value").is_empty());
+    roots.retain(|root| checked.clone().any(|bundle| derive_bundle(bundle, root).is_ok()));
+    Ok(roots)
+}
+
+/// Adds the check values of an export to the annotation `coffer.dev/exported-keys`.
+/// Returns `false` if rotation is not set up.
+pub async fn record(api: &Api, written: &Written) -> Result<bool, Error> {
+    let mut attempts = 1;
+    loop {
+        match try_record(api, written).await {
+            Err(Error::NotConfigured) => return Ok(false),
+            Err(error) if error.is_conflict() && attempts < ATTEMPTS => attempts += 1,
+            result => return result.map(|()| true),
+        }
+    }
+}
+
+async fn try_record(api: &Api, written: &Written) -> Result<(), Error> {
+    let config = Config::get(api).await?;
+    let before: BTreeSet<String> = match annotation(&config.object, EXPORTED_KEYS) {
+        "" => BTreeSet::new(),
+        listed => serde_json::from_str(listed).map_err(|_| {
+            Error::Rejected(format!(
+                "{EXPORTED_KEYS} is not a JSON array of strings; remove it with: \
+                 kubectl annotate eec {CONFIG_NAME} {EXPORTED_KEYS}-"
+            ))
+        })?,
+    };
+    let after: BTreeSet<&String> = before.iter().chain(&written.check_values).collect();
+    if after.len() == before.len() {
+        return Ok(());
+    }
+    let version = &config.object["metadata"]["resourceVersion"];
+    let annotations = json!({EXPORTED_KEYS: json!(after).to_string()});
+    let body = json!({"metadata": {"resourceVersion": version, "annotations": annotations}});
+    Ok(kinds::patch(api, &CONFIGS, CONFIG_NAME, "", &body).await?)
+}

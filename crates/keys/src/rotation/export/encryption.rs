@@ -1,0 +1,97 @@
+//! The age encryption of an export.
+
+use std::io::{Read as _, Write as _};
+use std::path::Path;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use age::{DecryptError, Decryptor, Encryptor, IdentityFile};
+use coffer_types::SecretBytes;
+
+use super::files::{read, utf8};
+use crate::rotation::Error;
+
+const BINARY: &[u8] = b"age-encryption.org/";
+const ARMORED: &[u8] = b"-----BEGIN AGE ENCRYPTED FILE-----";
+
+/// The public key of an age identity.
+#[derive(Clone)]
+pub struct Recipient(Arc<dyn age::Recipient + Send + Sync>);
+
+impl FromStr for Recipient {
+    type Err = Error;
+
+    /// The error does not quote `text`, which may be a private key that was given by mistake.
+    #[expect(deprecated, reason = "X25519 is the default of age-keygen")]
+    fn from_str(text: &str) -> Result<Self, Error> {
+        match (text.trim().parse::<age::x25519::Recipient>(), text.trim().parse::<age::pq::Recipient>()) {
+            (Ok(recipient), _) => Ok(Self(Arc::new(recipient))),
+            (_, Ok(recipient)) => Ok(Self(Arc::new(recipient))),
+            _ => Err(Error::rejected("it is not an age public key, which starts with age1")),
+        }
+    }
+}
+
+/// The protection of an export.
+#[derive(Clone)]
+#[non_exhaustive]
+pub enum Protection {
+    /// Each recipient can decrypt it. There must be at least one.
+    Age(Vec<Recipient>),
+    /// Only the file's mode protects it.
+    Plain,
+}
+
+impl Protection {
+    pub(super) fn apply(&self, plain: SecretBytes) -> Result<SecretBytes, Error> {
+        let Self::Age(recipients) = self else { return Ok(plain) };
+        let encryptor = Encryptor::with_recipients(recipients.iter().map(|recipient| &*recipient.0 as _))
+            .map_err(|error| Error::Rejected(format!("cannot encrypt the export: {error}")))?;
+        let mut writer = encryptor.wrap_output(Vec::new()).map_err(Error::rejected)?;
+        writer
+            .write_all(plain.expose())
+            .and_then(|()| writer.finish())
+            .map(Into::into)
+            .map_err(Error::rejected)
+    }
+}
+
+/// The private keys that decrypt exports.
+#[derive(Default)]
+pub struct Identities(Vec<Box<dyn age::Identity + Send + Sync>>);
+
+impl Identities {
+    /// Adds a file that `age-keygen` wrote.
+    pub fn add_file(&mut self, path: &Path) -> Result<(), Error> {
+        let parsed = IdentityFile::from_buffer(utf8(read(path)?).expose()).ok();
+        let found = parsed.and_then(|file| file.into_identities().ok()).filter(|found| !found.is_empty());
+        self.0.extend(found.ok_or_else(|| {
+            Error::Rejected(format!("{} is not an unencrypted identity file of age-keygen", path.display()))
+        })?);
+        Ok(())
+    }
+
+    /// Decrypts `content`, unless it is plain.
+    pub(super) fn decrypt(&self, content: SecretBytes) -> Result<SecretBytes, &'static str> {
+        const DAMAGED: &str = "it is damaged or incomplete; copy it again, in binary mode";
+        if content.expose().trim_ascii_start().starts_with(ARMORED) {
+            return Err("it has ASCII armor; decrypt it with: age --decrypt");
+        }
+        if !content.expose().starts_with(BINARY) {
+            return Ok(content);
+        }
+        let decryptor = Decryptor::new_buffered(content.expose()).map_err(|_| DAMAGED)?;
+        let mut reader = decryptor.decrypt(self.0.iter().map(|identity| &**identity as _)).map_err(
+            |error| match error {
+                DecryptError::NoMatchingKeys if self.0.is_empty() => "it is encrypted; add --identity FILE",
+                DecryptError::NoMatchingKeys => "it is not encrypted to any of the given identities",
+                _ => DAMAGED,
+            },
+        )?;
+        // The buffer never grows, so it leaves no copy behind.
+        let mut plain = Vec::with_capacity(content.len());
+        let result = reader.read_to_end(&mut plain);
+        let plain = SecretBytes::from(plain);
+        result.map(|_| plain).map_err(|_| DAMAGED)
+    }
+}

@@ -1,0 +1,138 @@
+//! Reads keys from configurations, histories, backup directories and exports.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use coffer_types::SecretBytes;
+use serde_json::Value as Json;
+
+use super::{Collection, Identities};
+use crate::rotation::Error;
+use crate::rotation::agent::read_bounded;
+use crate::rotation::file::KeyFile;
+
+/// The limit of [`read_bounded`].
+pub(super) const LARGEST_FILE: usize = 16 << 20;
+
+impl Collection {
+    /// Adds an EncryptionConfiguration.
+    pub fn add_config(&mut self, path: &Path) -> Result<(), Error> {
+        self.keys.merge(parse(path)?);
+        Ok(())
+    }
+
+    /// Adds a node's configuration, with the history and the backups that its agent keeps next to it.
+    pub fn add_node(&mut self, path: &Path) -> Result<(), Error> {
+        self.add_config(path)?;
+        let path = path.canonicalize().map_err(|error| unreadable(path, &error))?;
+        let history = sibling(&path, "history.bak");
+        if history.try_exists().unwrap_or(true)
+            && let Err(error) = self.add_entries(&history)
+        {
+            self.damage.push(error.to_string());
+        }
+        let directory = sibling(&path, "bak");
+        let backups =
+            directory.read_dir().and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+        match backups {
+            Ok::<Vec<PathBuf>, _>(backups) => backups.iter().for_each(|backup| self.add_backup(backup)),
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => self.damage.push(unreadable(&directory, &error).to_string()),
+        }
+        Ok(())
+    }
+
+    /// Adds a history file, which must contain a key.
+    pub fn add_history(&mut self, path: &Path) -> Result<(), Error> {
+        match self.add_entries(path)? {
+            0 => Err(Error::Rejected(format!(
+                "{} is not a history of keys; specify the file named *-history.bak from a node's \
+                 configuration directory",
+                path.display()
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Adds an export, encrypted or plain.
+    pub fn add_export(&mut self, path: &Path, identities: &Identities) -> Result<(), Error> {
+        let plain = identities.decrypt(read(path)?).map_err(str::to_owned);
+        plain.and_then(|plain| self.decode(utf8(plain).expose())).map_err(|cause| unreadable(path, &cause))
+    }
+
+    fn add_backup(&mut self, path: &Path) {
+        match parse(path) {
+            Ok(mut file) => {
+                // A backup's rules say nothing about today's write key.
+                file.rules.clear();
+                self.keys.merge(file);
+            }
+            // An agent is writing this copy of the current file, or was killed while it did.
+            Err(_) if path.extension().is_some_and(|extension| extension == "tmp") => {}
+            Err(error) => self.damage.push(error.to_string()),
+        }
+    }
+
+    /// Returns the number of keys in a history.
+    fn add_entries(&mut self, path: &Path) -> Result<usize, Error> {
+        let text = utf8(read(path)?);
+        let mut added = 0;
+        for (index, entry) in entries(text.expose()).into_iter().enumerate() {
+            match entry.and_then(|entry| self.keys.add_entry(&entry)) {
+                Some(_) => added += 1,
+                None => self.damage.push(format!("entry {} of {} is damaged", index + 1, path.display())),
+            }
+        }
+        Ok(added)
+    }
+}
+
+/// The entries of a history, which an editor may have indented. One that is not JSON is `None`.
+fn entries(text: &[u8]) -> Vec<Option<Json>> {
+    if let Ok(all) = serde_json::Deserializer::from_slice(text).into_iter().collect::<Result<Vec<Json>, _>>()
+    {
+        return all.into_iter().map(Some).collect();
+    }
+    let lines = text.split(|byte| b"\r\n".contains(byte)).filter(|line| !line.trim_ascii().is_empty());
+    let parsed: Vec<_> = lines.map(serde_json::from_slice::<Json>).collect();
+    // A crash can cut a line short. The agent then records the key again before it uses it.
+    let torn = |index: usize| {
+        parsed[index].as_ref().is_err_and(serde_json::Error::is_eof)
+            && parsed[index..].iter().any(Result::is_ok)
+    };
+    (0..parsed.len())
+        .filter(|index| !torn(*index))
+        .map(|index| parsed[index].as_ref().ok().cloned())
+        .collect()
+}
+
+fn parse(path: &Path) -> Result<KeyFile, Error> {
+    KeyFile::parse(&path.display().to_string(), utf8(read(path)?).expose())
+}
+
+pub(super) fn read(path: &Path) -> Result<SecretBytes, Error> {
+    read_bounded(path).map_err(|error| unreadable(path, &error))
+}
+
+/// Removes a byte order mark, and converts the UTF-16 that PowerShell's redirection writes.
+pub(super) fn utf8(content: SecretBytes) -> SecretBytes {
+    let (unit, rest): (fn([u8; 2]) -> u16, _) = match content.expose() {
+        [0xef, 0xbb, 0xbf, rest @ ..] => return rest.to_vec().into(),
+        [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
+        [0xfe, 0xff, rest @ ..] => (u16::from_be_bytes, rest),
+        _ => return content,
+    };
+    let characters = char::decode_utf16(rest.as_chunks().0.iter().copied().map(unit));
+    characters.map(|character| character.unwrap_or(char::REPLACEMENT_CHARACTER)).collect::<String>().into()
+}
+
+/// The agent's `encryption-provider-<suffix>` for `encryption-provider.conf`.
+fn sibling(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.file_stem().unwrap_or_default().to_owned();
+    name.push(format!("-{suffix}"));
+    path.with_file_name(name)
+}
+
+fn unreadable(path: &Path, cause: &dyn std::fmt::Display) -> Error {
+    Error::Rejected(format!("cannot read {}: {cause}", path.display()))
+}

@@ -1,0 +1,68 @@
+//! The content of an export: one JSON document, whose keys are entries as in a history file.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use coffer_crypto::check_value::root_check_value;
+use coffer_crypto::derive::SECRET_LEN;
+use coffer_types::SecretBytes;
+use coffer_types::time::{Timestamp, rfc3339};
+use serde::Deserialize as _;
+use serde_json::{Value as Json, json};
+
+use super::Collection;
+use crate::rotation::layout::Rule;
+
+const FORMAT: &str = "coffer-keys-export";
+const VERSION: u64 = 1;
+
+impl Collection {
+    pub(super) fn encode(&self, now: Timestamp) -> SecretBytes {
+        let keys = self.keys.keys().filter(|key| !key.check_value.is_empty());
+        let keys: Vec<Json> = keys.filter_map(|key| self.keys.entry(key)).collect();
+        let roots = self.roots.iter().map(|root| {
+            json!({"checkValue": root_check_value(root.expose(), FORMAT), "secretBase64": STANDARD.encode(root.expose())})
+        });
+        let document = json!({
+            "format": FORMAT, "version": VERSION, "createdAt": rfc3339(now), "keys": keys,
+            "roots": roots.collect::<Vec<_>>(), "configurations": self.keys.layouts().collect::<Vec<_>>(),
+        });
+        format!("{document:#}\n").into()
+    }
+
+    /// Adds all of an export, or fails. No error quotes the content.
+    pub(super) fn decode(&mut self, text: &[u8]) -> Result<(), String> {
+        let document: Json = serde_json::from_slice(text).map_err(|error| {
+            format!("it is not a complete export of keys: invalid JSON in line {}", error.line())
+        })?;
+        if document["format"] != FORMAT {
+            return Err(format!("it is not an export of keys: \"format\" is not {FORMAT:?}"));
+        }
+        match document["version"].as_u64() {
+            Some(VERSION) => {}
+            Some(other) => return Err(format!("it has version {other}; read it with a newer coffer")),
+            None => return Err("\"version\" is not an integer".to_owned()),
+        }
+        let list = |name: &str| document[name].as_array().ok_or_else(|| format!("{name:?} is not a list"));
+        let damaged =
+            |name: &str, index| format!("{name}[{index}] is damaged: it does not match its check value");
+        for (index, entry) in list("keys")?.iter().enumerate() {
+            let checked = entry["checkValue"].is_string();
+            self.keys.add_entry(entry).filter(|_| checked).ok_or_else(|| damaged("keys", index))?;
+        }
+        for (index, entry) in list("roots")?.iter().enumerate() {
+            self.add_root(root(entry).ok_or_else(|| damaged("roots", index))?);
+        }
+        for (index, rules) in list("configurations")?.iter().enumerate() {
+            let rules = Vec::<Rule>::deserialize(rules);
+            self.keys
+                .add_layout(rules.map_err(|_| format!("configurations[{index}] is not a list of rules"))?);
+        }
+        Ok(())
+    }
+}
+
+fn root(entry: &Json) -> Option<SecretBytes> {
+    let root = SecretBytes::from(STANDARD.decode(entry["secretBase64"].as_str()?).ok()?);
+    (root.len() == SECRET_LEN && entry["checkValue"] == root_check_value(root.expose(), FORMAT)?)
+        .then_some(root)
+}

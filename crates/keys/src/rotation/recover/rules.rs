@@ -1,0 +1,173 @@
+//! Chooses the rules of a recovered file: each resource's keys, their order, and the write key.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_crypto::derive::to_base64;
+use coffer_types::random::{Random, uuid};
+
+use super::Inventory;
+use super::trial::Usage;
+use crate::rotation::file::KeyFile;
+use crate::rotation::layout::{KeyId, Rule, covers, distinct, revision_of};
+use crate::rotation::{Error, generate};
+
+/// Returns the rules, and the write key that was added to `keys` if no known one is safe.
+pub(super) fn choose(
+    keys: &mut KeyFile,
+    inventory: &Inventory,
+    usage: &BTreeMap<String, Usage>,
+    random: &dyn Random,
+) -> Result<(Vec<Rule>, Option<KeyId>), Error> {
+    let name = format!("recovered-{}", uuid(random).map_err(Error::rejected)?);
+    let mut with_new = KeyFile::default();
+    let new = with_new.add_aes_gcm(name, to_base64(&generate(random)?));
+    let evidence = Evidence { keys, inventory, usage };
+    let mut rules: Vec<Rule> = Vec::new();
+    for resource in evidence.resources() {
+        let keys = evidence.keys_of(&resource, &new);
+        match rules.iter_mut().find(|rule| rule.keys == keys && !resource.starts_with('*')) {
+            Some(rule) => rule.resources.push(resource),
+            None => rules.push(Rule { resources: vec![resource], keys }),
+        }
+    }
+    keys.merge(with_new);
+    let generated = rules.iter().any(|rule| rule.keys.contains(&new));
+    Ok((join_by_plugin(rules), generated.then_some(new)))
+}
+
+struct Evidence<'a> {
+    keys: &'a KeyFile,
+    inventory: &'a Inventory,
+    usage: &'a BTreeMap<String, Usage>,
+}
+
+impl Evidence<'_> {
+    /// Those with encrypted values, and those that the manager or a file names. Wildcards mask, so they go last.
+    fn resources(&self) -> Vec<String> {
+        let in_files = self.keys.layouts().flatten().flat_map(|rule| &rule.resources);
+        let names = self.inventory.state.loaded_resources.iter().chain(self.usage.keys()).chain(in_files);
+        let names: Vec<String> = names
+            .map(|name| if name.starts_with('*') { name } else { name.trim_end_matches('.') }.to_owned())
+            .collect();
+        let mut names = distinct(names.iter());
+        names.sort_by_key(|name| (name.matches('*').count(), name != "secrets"));
+        names
+    }
+
+    fn keys_of(&self, resource: &str, new: &KeyId) -> Vec<KeyId> {
+        let (state, unused) = (&self.inventory.state, Usage::default());
+        let usage = self.usage.get(resource).unwrap_or(&unused);
+        let rules: Vec<&Rule> = self.keys.layouts().filter_map(|rules| rule_for(rules, resource)).collect();
+        let exempt = !self.usage.contains_key(resource)
+            && !state.loaded_resources.iter().any(|name| name == resource)
+            && rules.iter().all(|rule| rule.keys.iter().all(KeyId::is_identity));
+        if exempt {
+            return vec![KeyId::default()];
+        }
+        let mut readers = usage.keys.clone();
+        let write = match self.unmanaged_rules(resource, usage) {
+            Some(rules) => self.agreed_write_key(&rules),
+            None if 0 < self.highest_revision() => {
+                let used = self.usage.values().flat_map(|usage| &usage.keys);
+                let managed = used.chain(&state.plan.keys).filter(|key| key.revision().is_some());
+                readers.extend(managed.filter(|key| self.keys.has(key)).cloned());
+                // A key without a revision that precedes the newest one may be older or newer.
+                let leads = |rule: &Rule| {
+                    rule.keys.first().is_some_and(|key| !key.is_identity() && key.revision().is_none())
+                };
+                self.newest()
+                    .filter(|newest| !rules.iter().any(|rule| leads(rule) && rule.keys.contains(newest)))
+            }
+            None => self.adopted_write_key(&rules),
+        };
+        let write = write.filter(|key| damage(usage, key, &readers) == 0).unwrap_or(new);
+        readers.remove(write);
+        let mut keys = vec![write.clone()];
+        while let Some(key) = readers
+            .iter()
+            .min_by_key(|key| (damage(usage, key, &readers), std::cmp::Reverse(key.revision())))
+            .cloned()
+        {
+            readers.remove(&key);
+            keys.push(key);
+        }
+        // The backup may date from before the end of the first migration. The manager prunes this if unused.
+        keys.push(KeyId::default());
+        keys
+    }
+
+    /// The resource's rules, if the files that the manager wrote show that it left them alone.
+    fn unmanaged_rules(&self, resource: &str, usage: &Usage) -> Option<Vec<&Rule>> {
+        let is_managed = |rule: &Rule| rule.keys.iter().any(|key| key.revision().is_some());
+        let written = self.keys.layouts().filter(|rules| rules.iter().any(is_managed));
+        let rules: Vec<&Rule> = written.filter_map(|rules| rule_for(rules, resource)).collect();
+        let managed =
+            rules.iter().copied().any(is_managed) || usage.keys.iter().any(|key| key.revision().is_some());
+        (!managed && !rules.is_empty()).then_some(rules)
+    }
+
+    /// The highest revision that is available, or that the backup has written with.
+    fn highest_revision(&self) -> u64 {
+        let stored = self.inventory.prefixes.iter().filter_map(|prefix| revision_of(prefix));
+        let available = self.keys.keys().filter_map(KeyId::revision);
+        stored.chain(available).fold(self.inventory.state.revision, u64::max)
+    }
+
+    /// Any earlier revision may have been replaced because it leaked.
+    fn newest(&self) -> Option<&KeyId> {
+        let highest = Some(self.highest_revision());
+        let used = |key: &KeyId| self.usage.values().any(|usage| usage.keys.contains(key));
+        let newest = self.keys.keys().filter(|key| key.revision() == highest);
+        newest.max_by_key(|key| (self.inventory.state.plan.keys.contains(key), used(key)))
+    }
+
+    /// Adopted keys have no order, so one writes only if no other key can be its successor.
+    fn adopted_write_key<'a>(&'a self, rules: &[&'a Rule]) -> Option<&'a KeyId> {
+        let known: Vec<&KeyId> = self.keys.keys().filter(|key| !key.is_identity()).collect();
+        let listed = |key: &&KeyId| self.keys.layouts().flatten().any(|rule| rule.keys.contains(key));
+        let available = |prefix: &String| known.iter().any(|key| key.prefix == *prefix);
+        match known[..] {
+            _ if !self.inventory.prefixes.iter().all(available) => None,
+            [only] => Some(only),
+            _ if known.iter().all(listed) => self.agreed_write_key(rules),
+            _ => None,
+        }
+    }
+
+    fn agreed_write_key<'a>(&self, rules: &[&'a Rule]) -> Option<&'a KeyId> {
+        let mut firsts = rules.iter().filter_map(|rule| rule.keys.iter().find(|key| !key.is_identity()));
+        firsts.next().filter(|first| self.keys.has(first) && firsts.all(|other| other == *first))
+    }
+}
+
+/// The rule that an API server writes `resource` with.
+fn rule_for<'a>(rules: &'a [Rule], resource: &str) -> Option<&'a Rule> {
+    // A valid file lists a name before the wildcards that cover it.
+    rules.iter().find(|rule| rule.resources.iter().any(|name| covers(name, resource)))
+}
+
+/// The number of values that become unreadable if `key` precedes `later`.
+fn damage(usage: &Usage, key: &KeyId, later: &BTreeSet<KeyId>) -> u64 {
+    let pairs = usage.garbled.iter().filter(|((wrong, right), _)| wrong == key && later.contains(right));
+    pairs.map(|(_, count)| count).sum()
+}
+
+/// A file may name a KMS plugin only once, so the rules that share one become one rule.
+fn join_by_plugin(rules: Vec<Rule>) -> Vec<Rule> {
+    let mut joined: Vec<Rule> = Vec::new();
+    for mut rule in rules {
+        while let Some(index) = joined
+            .iter()
+            .position(|other| other.keys.iter().any(|key| key.is_kms() && rule.keys.contains(key)))
+        {
+            let mut earlier = joined.remove(index);
+            earlier.resources.retain(|name| !rule.resources.iter().any(|later| covers(later, name)));
+            earlier.resources.append(&mut rule.resources);
+            let mut keys = distinct(earlier.keys.iter().chain(&rule.keys));
+            keys.sort_by_key(KeyId::is_identity);
+            rule = Rule { resources: earlier.resources, keys };
+        }
+        joined.push(rule);
+    }
+    joined
+}

@@ -5,6 +5,7 @@ mod config;
 mod deep_rules;
 mod fixture;
 mod foreign_keys;
+mod key_export;
 mod keys;
 mod kms_plugin;
 mod operator;

@@ -1,9 +1,13 @@
 //! Tests of the audit through its public interface.
 
 mod audit;
+mod doctor;
+mod export;
+mod fake_api;
 mod inspect;
 mod migrate;
 mod plugin;
+mod recover;
 mod rotation;
 mod snapshot;
 mod sync;

@@ -1,0 +1,231 @@
+//! The doctor's checks, each on a healthy cluster with one fault.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use coffer_keys::rotation::doctor::{
+    Diagnosis, Outcome, Site, distribution_warning, evaluate, evaluate_pair,
+};
+use coffer_sim::SimClock;
+use coffer_types::time::Timestamp;
+use serde_json::{Value as Json, json};
+
+use crate::fake_api::{CONFIG, FakeApi};
+
+const NOW: &str = "1970-01-01T00:00:00Z";
+const EARLIER: &str = "1969-12-31T23:00:00Z";
+const NODES: &str = "/api/v1/nodes";
+const PODS: &str = "/api/v1/namespaces/kube-system/pods";
+const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+const REVIEWS: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
+const MIRROR: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/etcd-sync-mirror";
+const ROOT: &str = "/api/v1/namespaces/kube-system/secrets/etcd-derivation-root";
+const SYSTEM: &str = "/api/v1/namespaces/kube-system";
+const MARKER: &str = "/api/v1/namespaces/kube-public/configmaps/etcd-sync";
+const REPORT: &str = "/api/v1/namespaces/kube-public/configmaps/etcd-encryption-standby-status";
+const FENCE: &str = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings/coffer-standby";
+
+fn active() -> FakeApi {
+    let container = json!({
+        "command": [
+            "kube-apiserver", "--encryption-provider-config=/etc/enc/file.yaml",
+            "--encryption-provider-config-automatic-reload=true",
+        ],
+        "volumeMounts": [{"mountPath": "/etc/enc/"}],
+    });
+    let config = json!({
+        "metadata": {},
+        "spec": {"keyStrategy": "deterministic", "deterministic": {"replicationGroupID": "g", "activationPolicy": "ready-approval"}},
+        "status": {
+            "observedAt": NOW, "rotation": {"role": "Active", "plan": {"generation": 1}},
+            "deployStatus": {"10.0.0.1": {"state": "Success", "observedAt": NOW, "loadedGeneration": 1}},
+            "conditions": [{"type": "Audited", "status": "True"}, {"type": "Reconciled", "status": "True"}],
+        },
+    });
+    let metrics = "apiserver_encryption_config_controller_last_config_info{hash=\"h\"} 1\n\
+                   apiserver_encryption_config_controller_automatic_reloads_total{status=\"success\"} 1\n";
+    let mut pages = json!({
+        "/version": {"gitVersion": "v1.37.2"}, "/apis": {"groups": []}, "/metrics": metrics,
+        "/livez": "[+]poststarthook/start-informers ok", "/api/v1/namespaces/kube-public": {},
+        NODES: {"items": [{"metadata": {"name": "cp-1"}, "status": {"addresses": [{"address": "10.0.0.1"}]}}]},
+        PODS: {"items": [{"metadata": {"name": "kube-apiserver-cp-1"}, "spec": {"containers": [container]}}]},
+        LEASES: {"items": [{"spec": {"renewTime": NOW}}]}, REVIEWS: {"status": {"allowed": true}},
+        ROOT: {"data": {"root-key": STANDARD.encode([1; 32])}}, SYSTEM: {"metadata": {"uid": "a"}}, CONFIG: config,
+        REPORT: {"data": {"status.json": json!({"observedAt": NOW}).to_string()}},
+    });
+    for plural in ["etcdencryptionconfigs", "etcdkeyseedbundles", "etcdkeyseedbundlestates"] {
+        pages[format!("{CRDS}/{plural}.cluster.alauda.io")] = json!({});
+    }
+    FakeApi { pages: serde_json::from_value(pages).expect("a map"), ..FakeApi::default() }
+}
+
+fn standby() -> FakeApi {
+    changed(
+        active(),
+        &[
+            (SYSTEM, "metadata/uid", json!("b")),
+            (CONFIG, "status/rotation/role", json!("Standby")),
+            (MARKER, "data/status.json", json!("{}")),
+            (MIRROR, "spec", json!({"holderIdentity": "r", "leaseDurationSeconds": 15, "renewTime": NOW})),
+            (FENCE, "spec", json!({})),
+        ],
+    )
+}
+
+/// A page, the path of a field in it, and the field's new value.
+type Change = (&'static str, &'static str, Json);
+
+fn changed(mut fake: FakeApi, changes: &[Change]) -> FakeApi {
+    for (page, path, value) in changes {
+        *path.split_terminator('/').fold(fake.page(page), |parent, name| match name.parse::<usize>() {
+            Ok(index) => &mut parent[index],
+            Err(_) => &mut parent[name],
+        }) = value.clone();
+    }
+    fake
+}
+
+fn clock() -> SimClock {
+    SimClock::new(Timestamp::UNIX_EPOCH)
+}
+
+async fn site(fake: &FakeApi) -> Site {
+    let site = Site::read(&fake.api(), &clock()).await;
+    assert!(fake.sent.lock().iter().all(|(path, _)| path == REVIEWS), "the doctor changed something");
+    site
+}
+
+/// The checks that did not pass.
+fn concerns(diagnosis: &Diagnosis) -> String {
+    assert!(diagnosis.checks.iter().all(|check| check.fix.is_some() == (check.outcome != Outcome::Passed)));
+    let checks = diagnosis.checks.iter().filter(|check| check.outcome != Outcome::Passed);
+    checks.map(|check| format!("{:?} {:?}", check.subject, check.outcome)).collect::<Vec<_>>().join(", ")
+}
+
+async fn check(changes: &[Change], expected: &str) {
+    assert_eq!(concerns(&evaluate(&site(&changed(active(), changes)).await)), expected, "{changes:?}");
+}
+
+#[tokio::test]
+async fn each_fault_of_one_cluster_fails_its_own_check() {
+    const COMMAND: &str = "items/0/spec/containers/0/command";
+    const MOUNT: &str = "items/0/spec/containers/0/volumeMounts/0/mountPath";
+    const FILE: &str = "--encryption-provider-config=/etc/enc/file.yaml";
+    const RELOAD: &str = "--encryption-provider-config-automatic-reload";
+    let live = json!({"spec": {"renewTime": NOW}});
+    check(&[], "").await;
+    for (change, expected) in [
+        (("/version", "gitVersion", json!("v1.25.3")), "Version Failed"),
+        (("/version", "gitVersion", json!("v1.33.0")), "Version Warning"),
+        (("/version", "gitVersion", json!("")), "Version Unknown"),
+        ((REVIEWS, "status/allowed", json!(false)), "Access Failed"),
+        ((PODS, COMMAND, json!(["kube-apiserver", RELOAD])), "Encryption Failed"),
+        ((PODS, COMMAND, json!([FILE, RELOAD, format!("{RELOAD}=false")])), "Reload Warning"),
+        (
+            (
+                PODS,
+                COMMAND,
+                json!(["sh", "-c", format!("exec kube-apiserver {} {RELOAD}", FILE.replace('=', " "))]),
+            ),
+            "",
+        ),
+        ((PODS, MOUNT, json!("/etc/enc/file.yaml")), "Mount Failed"),
+        ((PODS, MOUNT, json!("/etc/en")), "Mount Failed"),
+        ((ROOT, "", Json::Null), "Root Failed"),
+        ((CONFIG, "spec/keepRevisions", json!(0)), "Settings Failed"),
+        ((CONFIG, "metadata/annotations", json!({"coffer.dev/pause": "true"})), "Settings Warning"),
+        ((CONFIG, "status/deployStatus/10.0.0.1/observedAt", json!(EARLIER)), "Agents Failed"),
+        ((CONFIG, "status/deployStatus/10.0.0.1/state", json!("RestartFailed")), "Agents Failed"),
+        ((CONFIG, "status/deployStatus/10.0.0.1/state", json!("Updated")), "Agents Unknown"),
+        ((CONFIG, "status/observedAt", json!(EARLIER)), "Manager Failed, Audit Unknown, Conditions Unknown"),
+        ((CONFIG, "status/conditions/0/status", json!("Unknown")), "Audit Unknown"),
+        (
+            (CONFIG, "status/conditions/1", json!({"type": "OfALaterVersion", "status": "False"})),
+            "Conditions Failed",
+        ),
+        (
+            (LEASES, "items", json!([live, live])),
+            "Encryption Unknown, Reload Unknown, Mount Unknown, Agents Failed",
+        ),
+    ] {
+        check(&[change], expected).await;
+    }
+}
+
+#[tokio::test]
+async fn without_static_pods_the_server_itself_is_the_evidence() {
+    let (no_pods, no_metrics) = ((PODS, "items", json!([])), ("/metrics", "", json!("")));
+    check(std::slice::from_ref(&no_pods), "").await;
+    check(&[no_pods.clone(), no_metrics.clone()], "Encryption Failed, Reload Warning, Mount Unknown").await;
+    let old = ("/version", "gitVersion", json!("v1.30.0"));
+    check(&[no_pods, no_metrics, old], "Version Warning, Encryption Unknown, Reload Warning, Mount Unknown")
+        .await;
+}
+
+#[tokio::test]
+async fn before_init_the_servers_are_still_checked() {
+    let mut fake = active();
+    fake.pages.retain(|path, _| !path.contains("cluster.alauda.io"));
+    assert_eq!(
+        concerns(&evaluate(&site(&fake).await)),
+        "Crds Failed, Settings Failed, Agents Unknown, Manager Unknown, Audit Unknown, Conditions Unknown"
+    );
+}
+
+#[tokio::test]
+async fn no_check_passes_on_facts_that_could_not_be_read() {
+    let mut fake = standby();
+    fake.pages.values_mut().for_each(|page| *page = json!(403));
+    let diagnosis = evaluate_pair(&site(&fake).await, &site(&fake).await);
+    assert!(diagnosis.checks.iter().all(|check| check.outcome == Outcome::Unknown), "{diagnosis:#?}");
+    let shown = json!(diagnosis);
+    assert_eq!((&shown["outcome"], &shown["checks"][0]["site"]), (&json!("Unknown"), &json!("Active")));
+}
+
+#[tokio::test]
+async fn distributions_that_own_the_file_are_named() {
+    let version = |text: &str| ("/version", "gitVersion", json!(text));
+    let hashed = (NODES, "items/0/metadata/annotations", json!({"k3s.io/encryption-config-hash": "start-1"}));
+    let file = json!("--encryption-provider-config=/etc/enc/server/cred/encryption-config.json");
+    for (changes, name, outcome) in [
+        (vec![version("v1.37.1+k3s1")], "k3s", "Warning"),
+        (vec![version("v1.37.1+k3s1"), hashed], "k3s", "Failed"),
+        (
+            vec![version("v1.37.1+rke2r1"), (PODS, "items/0/spec/containers/0/command/1", file)],
+            "RKE2",
+            "Failed",
+        ),
+        (vec![(NODES, "items/0/status/nodeInfo/osImage", json!("Talos (v1.13.7)"))], "Talos", "Failed"),
+        (vec![("/apis", "groups", json!([{"name": "config.openshift.io"}]))], "OpenShift", "Failed"),
+        (vec![version("v1.37.0-eks-4096722")], "Amazon EKS", "Failed"),
+        (vec![version("v1.37.0-gke.1000")], "Google GKE", "Failed"),
+    ] {
+        check(&changes, &format!("Distribution {outcome}")).await;
+        let warning = distribution_warning(&changed(active(), &changes).api(), &clock()).await;
+        assert!(warning.is_some_and(|warning| warning.starts_with(name)), "{name}");
+    }
+    assert_eq!(distribution_warning(&active().api(), &clock()).await, None);
+}
+
+#[tokio::test]
+async fn each_fault_of_a_pair_fails_its_own_check() {
+    let pair = async |active, standby| concerns(&evaluate_pair(&site(&active).await, &site(&standby).await));
+    assert_eq!(pair(active(), standby()).await, "");
+    assert_eq!(pair(standby(), active()).await, "Roles Failed, Replicator Failed, Fence Warning");
+    let held = json!({"problem": {"reason": "KeyNotLoaded", "message": "key_2"}}).to_string();
+    for (change, expected) in [
+        ((SYSTEM, "metadata/uid", json!("a")), "Clusters Failed"),
+        ((MARKER, "", Json::Null), "Roles Failed, Replicator Unknown"),
+        ((CONFIG, "status/rotation/role", json!("Active")), "Roles Failed"),
+        ((ROOT, "data/root-key", json!(STANDARD.encode([2; 32]))), "Roots Failed"),
+        ((CONFIG, "spec/deterministic/dimension", json!("second")), "Group Failed"),
+        ((CONFIG, "spec/keyStrategy", json!("random")), "Group Failed"),
+        ((CONFIG, "spec/resources", json!(["secrets"])), "Resources Failed"),
+        ((MIRROR, "spec/renewTime", json!(EARLIER)), "Replicator Failed"),
+        ((MARKER, "data/status.json", json!(held)), "Replicator Failed"),
+        ((FENCE, "", Json::Null), "Fence Warning"),
+    ] {
+        assert_eq!(pair(active(), changed(standby(), &[change])).await, expected);
+    }
+    assert_eq!(pair(changed(active(), &[(REPORT, "", Json::Null)]), standby()).await, "StandbyReport Failed");
+}

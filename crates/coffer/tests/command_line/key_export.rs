@@ -24,7 +24,7 @@ fn an_export_outlives_its_node_and_recovers_a_backup_from_before_the_first_rotat
     std::fs::write(at.join("identity"), IDENTITY).expect("written");
     check("keys root create --root-file root.key", 0, "Created Secret");
     check("snapshot save before.db", 0, "");
-    check("keys doctor", 1, "fix: run: coffer keys init");
+    check("keys doctor", 1, "fix: set it up with: coffer keys init");
     check("keys rotate --wait", 0, "");
     check("keys doctor", 0, "Passed   Audit");
     check("keys doctor --standby-kubeconfig data/kubeconfig", 1, "the same UID on both sites");
@@ -37,7 +37,7 @@ fn an_export_outlives_its_node_and_recovers_a_backup_from_before_the_first_rotat
 
     // A new node gets only the current file.
     std::fs::copy(at.join("data/encryption.yaml"), at.join("new.yaml")).expect("copied");
-    check("keys export --config new.yaml --dry-run", 1, "which may be in the history of");
+    check("keys export --config new.yaml --dry-run", 1, "the export lacks aesgcm/key1");
     check("keys export --config new.yaml --merge keys.age --identity identity --dry-run", 0, "2 keys");
     up.signal(Signal::INT);
     assert_eq!(up.wait(), 0, "{}", up.log());

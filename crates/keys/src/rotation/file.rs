@@ -59,7 +59,9 @@ impl KeyFile {
     pub(super) fn add_entry(&mut self, entry: &Json) -> Option<KeyId> {
         let provider = entry_provider(entry)?;
         let found = identify(&provider).check_value;
-        let intact = !found.is_empty() && entry["checkValue"].as_str().is_none_or(|stated| stated == found);
+        let intact = !found.is_empty()
+            && entry["keyName"] != ""
+            && entry["checkValue"].as_str().is_none_or(|stated| stated == found);
         intact.then(|| self.insert(provider))
     }
 

@@ -43,7 +43,7 @@ fn active() -> FakeApi {
         },
     });
     let metrics = "apiserver_encryption_config_controller_last_config_info{hash=\"h\"} 1\n\
-                   apiserver_encryption_config_controller_automatic_reloads_total{status=\"success\"} 1\n";
+                   apiserver_encryption_config_controller_automatic_reload_last_timestamp_seconds{status=\"success\"} 1\n";
     let mut pages = json!({
         "/version": {"gitVersion": "v1.37.2"}, "/apis": {"groups": []}, "/metrics": metrics,
         "/livez": "[+]poststarthook/start-informers ok", "/api/v1/namespaces/kube-public": {},

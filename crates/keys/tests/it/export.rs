@@ -77,6 +77,7 @@ fn a_damaged_history_or_backup_is_reported_and_costs_no_other_key() {
     for (changed, damaged) in [
         (format!("{{\"keyName\":\"torn by a crash\n{text}"), 0),
         (text.replace(",\"", ",\r\n  \""), 0),
+        (format!("[{}]", text.trim_end().replace('\n', ",")), 0),
         (text.replacen("AQEB", "AQEC", 1), 1),
         (text[..text.len() - 9].to_owned(), 1),
     ] {
@@ -178,7 +179,9 @@ async fn a_replaced_node_names_the_pruned_keys_until_an_earlier_export_is_merged
 
     let mut fake = cluster();
     fake.page(CONFIG)["status"]["deployStatus"]["cp-3"] = json!({"rules": rules("secrets: aescbc/key1/8")});
-    assert_eq!(missing(&mut collection, &fake).await, ["aescbc/key1 on cp-3"]);
+    fake.page(CONFIG)["status"]["deployStatus"]["cp-4"] =
+        json!({"evidence": {"known": rules("secrets: aescbc/pruned/7")[0]["keys"]}});
+    assert_eq!(missing(&mut collection, &fake).await, ["aescbc/key1 on cp-3", "aescbc/pruned on cp-4"]);
 }
 
 #[tokio::test]

@@ -191,6 +191,14 @@ fn exemptions_wildcards_and_unmanaged_rules_are_kept() {
 }
 
 #[test]
+fn the_resources_of_a_half_migrated_rule_stay_together() {
+    let mut records = written(A, "secrets", 1);
+    records.extend(written("pods: aesgcm/key_1/2", "pods", 1));
+    let result = recovered(&records, &["secrets,pods: aesgcm/key_1/2 aescbc/key1/1"]);
+    assert_eq!(layout(&result), "secrets,pods: key_1 aescbc/key1 identity");
+}
+
+#[test]
 fn resources_that_share_a_kms_plugin_share_a_rule() {
     let mut records = written(A, "secrets", 2);
     records[1].stored = b"k8s:enc:kms:v2:vault:opaque".to_vec();

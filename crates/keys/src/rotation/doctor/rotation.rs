@@ -7,6 +7,7 @@ use crate::rotation::kinds::{Config, text};
 use crate::rotation::status::{Condition, DeployState, STALE_AFTER, is_recent};
 
 const AUDITED: &str = "Audited";
+const INIT: &str = "set it up with: coffer keys init";
 const START_AGENTS: &str =
     "on each control-plane node, run: coffer keys agent --node-name NAME --config FILE";
 const START_MANAGER: &str = "start one with: coffer keys run --etcd-servers URL";
@@ -41,21 +42,19 @@ pub(super) fn checks(site: &Site) -> Vec<(Subject, Finding)> {
 
 pub(super) fn config(site: &Site) -> Result<&Config, Concern> {
     let config = known(&site.config)?.as_ref();
-    config.ok_or_else(|| unknown("nothing reports before rotation is set up", "run: coffer keys init"))
+    config.ok_or_else(|| unknown("nothing reports before rotation is set up", INIT))
 }
 
 fn crds(site: &Site) -> Finding {
     match known(&site.missing_crds)?.as_slice() {
-        [] => Ok("all three are installed".to_owned()),
-        missing => {
-            Err(failed(format!("{} of the three CRDs are missing", missing.len()), "run: coffer keys init"))
-        }
+        [] => Ok("all 3 are installed".to_owned()),
+        missing => Err(failed(format!("{} of 3 CRDs are missing", missing.len()), INIT)),
     }
 }
 
 fn settings(site: &Site) -> Finding {
     let Some(config) = known(&site.config)? else {
-        return Err(failed("key rotation is not set up", "run: coffer keys init"));
+        return Err(failed("key rotation is not set up", INIT));
     };
     config.spec.policy(false).map_err(|rule| failed(rule, "correct it with: kubectl edit eec default"))?;
     if config.paused() {

@@ -13,7 +13,7 @@ pub(super) const CONFIG_FLAG: &str = "--encryption-provider-config";
 const RELOAD_FLAG: &str = "--encryption-provider-config-automatic-reload";
 const RELOAD_HOOK: &str = "poststarthook/start-encryption-provider-config-automatic-reload";
 const CONFIG_INFO: &str = "apiserver_encryption_config_controller_last_config_info";
-const RELOADS: &str = "apiserver_encryption_config_controller_automatic_reloads_total";
+const LAST_RELOAD: &str = "apiserver_encryption_config_controller_automatic_reload_last_timestamp_seconds";
 const TRANSFORMATIONS: &str = "apiserver_storage_transformation_operations_total";
 /// The first minor version that reloads the file.
 const RELOADS_SINCE: u32 = 26;
@@ -171,7 +171,7 @@ fn only_server(site: &Site, evidence: &str, to_check: &str) -> Finding {
 
 fn has_reloaded(site: &Site) -> bool {
     let succeeded = |sample: &str| sample.contains("status=\"success\"") && !sample.ends_with(" 0");
-    site.metrics.as_ref().is_ok_and(|metrics| samples(metrics, RELOADS).any(succeeded))
+    site.metrics.as_ref().is_ok_and(|metrics| samples(metrics, LAST_RELOAD).any(succeeded))
 }
 
 fn samples<'a>(metrics: &'a str, name: &'a str) -> impl Iterator<Item = &'a str> {

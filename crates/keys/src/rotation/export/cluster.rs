@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coffer_crypto::check_value::root_check_value;
 use coffer_runtime::api::{Api, ApiError, SECRETS};
 use coffer_types::SecretBytes;
-use serde::Serialize;
+use serde::{Deserialize as _, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::{Collection, Written};
@@ -90,8 +90,10 @@ impl Collection {
     fn missing(&self, config: Option<&Config>, underived: &[Json]) -> Vec<Missing> {
         let reports = config.map(Config::nodes).unwrap_or_default();
         let mut holders: BTreeMap<&KeyId, BTreeSet<&String>> = BTreeMap::new();
-        for (node, report) in &reports {
-            for key in report.rules.iter().flat_map(|rule| &rule.keys) {
+        let histories: Vec<_> =
+            reports.iter().map(|(node, _)| config.map(|config| history(config, node))).collect();
+        for ((node, report), history) in reports.iter().zip(&histories) {
+            for key in report.rules.iter().flat_map(|rule| &rule.keys).chain(history.iter().flatten()) {
                 holders.entry(key).or_default().insert(node);
             }
         }
@@ -105,7 +107,7 @@ impl Collection {
             nodes: nodes.iter().copied().cloned().collect(),
         });
 
-        // Of a pruned key, only the name is left.
+        // Of a key that no report lists, only the name is left.
         let revisions = reports.iter().map(|(_, report)| report.highest_revision);
         let revisions = revisions.chain(underived.iter().map(|bundle| Seed::of(bundle).revision));
         let mut names: BTreeSet<String> =
@@ -145,6 +147,11 @@ impl Coverage {
     fn read<T: Default>(&mut self, what: &str, result: Result<T, ApiError>) -> T {
         result.map_err(|error| self.unknown.push(format!("cannot read {what}: {error}"))).unwrap_or_default()
     }
+}
+
+/// The keys of a node's history. Older agents do not report them.
+fn history(config: &Config, node: &str) -> Vec<KeyId> {
+    Vec::deserialize(&config.object["status"]["deployStatus"][node]["evidence"]["known"]).unwrap_or_default()
 }
 
 /// The roots of earlier dimensions. They have no label, so each must prove itself on a bundle.

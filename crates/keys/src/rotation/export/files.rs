@@ -87,11 +87,15 @@ impl Collection {
     }
 }
 
-/// The entries of a history, which an editor may have indented. One that is not JSON is `None`.
+/// The entries of a history, which a tool may have indented or put in an array. One that is not JSON is `None`.
 fn entries(text: &[u8]) -> Vec<Option<Json>> {
     if let Ok(all) = serde_json::Deserializer::from_slice(text).into_iter().collect::<Result<Vec<Json>, _>>()
     {
-        return all.into_iter().map(Some).collect();
+        let flattened = all.into_iter().flat_map(|value| match value {
+            Json::Array(entries) => entries,
+            entry => vec![entry],
+        });
+        return flattened.map(Some).collect();
     }
     let lines = text.split(|byte| b"\r\n".contains(byte)).filter(|line| !line.trim_ascii().is_empty());
     let parsed: Vec<_> = lines.map(serde_json::from_slice::<Json>).collect();

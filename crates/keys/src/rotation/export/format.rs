@@ -43,8 +43,11 @@ impl Collection {
             None => return Err("\"version\" is not an integer".to_owned()),
         }
         let list = |name: &str| document[name].as_array().ok_or_else(|| format!("{name:?} is not a list"));
-        let damaged =
-            |name: &str, index| format!("{name}[{index}] is damaged: it does not match its check value");
+        let damaged = |name: &str, index| {
+            format!(
+                "{name}[{index}] is damaged: a field is invalid, or the secret does not match its check value"
+            )
+        };
         for (index, entry) in list("keys")?.iter().enumerate() {
             let checked = entry["checkValue"].is_string();
             self.keys.add_entry(entry).filter(|_| checked).ok_or_else(|| damaged("keys", index))?;

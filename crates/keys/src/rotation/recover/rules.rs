@@ -65,6 +65,7 @@ impl Evidence<'_> {
             return vec![KeyId::default()];
         }
         let mut readers = usage.keys.clone();
+        readers.extend(self.sibling_keys(&rules).cloned());
         let write = match self.unmanaged_rules(resource, usage) {
             Some(rules) => self.agreed_write_key(&rules),
             None if 0 < self.highest_revision() => {
@@ -94,6 +95,16 @@ impl Evidence<'_> {
         // The backup may date from before the end of the first migration. The manager prunes this if unused.
         keys.push(KeyId::default());
         keys
+    }
+
+    /// The keys of the other resources of `rules`, or of all resources if no rule is known. A rule is managed
+    /// as a whole, so its resources get equal keys and stay together, unless two keys share a name.
+    fn sibling_keys<'a>(&'a self, rules: &'a [&Rule]) -> impl Iterator<Item = &'a KeyId> {
+        let is_sibling = |name| rules.is_empty() || rules.iter().any(|rule| rule.resources.contains(name));
+        let is_unique =
+            |key: &&KeyId| self.keys.keys().filter(|other| other.prefix == key.prefix).count() == 1;
+        let siblings = self.usage.iter().filter(move |(name, _)| is_sibling(name));
+        siblings.flat_map(|(_, usage)| &usage.keys).filter(is_unique)
     }
 
     /// The resource's rules, if the files that the manager wrote show that it left them alone.

@@ -1,11 +1,19 @@
 //! Which keys are replicated, and in what order.
 
+mod controllers;
+mod kinds;
+mod object;
+mod scope;
+
 use bytes::Bytes;
 use coffer_store::kv::prefix_end;
 use coffer_store::stored_resource::stored_resource;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::Error;
+use kinds::{KINDS, Kind, Treatment};
+use scope::INHERITED;
+pub(super) use scope::Scope;
 
 /// The namespaces that each site keeps to itself by default.
 pub const LOCAL_NAMESPACES: &str = "cert-manager,cpaas-solution,cpaas-system,cpaas-system-global-credentials,\
@@ -19,7 +27,7 @@ pub(super) const MARKER: &str = "configmaps/kube-public/etcd-sync";
 pub(super) const IDENTITY: &str = "namespaces/kube-system";
 const CRDS: &str = "apiextensions.k8s.io/customresourcedefinitions/";
 
-/// Prefixes that hold a site's role and keys. No rule replicates them.
+/// Prefixes that hold a site's role, keys and fence. No rule replicates them.
 const PROTECTED: &[&str] = &[
     "cluster.alauda.io/etcdencryptionconfigs/",
     "cluster.alauda.io/etcdkeyseedbundlestates/",
@@ -27,38 +35,8 @@ const PROTECTED: &[&str] = &[
     "leases/kube-system/etcd-",
     "secrets/kube-system/etcd-derivation-root",
     "secrets/kube-system/etcd-encryption-",
-];
-
-/// Prefixes that describe a site's own machines and control plane.
-const SITE: &[&str] = &[
-    "apiextensions.k8s.io/customresourcedefinitions/etcdencryptionconfigs.cluster.alauda.io",
-    "apiextensions.k8s.io/customresourcedefinitions/etcdkeyseedbundles.cluster.alauda.io",
-    "apiextensions.k8s.io/customresourcedefinitions/etcdkeyseedbundlestates.cluster.alauda.io",
-    "apiregistration.k8s.io/",
-    "certificatesigningrequests/",
-    "clusterrolebindings/system:",
-    "clusterroles/system:",
-    "csinodes/",
-    "csistoragecapacities/",
-    "endpointslices/",
-    "events/",
-    "flowschemas/",
-    "ipaddresses/",
-    "leases/",
-    "masterleases/",
-    "minions/",
-    "mutatingwebhookconfigurations/",
-    "peerserverleases/",
-    "pods/",
-    "priorityclasses/system-",
-    "prioritylevelconfigurations/",
-    "ranges/",
-    "resourceslices/",
-    "servicecidrs/",
-    "services/endpoints/",
-    "storageversions/",
-    "validatingwebhookconfigurations/",
-    "volumeattachments/",
+    "validatingadmissionpolicies/coffer-standby",
+    "validatingadmissionpolicybindings/coffer-standby",
 ];
 
 /// Each site's controller manager publishes its own CA under this name in every namespace.
@@ -66,9 +44,11 @@ const ROOT_CA: &str = "kube-root-ca.crt";
 const BUILT_IN: &str = "built-in";
 /// Every change is matched against every rule.
 const MAX_RULES: usize = 10_000;
+/// The rules are recorded in one etcd value.
+const MAX_RULE_BYTES: usize = 1 << 20;
 
 /// The kinds of rules, from the highest precedence to the lowest.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum RuleKind {
@@ -78,7 +58,7 @@ pub enum RuleKind {
     SyncEqual,
     /// Never copy keys with this prefix.
     IgnorePrefix,
-    /// Copy keys with this prefix, and no keys that lack a sync rule.
+    /// Copy keys with this prefix. If they are copied by default, copy no keys that lack a sync rule.
     SyncPrefix,
 }
 
@@ -145,10 +125,38 @@ pub struct Decision<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rules {
     root: String,
+    defaults: Defaults,
     local_namespaces: Vec<String>,
+    /// Those of the local namespaces that were inherited.
+    inherited_namespaces: Vec<String>,
     /// Whole keys below the root that no rule replicates.
     protected: Vec<String>,
     rules: Vec<Rule>,
+}
+
+/// Which kinds are copied without a rule.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Defaults {
+    /// All that are not site-specific.
+    FirstRelease,
+    /// Those that are harmless on any Standby.
+    Unfenced,
+    /// Also Jobs and CronJobs, because the Standby enforces the fence.
+    Fenced,
+}
+
+impl Defaults {
+    /// The reason for which `kind` is not copied.
+    fn excludes(self, kind: &Kind) -> Option<&'static str> {
+        match (kind.treatment, self) {
+            (Treatment::Site, _) => Some("site-specific"),
+            (Treatment::Copied, _) | (_, Self::FirstRelease) | (Treatment::Fenced, Self::Fenced) => None,
+            (Treatment::Withdrawn, _) => Some("site-specific"),
+            (Treatment::Storage, _) => Some("storage that no sync prefix names"),
+            (Treatment::Fenced, Self::Unfenced) => Some("the Standby has no fence"),
+        }
+    }
 }
 
 /// The keys from `start` up to, but excluding, `end`.
@@ -165,7 +173,9 @@ impl Rules {
         let names = local_namespaces.map(str::trim).filter(|name| !name.is_empty()).chain(SYSTEM_NAMESPACES);
         Self {
             root: root.to_owned(),
+            defaults: Defaults::Unfenced,
             local_namespaces: names.map(str::to_owned).collect(),
+            inherited_namespaces: Vec::new(),
             protected: vec![MARKER.to_owned(), IDENTITY.to_owned()],
             rules: Vec::new(),
         }
@@ -184,6 +194,7 @@ impl Rules {
             let known = RuleKind::ALL.map(RuleKind::file).join(", ");
             Error::Rules(format!("{provider}: {file:?} is not one of {known}"))
         })?;
+        let mut bytes: usize = self.rules.iter().map(|rule| rule.pattern.len()).sum();
         let lines =
             text.trim_start_matches('\u{feff}').lines().flat_map(|line| line.split('\r')).map(str::trim);
         for (number, line) in (1..).zip(lines).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
@@ -199,12 +210,17 @@ impl Rules {
                 )));
             };
             let stored = stored_spelling(path).map(|path| format!("{}{path}", self.root));
+            bytes += line.len() + stored.as_ref().map_or(0, String::len);
+            if bytes > MAX_RULE_BYTES {
+                return Err(Error::Rules(format!("{origin}: the rules are longer than 1 MiB")));
+            }
             let patterns = [line.to_owned()].into_iter().chain(stored);
             self.rules.extend(patterns.map(|pattern| Rule { kind, pattern, origin: origin.clone() }));
             if self.rules.len() > MAX_RULES {
                 return Err(Error::Rules(format!("{origin}: there are more than {MAX_RULES} rules")));
             }
         }
+        self.cancel_inherited();
         Ok(self)
     }
 
@@ -251,12 +267,18 @@ impl Rules {
             return rule.decision();
         }
         if let Some(namespace) = self.local_namespace(key) {
-            return built_in(false, "local namespace", namespace);
+            let inherited = self.inherited_namespaces.iter().any(|name| name == namespace);
+            let origin = if inherited { INHERITED } else { BUILT_IN };
+            return Decision { origin, ..built_in(false, "local namespace", namespace) };
         }
-        let named = rule.map_or(0, |rule| rule.pattern.len() - self.root.len());
-        let root_ca = path.starts_with(b"configmaps/") && path.ends_with(b"/kube-root-ca.crt");
-        if let Some(pattern) = below(SITE).filter(|site| named < site.len()).or(root_ca.then_some(ROOT_CA)) {
-            return built_in(false, "site-specific", pattern);
+        let named = rule.map_or("", |rule| &rule.pattern[self.root.len()..]);
+        if let Some(kind) = Kind::of(path).filter(|kind| !kind.is_named_by(named))
+            && let Some(reason) = self.defaults.excludes(kind)
+        {
+            return built_in(false, reason, kind.path);
+        }
+        if path.starts_with(b"configmaps/") && path.ends_with(b"/kube-root-ca.crt") {
+            return built_in(false, "site-specific", ROOT_CA);
         }
         match rule {
             Some(rule) => rule.decision(),
@@ -273,7 +295,13 @@ impl Rules {
     }
 
     fn has_allow_list(&self) -> bool {
-        self.rules.iter().any(|rule| rule.kind == RuleKind::SyncPrefix)
+        self.sync_prefixes().any(|path| !only_adds(path))
+    }
+
+    /// The sync prefixes, below the root.
+    fn sync_prefixes(&self) -> impl Iterator<Item = &str> {
+        let prefixes = self.rules.iter().filter(|rule| rule.kind == RuleKind::SyncPrefix);
+        prefixes.map(|rule| &rule.pattern[self.root.len()..])
     }
 
     pub(super) fn span(&self, path: &str) -> Span {
@@ -287,7 +315,7 @@ impl Rules {
     pub(super) fn stages(&self) -> [Vec<Span>; 2] {
         let synced = self.rules.iter().filter(|rule| rule.kind.copies());
         let mut listed: Vec<&str> = synced.map(|rule| &rule.pattern[self.root.len()..]).collect();
-        let wanted = |large: &&str| listed.iter().any(|path| path.starts_with(large));
+        let wanted = |large: &&str| listed.iter().any(|path| path.starts_with(large.trim_end_matches('/')));
         let unread: Vec<&str> = ["events/", "pods/"].into_iter().filter(|large| !wanted(large)).collect();
         listed.extend((!self.has_allow_list()).then_some(""));
         let mut covered: Vec<Span> = Vec::new();
@@ -303,6 +331,15 @@ impl Rules {
         let (first, last) = (take(&[BUNDLES, CRDS, "namespaces/"]), take(&["configmaps/", "secrets/"]));
         [[first, take(&listed)].concat(), last]
     }
+}
+
+/// Whether a sync prefix selects only seed bundles or a kind that can be left out, and so starts no allow list.
+fn only_adds(path: &str) -> bool {
+    let names = |path: &str| {
+        path.starts_with(BUNDLES.trim_end_matches('/'))
+            || KINDS.iter().any(|kind| kind.treatment != Treatment::Copied && kind.is_named_by(path))
+    };
+    names(path) || stored_spelling(path).is_some_and(|stored| names(&stored))
 }
 
 fn subtract(spans: Vec<Span>, hole: &Span) -> Vec<Span> {

@@ -1,0 +1,132 @@
+//! Whether each kind is safe to copy while the Standby's controllers run.
+//!
+//! `docs/sync-rules.md` has the same table with the reasons, and a test compares the two.
+
+/// What happens to a kind unless a rule says otherwise.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Treatment {
+    /// Copied.
+    Copied,
+    /// Describes a site's own machines and control plane.
+    Site,
+    /// Like `Site`, but the first release copied it.
+    Withdrawn,
+    /// The Standby's controllers could delete the data that it refers to.
+    Storage,
+    /// Starts work that must not run twice, so it is copied only to a Standby with the fence.
+    Fenced,
+}
+
+/// Keys that are treated alike.
+#[derive(Debug)]
+pub(super) struct Kind {
+    /// Their prefix below the root.
+    pub(super) path: &'static str,
+    pub(super) treatment: Treatment,
+    /// Whether field 3 of its protobuf message is a status.
+    pub(super) has_status: bool,
+}
+
+impl Kind {
+    /// The first row that covers `path`.
+    pub(super) fn of(path: &[u8]) -> Option<&'static Self> {
+        KINDS.iter().find(|kind| path.starts_with(kind.path.as_bytes()))
+    }
+
+    /// Whether the sync prefix `path` asks for this kind in particular.
+    pub(super) fn is_named_by(&self, path: &str) -> bool {
+        path.starts_with(self.path) || self.path.strip_suffix('/') == Some(path)
+    }
+}
+
+const fn row(path: &'static str, treatment: Treatment) -> Kind {
+    Kind { path, treatment, has_status: false }
+}
+
+const fn with_status(path: &'static str, treatment: Treatment) -> Kind {
+    Kind { path, treatment, has_status: true }
+}
+
+use Treatment::{Copied, Fenced, Site, Storage, Withdrawn};
+
+/// A row for some objects of a kind precedes the row for the rest.
+pub(super) const KINDS: &[Kind] = &[
+    row("apiextensions.k8s.io/customresourcedefinitions/etcdencryptionconfigs.cluster.alauda.io", Site),
+    row("apiextensions.k8s.io/customresourcedefinitions/etcdkeyseedbundles.cluster.alauda.io", Site),
+    row("apiextensions.k8s.io/customresourcedefinitions/etcdkeyseedbundlestates.cluster.alauda.io", Site),
+    with_status("apiextensions.k8s.io/customresourcedefinitions/", Copied),
+    row("apiregistration.k8s.io/", Site),
+    row("certificatesigningrequests/", Site),
+    row("clusterrolebindings/system:", Site),
+    row("clusterrolebindings/", Copied),
+    row("clusterroles/system:", Site),
+    row("clusterroles/", Copied),
+    row("clustertrustbundles/kubernetes.io:", Withdrawn),
+    row("clustertrustbundles/", Copied),
+    row("configmaps/", Copied),
+    row("controllerrevisions/", Copied),
+    with_status("controllers/", Copied),
+    with_status("cronjobs/", Fenced),
+    row("csidrivers/", Copied),
+    row("csinodes/", Site),
+    row("csistoragecapacities/", Site),
+    with_status("daemonsets/", Copied),
+    with_status("deployments/", Copied),
+    row("deviceclasses/", Copied),
+    row("devicetaintrules/", Withdrawn),
+    row("endpointslices/", Site),
+    row("events/", Site),
+    row("flowschemas/", Site),
+    row("groupsnapshot.storage.k8s.io/volumegroupsnapshotcontents/", Storage),
+    row("groupsnapshot.storage.k8s.io/volumegroupsnapshots/", Storage),
+    with_status("horizontalpodautoscalers/", Copied),
+    with_status("ingress/", Copied),
+    row("ingressclasses/", Copied),
+    row("ipaddresses/", Site),
+    with_status("jobs/", Fenced),
+    row("leasecandidates/", Withdrawn),
+    row("leases/", Site),
+    row("limitranges/", Copied),
+    row("masterleases/", Site),
+    row("minions/", Site),
+    row("mutatingadmissionpolicies/", Copied),
+    row("mutatingadmissionpolicybindings/", Copied),
+    row("mutatingwebhookconfigurations/", Site),
+    with_status("namespaces/", Copied),
+    row("networkpolicies/", Copied),
+    row("peerserverleases/", Site),
+    with_status("persistentvolumeclaims/", Storage),
+    with_status("persistentvolumes/", Storage),
+    row("podcertificaterequests/", Withdrawn),
+    with_status("poddisruptionbudgets/", Copied),
+    row("pods/", Site),
+    row("podtemplates/", Copied),
+    row("priorityclasses/system-", Site),
+    row("priorityclasses/", Copied),
+    row("prioritylevelconfigurations/", Site),
+    row("ranges/", Site),
+    with_status("replicasets/", Copied),
+    row("resourceclaims/", Withdrawn),
+    row("resourceclaimtemplates/", Copied),
+    with_status("resourcequotas/", Copied),
+    row("resourceslices/", Site),
+    row("rolebindings/", Copied),
+    row("roles/", Copied),
+    row("runtimeclasses/", Copied),
+    row("secrets/", Copied),
+    row("serviceaccounts/", Copied),
+    row("servicecidrs/", Site),
+    row("services/endpoints/", Site),
+    with_status("services/specs/", Copied),
+    row("snapshot.storage.k8s.io/volumesnapshotcontents/", Storage),
+    row("snapshot.storage.k8s.io/volumesnapshots/", Storage),
+    with_status("statefulsets/", Copied),
+    row("storageclasses/", Copied),
+    row("storageversionmigrations/", Withdrawn),
+    row("storageversions/", Site),
+    with_status("validatingadmissionpolicies/", Copied),
+    row("validatingadmissionpolicybindings/", Copied),
+    row("validatingwebhookconfigurations/", Site),
+    row("volumeattachments/", Site),
+    row("volumeattributesclasses/", Copied),
+];

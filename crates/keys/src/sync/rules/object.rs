@@ -1,0 +1,159 @@
+//! A stored object in a form that can be compared, whether it is in protobuf or JSON.
+
+use std::collections::BTreeMap;
+
+use prost::Message as _;
+use prost::encoding::{WireType, decode_key, decode_varint};
+use serde::Deserialize;
+use serde_json::{Map, Value as Json};
+
+/// Has no `Debug`, because it can be a Secret.
+#[derive(PartialEq)]
+pub(super) struct Object<'a> {
+    pub(super) metadata: Metadata,
+    pub(super) body: Body<'a>,
+}
+
+/// The parts of `ObjectMeta` that people and controllers set.
+#[derive(PartialEq, prost::Message, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Metadata {
+    #[prost(string, tag = "1")]
+    pub(super) name: String,
+    #[prost(string, tag = "5")]
+    pub(super) uid: String,
+    #[prost(message, optional, tag = "9")]
+    #[serde(deserialize_with = "presence")]
+    pub(super) deletion_timestamp: Option<()>,
+    #[prost(btree_map = "string, string", tag = "11")]
+    pub(super) labels: BTreeMap<String, String>,
+    #[prost(btree_map = "string, string", tag = "12")]
+    pub(super) annotations: BTreeMap<String, String>,
+    #[prost(message, repeated, tag = "13")]
+    pub(super) owner_references: Vec<Owner>,
+    #[prost(string, repeated, tag = "14")]
+    pub(super) finalizers: Vec<String>,
+    #[prost(message, repeated, tag = "17")]
+    pub(super) managed_fields: Vec<Manager>,
+}
+
+#[derive(PartialEq, prost::Message, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Owner {
+    #[prost(string, tag = "1")]
+    pub(super) kind: String,
+    #[prost(string, tag = "4")]
+    uid: String,
+    #[prost(string, tag = "5")]
+    pub(super) api_version: String,
+    #[prost(bool, tag = "6")]
+    pub(super) controller: bool,
+}
+
+#[derive(PartialEq, prost::Message, Deserialize)]
+#[serde(default)]
+pub(super) struct Manager {
+    #[prost(string, tag = "1")]
+    pub(super) manager: String,
+    #[prost(string, tag = "8")]
+    pub(super) subresource: String,
+}
+
+fn presence<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Option<()>, D::Error> {
+    Ok(Option::<String>::deserialize(input)?.map(drop))
+}
+
+/// A field by its JSON name and protobuf number.
+#[derive(Clone, Copy)]
+pub(super) struct Field(pub(super) &'static str, pub(super) u32);
+
+/// The fields of a message. For an object, all but its type and metadata.
+#[derive(PartialEq)]
+pub(super) enum Body<'a> {
+    Protobuf(Vec<(u32, &'a [u8])>),
+    Json(Map<String, Json>),
+}
+
+impl<'a> Object<'a> {
+    /// `None` for ciphertext and anything else that is not an object.
+    pub(super) fn parse(stored: &'a [u8]) -> Option<Self> {
+        if let Some(envelope) = stored.strip_prefix(b"k8s\0") {
+            let mut fields = fields(take(&mut fields(envelope)?, 2)?)?;
+            let metadata = Metadata::decode(take(&mut fields, 1)?).ok()?;
+            return Some(Self { metadata, body: Body::Protobuf(fields) });
+        }
+        let mut fields: Map<String, Json> = serde_json::from_slice(stored).ok()?;
+        let metadata = Metadata::deserialize(fields.remove("metadata")?).ok()?;
+        fields.retain(|name, _| name != "apiVersion" && name != "kind");
+        Some(Self { metadata, body: Body::Json(fields) })
+    }
+}
+
+impl<'a> Body<'a> {
+    pub(super) fn is_empty(&self) -> bool {
+        match self {
+            Self::Protobuf(fields) => fields.is_empty(),
+            Self::Json(fields) => fields.is_empty(),
+        }
+    }
+
+    /// The number of values that a field has.
+    pub(super) fn count(&self, Field(name, number): Field) -> usize {
+        match self {
+            Self::Protobuf(fields) => fields.iter().filter(|field| field.0 == number).count(),
+            Self::Json(fields) => match fields.get(name) {
+                None | Some(Json::Null) => 0,
+                Some(Json::Array(items)) => items.len(),
+                Some(_) => 1,
+            },
+        }
+    }
+
+    pub(super) fn has_string(&self, Field(name, number): Field, value: &str) -> bool {
+        match self {
+            Self::Protobuf(fields) => fields.contains(&(number, value.as_bytes())),
+            Self::Json(fields) => fields.get(name).is_some_and(|found| found == value),
+        }
+    }
+
+    /// Removes a field, and returns its content if that is a message.
+    pub(super) fn remove(&mut self, Field(name, number): Field) -> Option<Self> {
+        match self {
+            Self::Protobuf(all) => fields(take(all, number)?).map(Self::Protobuf),
+            Self::Json(all) => match all.remove(name)? {
+                Json::Object(fields) => Some(Self::Json(fields)),
+                _ => None,
+            },
+        }
+    }
+
+    /// Removes one entry of a map.
+    pub(super) fn remove_entry(&mut self, Field(name, number): Field, key: &str) {
+        match self {
+            Self::Protobuf(all) => all.retain(|&(found, entry)| {
+                found != number || !fields(entry).is_some_and(|entry| entry.contains(&(1, key.as_bytes())))
+            }),
+            Self::Json(all) => drop(all.get_mut(name).and_then(|map| map.as_object_mut()?.remove(key))),
+        }
+    }
+}
+
+/// Splits a message into numbered values. Kubernetes uses no other wire types.
+fn fields(mut message: &[u8]) -> Option<Vec<(u32, &[u8])>> {
+    let mut found = Vec::new();
+    while !message.is_empty() {
+        let (number, wire_type) = decode_key(&mut message).ok()?;
+        let length = match wire_type {
+            WireType::Varint => message.iter().position(|byte| *byte < 0x80)? + 1,
+            WireType::LengthDelimited => usize::try_from(decode_varint(&mut message).ok()?).ok()?,
+            _ => return None,
+        };
+        found.push((number, message.split_off(..length)?));
+    }
+    Some(found)
+}
+
+/// Removes every value of a field and returns the last.
+fn take<'a>(fields: &mut Vec<(u32, &'a [u8])>, number: u32) -> Option<&'a [u8]> {
+    fields.extract_if(.., |field| field.0 == number).last().map(|field| field.1)
+}

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use coffer_keys::sync::LOCAL_NAMESPACES;
+use coffer_keys::sync::{LOCAL_NAMESPACES, PlanId};
 
 use super::go_duration;
 use super::go_flags::ListenAddress;
@@ -14,6 +14,8 @@ use super::go_flags::ListenAddress;
 pub(crate) enum SyncCommand {
     /// Replicate the Active's etcd into the Standby's; --kubeconfig selects the Standby
     Run(Box<Run>),
+    /// List what `sync run` would overwrite or delete only with --approve; writes nothing
+    Plan(Box<Plan>),
     /// Compare both etcds; exit with 1 if the Standby differs or lacks a key
     Check(Box<Check>),
     /// Show whether a key is replicated and which rule decides, or list the rules
@@ -30,9 +32,12 @@ pub(crate) struct Run {
     #[arg(long, value_name = "FILE", conflicts_with = "no_api_server")]
     pub(crate) source_kubeconfig: Option<PathBuf>,
 
-    /// In a full copy, delete replicated keys that the source does not have
-    #[arg(long)]
-    pub(crate) prune: bool,
+    #[command(flatten)]
+    pub(crate) copy: CopyFlags,
+
+    /// Overwrite and delete the keys that the plan with this ID lists; an ID works once
+    #[arg(long, value_name = "ID")]
+    pub(crate) approve: Option<PlanId>,
 
     /// Start over if the source was replaced or restored, or the target was promoted
     #[arg(long)]
@@ -53,6 +58,28 @@ pub(crate) struct Run {
     /// Operations per transaction, including the checkpoint; at most the target's --max-txn-ops
     #[arg(long, value_name = "N", default_value_t = 128, value_parser = clap::value_parser!(u16).range(2..))]
     pub(crate) max_txn_ops: u16,
+}
+
+/// `coffer sync plan`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Plan {
+    #[command(flatten)]
+    pub(crate) link: LinkFlags,
+
+    #[command(flatten)]
+    pub(crate) copy: CopyFlags,
+}
+
+/// The extent of a full copy.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct CopyFlags {
+    /// In a full copy, delete replicated keys that the source does not have; needs --approve
+    #[arg(long)]
+    pub(crate) prune: bool,
+
+    /// Stop applying the ignore rules that the source had as a Standby; later runs keep this choice
+    #[arg(long)]
+    pub(crate) drop_inherited_rules: bool,
 }
 
 /// `coffer sync check`.

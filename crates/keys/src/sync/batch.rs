@@ -27,6 +27,13 @@ impl Change {
         Self { value: None, ..Self::put(item) }
     }
 
+    /// A copy that does not keep a whole page in memory.
+    pub(super) fn detached(&self) -> Self {
+        let (key, value) =
+            (Bytes::copy_from_slice(&self.key), self.value.as_deref().map(Bytes::copy_from_slice));
+        Self { key, value, revision: self.revision }
+    }
+
     pub(super) fn size(&self) -> usize {
         self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
     }

@@ -1,11 +1,14 @@
-//! The replicator's two keys in the target, and the checks before it writes anything else.
+//! The replicator's own keys in the target, and the checks before it writes anything else.
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use coffer_store::kv::{Op, RangeRequest, Revision, SharedValue, Txn, prefix_end};
 use serde::{Deserialize, Serialize};
 
+use super::history::{History, Witnesses};
 use super::owners::Lineage;
-use super::rules::{IDENTITY, MARKER};
+use super::rules::{IDENTITY, MARKER, Scope};
 use super::{Error, Link, Side};
 
 /// How far the target is.
@@ -19,20 +22,54 @@ pub(super) struct Checkpoint {
     pub(super) complete: bool,
     /// Whether the target had the marker. If it is gone, the target has been promoted.
     pub(super) marked: bool,
+    /// `None` if the first release wrote the checkpoint.
+    pub(super) record: Option<Record>,
     /// The target's revision of the stored checkpoint; 0 for a new one.
     #[serde(skip)]
     pub(super) stored_at: Revision,
 }
 
+/// The evidence from which a later full copy proves that a value is a replica.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Record {
+    pub(super) witnesses: Witnesses,
+    /// During a full copy: the states from which it started.
+    pub(super) marks: Vec<Mark>,
+    /// During a full copy: surplus keys up to this revision of the target are approved for deletion.
+    pub(super) prunable: Revision,
+    /// Printable keys that lag because the target rejected their size.
+    pub(super) oversized: BTreeSet<String>,
+    /// The number of plans that have been approved for this target.
+    pub(super) approvals: u64,
+    /// The source's revision of its own checkpoint, from its time as a Standby; 0 if it has none.
+    pub(super) peer_at: Revision,
+    /// Whether the rules of that checkpoint are not inherited.
+    pub(super) dropped_rules: bool,
+}
+
+/// A change after revision `source` replaces a value that the target had at revision `target`, as the watch would.
+///
+/// An approval is a mark whose `source` is 0.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Mark {
+    pub(super) source: Revision,
+    pub(super) target: Revision,
+}
+
 impl Checkpoint {
-    fn key(link: &Link) -> Bytes {
+    pub(super) fn key(link: &Link) -> Bytes {
         format!("coffer-sync{}checkpoint", link.root).into()
     }
 
     /// Also returns the target's revision at that moment.
     pub(super) async fn read(link: &Link) -> Result<(Option<Self>, Revision), Error> {
+        Self::read_from(link, Side::Target).await
+    }
+
+    pub(super) async fn read_from(link: &Link, side: Side) -> Result<(Option<Self>, Revision), Error> {
         let request = RangeRequest { start: Self::key(link), ..RangeRequest::default() };
-        let found = link.range(Side::Target, request).await?;
+        let found = link.range(side, request).await?;
         let stored = found.items.first().map(|item| {
             serde_json::from_slice::<Self>(&item.value)
                 .map(|stored| Self { stored_at: item.mod_revision, ..stored })
@@ -46,6 +83,25 @@ impl Checkpoint {
         Op::Put { key: Self::key(link), value: SharedValue(value.into()), lease: 0 }
     }
 
+    /// The scope that this checkpoint of `side` describes. The first release leaves a stale one behind.
+    pub(super) async fn scope(&self, link: &Link, side: Side) -> Result<Option<Scope>, Error> {
+        let Some(item) = link.get(side, scope_key(link)).await?.filter(|_| self.record.is_some()) else {
+            return Ok(None);
+        };
+        Ok(serde_json::from_slice(&item.value).ok())
+    }
+
+    pub(super) fn marks(&self) -> impl Iterator<Item = Mark> {
+        // The first release did not write the checkpoint with each part of a full copy.
+        let target = if self.complete || self.record.is_some() { self.stored_at } else { Revision::MAX };
+        let earlier = self.record.iter().flat_map(|record| record.marks.iter().copied());
+        earlier.chain([Mark { source: self.revision, target }])
+    }
+
+    pub(super) fn record(&mut self) -> &mut Record {
+        self.record.get_or_insert_default()
+    }
+
     /// Whether the marker was deleted after this checkpoint was stored, even if it exists again.
     pub(super) async fn precedes_promotion(&self, link: &Link) -> Result<bool, Error> {
         let marker = link.get(Side::Target, link.key(MARKER)).await?;
@@ -53,7 +109,7 @@ impl Checkpoint {
     }
 
     /// Fails unless the stores are still the pair that this checkpoint describes.
-    pub(super) async fn verify(&self, link: &Link) -> Result<(), Error> {
+    pub(super) async fn verify(&self, link: &Link) -> Result<History, Error> {
         let source = cluster_id(link, Side::Source).await?;
         let latest = link.source_revision(0).await?;
         let cause = if !self.source.is_empty() && source != self.source {
@@ -61,10 +117,16 @@ impl Checkpoint {
         } else if latest < self.revision {
             format!("the source is at revision {latest}, before the checkpoint {}", self.revision)
         } else {
-            return Ok(());
+            let witnesses = self.record.as_ref().map(|record| record.witnesses.clone()).unwrap_or_default();
+            return witnesses.verify(link, self.revision).await;
         };
         Err(Error::NewSource(cause))
     }
+}
+
+/// The scope is too large to be part of every transaction.
+pub(super) fn scope_key(link: &Link) -> Bytes {
+    format!("coffer-sync{}scope", link.root).into()
 }
 
 pub(super) async fn cluster_id(link: &Link, side: Side) -> Result<String, Error> {

@@ -1,16 +1,20 @@
 //! The full copy: makes the target equal to one revision of the source, writing only differences.
 
 use bytes::Bytes;
-use coffer_store::kv::{RangeRequest, Revision};
+use coffer_store::kv::RangeRequest;
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::batch::Change;
+use super::checkpoint::{self, Checkpoint};
 use super::diff::{Diff, Entry};
 use super::owners::{Lineage, next_generation};
 use super::rules::{BUNDLES, Span};
+use super::survey::Permit;
+use super::volumes::{Volumes, is_volume};
+use super::withheld::Withheld;
 use super::writer::Writer;
-use super::{Error, Side, printable};
+use super::{Error, Side};
 
 /// Transactions in flight, so that etcd can sync several to disk at once.
 const WRITES: usize = 8;
@@ -19,58 +23,90 @@ const READS: usize = 32;
 
 struct FullCopy<'a> {
     writer: &'a Writer<'a>,
-    revision: Revision,
+    permit: &'a Permit,
+    checkpoint: Checkpoint,
+    /// They follow their claims and the owners of those.
+    volumes: Vec<Change>,
     /// Changed objects with owners. Their values are fetched again, to limit memory use.
     dependents: Vec<(Bytes, Lineage)>,
     surplus: u64,
 }
 
-pub(super) async fn run(writer: &Writer<'_>, revision: Revision) -> Result<(), Error> {
-    let mut copy = FullCopy { writer, revision, dependents: Vec::new(), surplus: 0 };
+/// Stores the permit's checkpoint and scope. From then on, a restart resumes this copy.
+pub(super) async fn begin(writer: &Writer<'_>, permit: &Permit) -> Result<Checkpoint, Error> {
+    let (link, mut checkpoint) = (writer.link, permit.checkpoint());
+    checkpoint.marked = checkpoint::has_marker(link, Side::Target).await?;
+    *writer.replicator.withheld.lock() = Withheld::default();
+    writer.begin(&checkpoint).await?;
+    Ok(checkpoint)
+}
+
+/// Returns the complete checkpoint, which it has stored.
+pub(super) async fn run(
+    writer: &Writer<'_>,
+    permit: &Permit,
+    checkpoint: Checkpoint,
+) -> Result<Checkpoint, Error> {
+    Volumes(writer).sweep(permit.covers(writer.link)).await?;
+    let mut copy =
+        FullCopy { writer, permit, checkpoint, volumes: Vec::new(), dependents: Vec::new(), surplus: 0 };
     for (stage, is_last) in writer.rules.stages().into_iter().zip([false, true]) {
         for span in stage {
             copy.span(span).await?;
         }
         copy.write_dependents(is_last).await?;
     }
+    write(writer, &copy.volumes, &copy.checkpoint).await?;
+    Volumes(writer).admit(None).await?;
     if copy.surplus > 0 {
         let keys = copy.surplus;
         tracing::warn!(
             keys,
-            "the target has surplus keys; `coffer sync check` lists them and --prune deletes them"
+            "the target has surplus keys; `coffer sync check` lists them and `coffer sync plan --prune` shows how to delete them"
         );
     }
-    Ok(())
+    let mut checkpoint = copy.checkpoint;
+    checkpoint.complete = true;
+    let record = checkpoint.record();
+    (record.marks, record.prunable, record.oversized) = Default::default();
+    writer.commit(&[], &checkpoint).await?;
+    Ok(checkpoint)
 }
 
 impl FullCopy<'_> {
     /// Reads each page while the previous one is written.
     async fn span(&mut self, span: Span) -> Result<(), Error> {
         let writer = self.writer;
-        let (mut diff, mut changes) = (Diff::new(span, self.revision, 0), Vec::new());
+        let (mut diff, mut changes) = (Diff::new(span, self.checkpoint.revision, 0), Vec::new());
         loop {
-            let (page, ()) =
-                futures::try_join!(diff.next(writer.link, writer.rules), write(writer, &changes))?;
+            let (page, ()) = futures::try_join!(
+                diff.next(writer.link, writer.rules),
+                write(writer, &changes, &self.checkpoint)
+            )?;
             let Some(entries) = page else { return Ok(()) };
             changes = entries.into_iter().filter_map(|entry| self.change(entry)).collect();
         }
     }
 
     fn change(&mut self, entry: Entry) -> Option<Change> {
+        let link = self.writer.link;
+        let allowed = self.permit.allows(link, &entry);
         let source = match entry {
-            Entry::Both { source, target } if source.value == target.value => return None,
-            Entry::Both { source, .. } | Entry::Missed(source) => source,
-            // Backups of the target may need the key that such a bundle yields.
-            Entry::Surplus(item) if item.key.starts_with(&self.writer.link.key(BUNDLES)) => return None,
-            Entry::Surplus(item) if self.writer.replicator.options.prune => {
-                tracing::info!(key = printable(&item.key), "deleting a surplus key");
-                return Some(Change::delete(item));
-            }
+            Entry::Both { source, .. } | Entry::Missed(source) if allowed => source,
+            Entry::Surplus(item) if allowed => return Some(Change::delete(item)),
             Entry::Surplus(_) => {
-                self.surplus += 1;
+                let is_expected = entry.key().starts_with(&link.key(BUNDLES))
+                    || self.writer.rules.left_to_controllers(&entry);
+                self.surplus += u64::from(!is_expected);
                 return None;
             }
+            Entry::Both { .. } | Entry::Missed(_) => return None,
         };
+        self.checkpoint.record().witnesses.add_item(&source);
+        if is_volume(link, &source.key) {
+            self.volumes.push(Change::put(source).detached());
+            return None;
+        }
         let Some(lineage) = Lineage::of(&source.value).filter(Lineage::is_dependent) else {
             return Some(Change::put(source));
         };
@@ -80,7 +116,7 @@ impl FullCopy<'_> {
     }
 
     async fn write_dependents(&mut self, last_stage: bool) -> Result<(), Error> {
-        let (link, revision) = (self.writer.link, self.revision);
+        let (link, revision) = (self.writer.link, self.checkpoint.revision);
         loop {
             let generation = next_generation(&mut self.dependents, last_stage);
             if generation.is_empty() {
@@ -93,17 +129,18 @@ impl FullCopy<'_> {
                 let reads: Vec<_> = keys.iter().cloned().map(read).collect();
                 let found = try_join_all(reads).await?;
                 let changes: Vec<_> = found.into_iter().flat_map(|one| one.items).map(Change::put).collect();
-                write(self.writer, &changes).await?;
+                write(self.writer, &changes, &self.checkpoint).await?;
             }
         }
     }
 }
 
-async fn write(writer: &Writer<'_>, mut changes: &[Change]) -> Result<(), Error> {
+/// Each transaction rewrites the checkpoint, so that a value with a later revision is known to be an edit.
+async fn write(writer: &Writer<'_>, mut changes: &[Change], checkpoint: &Checkpoint) -> Result<(), Error> {
     let mut commits = Vec::new();
     while !changes.is_empty() {
         let (batch, rest) = changes.split_at(writer.fitting(changes));
-        commits.push(writer.commit(batch, None));
+        commits.push(writer.commit(batch, checkpoint));
         changes = rest;
     }
     stream::iter(commits).buffer_unordered(WRITES).try_collect().await

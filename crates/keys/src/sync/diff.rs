@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 use std::collections::VecDeque;
 
+use bytes::Bytes;
 use coffer_store::kv::{KeyValue, RangeRequest, Revision};
 
 use super::rules::Span;
@@ -18,6 +19,13 @@ pub(super) enum Entry {
     Missed(KeyValue),
     Surplus(KeyValue),
     Both { source: KeyValue, target: KeyValue },
+}
+
+impl Entry {
+    pub(super) fn key(&self) -> &Bytes {
+        let (Self::Missed(item) | Self::Surplus(item) | Self::Both { source: item, .. }) = self;
+        &item.key
+    }
 }
 
 /// The rest of a span in one store.
@@ -53,6 +61,7 @@ impl Cursor {
 pub(super) struct Diff {
     source: Cursor,
     target: Cursor,
+    skips_missed: bool,
 }
 
 impl Diff {
@@ -65,11 +74,27 @@ impl Diff {
             limit: FIRST_PAGE,
             items: VecDeque::new(),
         };
-        Self { source: cursor(Side::Source, source), target: cursor(Side::Target, target) }
+        Self {
+            source: cursor(Side::Source, source),
+            target: cursor(Side::Target, target),
+            skips_missed: false,
+        }
+    }
+
+    /// Skips pages of the source that have no key of the target, so that an empty target costs nothing.
+    pub(super) fn of_target_keys(self) -> Self {
+        Self { skips_missed: true, ..self }
     }
 
     /// The next entries, or `None` at the end. Keys with a lease belong to their site and are omitted.
     pub(super) async fn next(&mut self, link: &Link, rules: &Rules) -> Result<Option<Vec<Entry>>, Error> {
+        if self.skips_missed {
+            self.target.fill(link).await?;
+            let Some(next) = self.target.items.front() else { return Ok(None) };
+            if let Some(unread) = &mut self.source.unread {
+                unread.start = unread.start.clone().max(next.key.clone());
+            }
+        }
         futures::try_join!(self.source.fill(link), self.target.fill(link))?;
         if self.source.items.is_empty() && self.target.items.is_empty() {
             return Ok(None);

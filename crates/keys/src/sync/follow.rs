@@ -1,5 +1,6 @@
 //! The watch: applies the source's changes in order, each batch together with its checkpoint.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -10,7 +11,9 @@ use futures::{FutureExt as _, StreamExt as _};
 use super::Error;
 use super::batch::{Change, at_revision};
 use super::checkpoint::Checkpoint;
-use super::rules::{CONFIG, MARKER};
+use super::history::Witness;
+use super::rules::{BUNDLES, CONFIG, MARKER};
+use super::volumes::Volumes;
 use super::writer::Writer;
 
 /// Events are read ahead up to this size while earlier ones are written.
@@ -19,10 +22,15 @@ const READ_AHEAD: usize = 4 << 20;
 /// A small batch waits this long for more events, because each transaction costs the target a disk sync.
 const LINGER: Duration = Duration::from_millis(10);
 
+/// All waiting volumes are tried once in this many poll intervals.
+const VOLUME_INTERVAL: u32 = 10;
+
 /// Events that have been received but not written.
 #[derive(Default)]
 struct Backlog {
     changes: Vec<Change>,
+    /// One for each event, replicated or not.
+    witnesses: VecDeque<Witness>,
     bytes: usize,
     /// The revision of the last event, replicated or not; 0 if there is none.
     revision: Revision,
@@ -51,14 +59,15 @@ pub(super) async fn run(writer: &Writer<'_>, mut checkpoint: Checkpoint) -> Resu
     tracing::info!(revision = checkpoint.revision, "Start Sync update");
     let mut follower = Follower { writer, watch, backlog: Backlog::default() };
     let (mut reached, mut saved, mut alive) = (checkpoint.revision, Duration::ZERO, link.clock.monotonic());
+    let mut retried = alive;
     loop {
-        let backlog = follower.next().await;
+        let mut backlog = follower.next().await;
         if backlog.keys_changed {
             writer.refresh().await?;
         }
         tokio::select! {
             biased;
-            applied = apply(writer, &backlog, &mut checkpoint) => applied?,
+            applied = apply(writer, &mut backlog, &mut checkpoint) => applied?,
             never = follower.read_ahead() => match never {},
         }
         reached = reached.max(backlog.revision);
@@ -68,10 +77,15 @@ pub(super) async fn run(writer: &Writer<'_>, mut checkpoint: Checkpoint) -> Resu
         let due = backlog.failure.is_some() || now >= saved + replicator.options.poll_interval;
         if due && checkpoint.revision < reached {
             (checkpoint.revision, saved) = (reached, now);
-            writer.commit(&[], Some(&checkpoint)).await?;
+            writer.commit(&[], &checkpoint).await?;
         }
         if let Some(failure) = backlog.failure {
             return Err(failure);
+        }
+        // A volume may also wait for a namespace or an owner.
+        if now >= retried + replicator.options.poll_interval * VOLUME_INTERVAL {
+            Volumes(writer).admit(None).await?;
+            retried = link.clock.monotonic();
         }
         if backlog.revision > 0 || link.source_revision(0).await? == reached {
             alive = now;
@@ -81,7 +95,7 @@ pub(super) async fn run(writer: &Writer<'_>, mut checkpoint: Checkpoint) -> Resu
     }
 }
 
-async fn apply(writer: &Writer<'_>, backlog: &Backlog, checkpoint: &mut Checkpoint) -> Result<(), Error> {
+async fn apply(writer: &Writer<'_>, backlog: &mut Backlog, checkpoint: &mut Checkpoint) -> Result<(), Error> {
     let mut changes = &backlog.changes[..];
     while !changes.is_empty() {
         let fitting = writer.fitting(changes);
@@ -91,11 +105,18 @@ async fn apply(writer: &Writer<'_>, backlog: &Backlog, checkpoint: &mut Checkpoi
             changes.split_at(before_held.or(at_revision(changes, fitting)).unwrap_or(fitting));
         // After part of an oversized revision, the checkpoint stays before that revision.
         checkpoint.revision = rest.first().map_or(backlog.revision, |next| next.revision - 1);
-        writer.commit(batch, Some(checkpoint)).await?;
+        witness(&mut backlog.witnesses, checkpoint.revision, checkpoint);
+        writer.commit(batch, checkpoint).await?;
         writer.replicator.metrics.applied(checkpoint.revision);
         changes = rest;
     }
+    witness(&mut backlog.witnesses, backlog.revision, checkpoint);
     Ok(())
+}
+
+fn witness(events: &mut VecDeque<Witness>, through: Revision, checkpoint: &mut Checkpoint) {
+    let reached = events.partition_point(|event| event.revision <= through);
+    events.drain(..reached).for_each(|event| checkpoint.record().witnesses.add(event));
 }
 
 impl Follower<'_> {
@@ -149,7 +170,10 @@ impl Follower<'_> {
             backlog.revision = event.kv.mod_revision;
             // Ignored events count, because they share a buffer with the others.
             backlog.bytes += event.kv.key.len() + event.kv.value.len();
-            if event.kv.lease == 0 && self.writer.rules.copies(&event.kv.key) {
+            let replicated = event.kv.lease == 0 && self.writer.rules.copies(&event.kv.key);
+            backlog.witnesses.extend(Witness::of(&event.kv, event.deleted, replicated));
+            // Stored values and backups may need the key that a deleted bundle yields.
+            if replicated && !(event.deleted && path.starts_with(BUNDLES.as_bytes())) {
                 backlog.changes.push(if event.deleted {
                     Change::delete(event.kv)
                 } else {

@@ -56,7 +56,7 @@ impl Metrics {
             ),
             problem: registry.gauge(
                 "coffer_sync_key_problem",
-                "1 while the Standby lacks a key",
+                "1 while the Standby lacks a key, or replication waits for another reason",
                 &["reason"],
             ),
             differences: registry.gauge(

@@ -4,20 +4,28 @@
 //! watch. Keys keep their names, because ciphertext is bound to them. The source is only read.
 
 mod batch;
+#[allow(unreachable_pub, reason = "`report::check` wraps its `check`")]
 mod check;
 mod checkpoint;
 mod cluster;
 mod copy;
 mod diff;
 mod follow;
+mod footing;
 mod gate;
+mod history;
 mod metrics;
 mod monitor;
 mod owners;
 pub mod pair;
+mod plan;
 mod replicator;
+mod report;
 mod rule_maps;
 mod rules;
+mod survey;
+mod volumes;
+mod withheld;
 mod writer;
 
 use std::sync::Arc;
@@ -27,11 +35,13 @@ use coffer_runtime::api::ApiError;
 use coffer_store::kv::{KeyValue, Kv, KvError, RangeRequest, RangeResponse, Revision};
 use coffer_types::time::Clock;
 
-pub use check::{Differences, Finding, check};
+pub use check::{Differences, Finding};
 pub use cluster::{Standby, verify_target};
 pub use gate::KeyProof;
 pub use monitor::Monitor;
+pub use plan::{Harm, Plan, PlanId, plan};
 pub use replicator::{Options, Replicator};
+pub use report::check;
 pub use rule_maps::load_rules;
 pub use rules::{Decision, LOCAL_NAMESPACES, Rule, RuleKind, Rules};
 
@@ -70,8 +80,13 @@ pub enum Error {
     #[error("{0}")]
     Misconfigured(String),
     /// The checkpoint does not apply, so copying could overwrite newer data.
-    #[error("{0}; to overwrite the target from this source, run once with --accept-new-source")]
+    #[error(
+        "{0}; to overwrite the target from this source, review `coffer sync plan` and run once with --accept-new-source"
+    )]
     NewSource(String),
+    /// A full copy would destroy keys that are not proven to be replicas.
+    #[error("the copy needs approval\n{0}")]
+    Unapproved(Box<Plan>),
     /// Another replicator has taken over.
     #[error("another replicator has taken over the target")]
     Displaced,
@@ -99,6 +114,11 @@ impl Link {
     async fn source_revision(&self, at: Revision) -> Result<Revision, Error> {
         let request = RangeRequest { start: self.key(""), revision: at, ..RangeRequest::default() };
         Ok(self.range(Side::Source, request).await?.revision)
+    }
+
+    async fn target_revision(&self) -> Result<Revision, Error> {
+        let request = RangeRequest { start: self.key(""), ..RangeRequest::default() };
+        Ok(self.range(Side::Target, request).await?.revision)
     }
 
     fn key(&self, path: &str) -> Bytes {

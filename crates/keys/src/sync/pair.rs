@@ -71,16 +71,58 @@ pub enum Reason {
     KeyNotLoaded,
     /// A site does not publish the key, so the two cannot be compared.
     KeyUnknown,
+    /// The source was replaced or restored, or the target was promoted.
+    SourceChanged,
+    /// A full copy would destroy keys that are not proven to be replicas.
+    ApprovalRequired,
+    /// The target rejects a value for its size.
+    ValueTooLarge,
+    /// The Standby lacks the claim of a PersistentVolume.
+    ClaimMissing,
 }
 
 /// A reason with its details.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{reason:?}: {message}")]
+#[serde(from = "PublishedProblem")]
 pub struct Problem {
     /// The reason.
     pub reason: Reason,
     /// The details, and what to do.
     pub message: String,
+}
+
+/// The first release discards a whole status whose reason it does not know, so later reasons are in `cause`.
+#[derive(Serialize, Deserialize)]
+struct PublishedProblem {
+    reason: Reason,
+    message: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cause: Option<serde_json::Value>,
+}
+
+impl From<PublishedProblem> for Problem {
+    fn from(PublishedProblem { reason, message, cause }: PublishedProblem) -> Self {
+        Self { reason: cause.and_then(|cause| Reason::deserialize(cause).ok()).unwrap_or(reason), message }
+    }
+}
+
+impl From<Problem> for PublishedProblem {
+    fn from(Problem { reason, message }: Problem) -> Self {
+        match reason {
+            Reason::KeyCheckMismatch
+            | Reason::GroupMismatch
+            | Reason::BundleMissing
+            | Reason::KeyNotLoaded
+            | Reason::KeyUnknown => Self { reason, message, cause: None },
+            _ => Self { reason: Reason::KeyUnknown, message, cause: Some(serde_json::json!(reason)) },
+        }
+    }
+}
+
+/// Serializes a problem for readers of any release.
+fn publish<S: serde::Serializer>(problem: &Option<Problem>, out: S) -> Result<S::Ok, S::Error> {
+    problem.clone().map(PublishedProblem::from).serialize(out)
 }
 
 /// The content of the marker.
@@ -92,6 +134,7 @@ pub struct MarkerStatus {
     /// The namespaces that are not replicated.
     pub local_namespaces: Vec<String>,
     /// The reason for which values are, or will be, held back.
+    #[serde(serialize_with = "publish")]
     pub problem: Option<Problem>,
 }
 
@@ -104,6 +147,7 @@ pub struct StandbyReport {
     /// The time of the report on the Standby's clock, in RFC 3339.
     pub observed_at: String,
     /// The reason for which values are, or will be, held back.
+    #[serde(serialize_with = "publish")]
     pub problem: Option<Problem>,
 }
 

@@ -5,20 +5,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_runtime::metrics::Registry;
-use coffer_store::kv::{KvError, Revision};
+use coffer_store::kv::Revision;
 use coffer_store::limits::MAX_TXN_OPS;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::checkpoint::{self, Checkpoint};
+use super::footing::Footing;
 use super::gate::Gate;
+use super::history::History;
 use super::metrics::Metrics;
 use super::pair::{Problem, Reason};
+use super::report::refusal;
+use super::survey::{Permit, Survey};
+use super::withheld::Withheld;
 use super::writer::Writer;
-use super::{Differences, Error, Link, Rules, Side, check, copy, follow};
+use super::{Differences, Error, Link, PlanId, Rules, Side, check, copy, follow};
 
 /// The longest pause after repeated failures, in poll intervals.
 const MAX_BACKOFF: u32 = 8;
+/// The pause before a refused copy is surveyed again, in poll intervals.
+const REFUSAL_BACKOFF: u32 = 60;
 
 /// The settings of a [`Replicator`].
 #[derive(Debug, Clone)]
@@ -26,10 +33,14 @@ const MAX_BACKOFF: u32 = 8;
 pub struct Options {
     /// Different for every process.
     pub identity: String,
-    /// Whether a full copy deletes replicated keys that the source lacks.
+    /// Whether a full copy deletes replicated keys that the source lacks, once that is approved.
     pub prune: bool,
     /// Whether to discard, at start, a checkpoint that does not apply.
     pub accept_new_source: bool,
+    /// The plan whose endangered keys may be overwritten or deleted.
+    pub approve: Option<PlanId>,
+    /// Whether to stop applying the ignore rules of the opposite direction. The checkpoint keeps this choice.
+    pub drop_inherited_rules: bool,
     /// The most operations in a transaction, including the checkpoint.
     pub max_txn_ops: usize,
     /// The interval between reads of keys, rules and the source's revision.
@@ -47,6 +58,8 @@ impl Options {
             identity,
             prune: false,
             accept_new_source: false,
+            approve: None,
+            drop_inherited_rules: false,
             max_txn_ops: MAX_TXN_OPS,
             poll_interval: Duration::from_secs(1),
             stall_timeout: Duration::from_secs(30),
@@ -64,6 +77,16 @@ pub(super) struct Observation {
     pub(super) reachable: bool,
 }
 
+/// What one attempt leaves to the next.
+pub(super) struct Progress {
+    /// The survey from before the claim, and the rules that it had.
+    surveyed: Option<(Permit, Arc<Rules>)>,
+    /// Whether a checkpoint that does not apply may still be discarded.
+    accepting: bool,
+    /// The rules of the last full copy, without and with the inherited ones.
+    copied: Option<(Arc<Rules>, Rules)>,
+}
+
 /// Replicates one store to another.
 pub struct Replicator {
     pub(super) link: Link,
@@ -71,6 +94,8 @@ pub struct Replicator {
     pub(super) metrics: Metrics,
     rules: watch::Sender<Arc<Rules>>,
     held: Mutex<Option<Problem>>,
+    refused: Mutex<Option<Problem>>,
+    pub(super) withheld: Mutex<Withheld>,
     pub(super) observed: Mutex<Observation>,
 }
 
@@ -78,7 +103,16 @@ impl Replicator {
     /// Registers the metrics. Nothing runs yet.
     pub fn new(link: Link, rules: Rules, options: Options, registry: &Registry) -> Self {
         let (metrics, rules) = (Metrics::new(registry), watch::Sender::new(Arc::new(rules)));
-        Self { link, options, metrics, rules, held: Mutex::default(), observed: Mutex::default() }
+        Self {
+            link,
+            options,
+            metrics,
+            rules,
+            held: Mutex::default(),
+            refused: Mutex::default(),
+            withheld: Mutex::default(),
+            observed: Mutex::default(),
+        }
     }
 
     /// The rules in effect.
@@ -109,50 +143,39 @@ impl Replicator {
     }
 
     /// Replicates until an error that retrying cannot fix. Dropping the future stops it safely at any point.
+    ///
+    /// A refusal ends it only at the start. Later, it waits and reports the refusal as its [problem](Self::problem).
     pub async fn run(&self) -> Error {
         match self.prepare().await {
-            Ok(checkpoint) => self.run_from(checkpoint).await,
+            Ok(start) => self.run_from(start).await,
             Err(error) => error,
         }
     }
 
     /// Checks that the stores form a pair, claims the target, and returns the starting point.
-    pub(super) async fn prepare(&self) -> Result<Checkpoint, Error> {
+    pub(super) async fn prepare(&self) -> Result<Progress, Error> {
         checkpoint::require_data(&self.link).await?;
+        checkpoint::require_active(&self.link).await?;
         // A rejected start must not displace a replicator that works.
-        if !self.options.accept_new_source {
-            self.stored_checkpoint().await?;
-        }
+        let (rules, accepting) = (self.rules(), self.options.accept_new_source);
+        let permit = self.survey(&rules, accepting).await?;
         self.claim().await?;
-        let stored = match self.stored_checkpoint().await {
-            Err(Error::NewSource(cause)) if self.options.accept_new_source => {
-                tracing::warn!("discarding the checkpoint: {cause}");
-                None
-            }
-            other => other?,
-        };
-        let revision = match stored {
-            Some(stored) => stored.revision,
-            None => self.link.source_revision(0).await?,
-        };
-        let source = checkpoint::cluster_id(&self.link, Side::Source).await?;
-        Ok(Checkpoint { source, revision, complete: false, marked: false, stored_at: 0 })
+        Ok(Progress { surveyed: Some((permit, rules)), accepting, copied: None })
     }
 
     async fn claim(&self) -> Result<Revision, Error> {
         checkpoint::claim(&self.link, &self.options.identity).await
     }
 
-    async fn stored_checkpoint(&self) -> Result<Option<Checkpoint>, Error> {
-        let (Some(stored), _) = Checkpoint::read(&self.link).await? else { return Ok(None) };
-        stored.verify(&self.link).await?;
-        if stored.precedes_promotion(&self.link).await? {
-            return Err(Error::NewSource("the target was promoted after the last run".to_owned()));
+    async fn survey(&self, rules: &Rules, accepting: bool) -> Result<Permit, Error> {
+        let footing = Footing::read(&self.link, rules, self.options.drop_inherited_rules).await?;
+        if let Some(cause) = footing.rejected.clone().filter(|_| !accepting) {
+            return Err(Error::NewSource(cause));
         }
-        Ok(Some(stored))
+        Survey::run(&self.link, footing, &self.options).await?.permit(self.options.approve.as_ref())
     }
 
-    pub(super) async fn run_from(&self, start: Checkpoint) -> Error {
+    pub(super) async fn run_from(&self, start: Progress) -> Error {
         self.metrics.leader.set(&[], 1.0);
         tokio::select! {
             error = self.supervise(start) => error,
@@ -161,15 +184,30 @@ impl Replicator {
         }
     }
 
-    async fn supervise(&self, start: Checkpoint) -> Error {
-        let (mut start, mut copied, mut backoff) = (Some(start), None, 1);
+    async fn supervise(&self, mut progress: Progress) -> Error {
+        let mut backoff = 1;
         let (mut changes, clock) = (self.rules.subscribe(), &self.link.clock);
         loop {
             let (rules, began) = (changes.borrow_and_update().clone(), clock.monotonic());
             let Err(error) = tokio::select! {
-                result = self.attempt(&rules, &mut start, &mut copied) => result,
+                result = self.attempt(&rules, &mut progress) => result,
                 _ = changes.changed() => continue,
             };
+            if let Some(problem) = refusal(&error) {
+                if self
+                    .refused
+                    .lock()
+                    .replace(problem.clone())
+                    .is_none_or(|last| last.reason != problem.reason)
+                {
+                    tracing::error!("replication has stopped: {error}");
+                }
+                tokio::select! {
+                    () = clock.sleep(self.options.poll_interval * REFUSAL_BACKOFF) => {}
+                    _ = changes.changed() => {}
+                }
+                continue;
+            }
             if !matches!(error, Error::Source(_) | Error::Target(_)) {
                 return error;
             }
@@ -181,48 +219,48 @@ impl Replicator {
         }
     }
 
-    /// Runs under one claim. `start` replaces the stored checkpoint, and `copied` has the last full copy's rules.
-    ///
-    /// A full copy uses the checkpoint's revision while the source has it, so that no deletion is missed.
-    async fn attempt(
-        &self,
-        rules: &Arc<Rules>,
-        start: &mut Option<Checkpoint>,
-        copied: &mut Option<Arc<Rules>>,
-    ) -> Result<Infallible, Error> {
+    /// Runs under one claim.
+    async fn attempt(&self, rules: &Arc<Rules>, progress: &mut Progress) -> Result<Infallible, Error> {
+        let surveyed = progress.surveyed.take();
         let link = &self.link;
         self.set_held(None);
         let owner = link.get(Side::Target, checkpoint::owner_key(link)).await?;
         if owner.is_none_or(|owner| owner.value != self.options.identity) {
             return Err(Error::Displaced);
         }
-        let writer = Writer::new(self, rules, self.claim().await?).await?;
-        let mut checkpoint = match start {
-            Some(start) => start.clone(),
-            None => Checkpoint::read(link).await?.0.ok_or(Error::Displaced)?,
+        let claim = self.claim().await?;
+        let stored = match Checkpoint::read(link).await {
+            Err(Error::NewSource(_)) => None,
+            other => other?.0,
         };
-        checkpoint.verify(link).await?;
-        checkpoint.marked |= checkpoint::has_marker(link, Side::Target).await?;
-        checkpoint.complete &= copied.as_ref() == Some(rules);
-        match link.source_revision(checkpoint.revision).await {
-            Err(Error::Source(KvError::Compacted(_))) => {
-                tracing::warn!("the source has compacted the checkpoint's revision; comparing all keys");
-                (checkpoint.revision, checkpoint.complete) = (link.source_revision(0).await?, false);
-            }
-            other => drop(other?),
+        let stored_at = stored.as_ref().map_or(0, |stored| stored.stored_at);
+        if let (Some((given, effective)), Some(checkpoint)) = (&progress.copied, &stored)
+            && given == rules
+            && checkpoint.complete
+            && checkpoint.scope(link, Side::Target).await? == Some(effective.scope())
+            && checkpoint.verify(link).await? == History::Readable
+        {
+            *self.refused.lock() = None;
+            let mut checkpoint = checkpoint.clone();
+            checkpoint.marked |= checkpoint::has_marker(link, Side::Target).await?;
+            self.withheld.lock().oversized.append(&mut checkpoint.record().oversized);
+            return follow::run(&Writer::new(self, effective, claim, stored_at).await?, checkpoint).await;
         }
-        if !checkpoint.complete {
-            for conflict in rules.conflicts() {
-                tracing::warn!("{conflict}");
-            }
-            writer.commit(&[], Some(&checkpoint)).await?;
-            *start = None;
-            copy::run(&writer, checkpoint.revision).await?;
-            checkpoint.complete = true;
-            writer.commit(&[], Some(&checkpoint)).await?;
-            *copied = Some(rules.clone());
-            self.metrics.full_copies.increment(&[]);
-        }
+        // The previous leader may have gone on writing until the claim.
+        let permit = match surveyed {
+            Some((permit, given)) if given == *rules && permit.footing().stored_at == stored_at => permit,
+            _ => self.survey(rules, progress.accepting).await?,
+        };
+        *self.refused.lock() = None;
+        let footing = permit.footing();
+        announce(footing);
+        let writer = Writer::new(self, &footing.rules, claim, 0).await?;
+        progress.copied = None;
+        let checkpoint = copy::begin(&writer, &permit).await?;
+        progress.accepting = false;
+        let checkpoint = copy::run(&writer, &permit, checkpoint).await?;
+        progress.copied = Some((rules.clone(), footing.rules.clone()));
+        self.metrics.full_copies.increment(&[]);
         follow::run(&writer, checkpoint).await
     }
 
@@ -253,7 +291,8 @@ impl Replicator {
         // A bundle may just be in transit, so it must be missing twice.
         let repeated = std::mem::replace(suspected, foreseen.clone()) == foreseen;
         let foreseen = foreseen.filter(|problem| repeated || problem.reason != Reason::BundleMissing);
-        let problem = foreseen.or_else(|| self.held.lock().clone());
+        let problem = self.refused.lock().clone().or(foreseen).or_else(|| self.held.lock().clone());
+        let problem = problem.or_else(|| self.withheld.lock().problem());
         match (&problem, problem != self.problem()) {
             (Some(problem), true) => tracing::warn!("{problem}"),
             (None, true) => tracing::warn!("resolved: no value is held back"),
@@ -274,5 +313,20 @@ impl Replicator {
             }
         }
         std::future::pending().await
+    }
+}
+
+fn announce(footing: &Footing) {
+    if let Some(cause) = &footing.rejected {
+        tracing::warn!("discarding the checkpoint: {cause}");
+    }
+    if footing.established.as_ref().is_some_and(|pair| pair.history != History::Readable) {
+        tracing::warn!("the source has compacted the checkpoint's revision; comparing all keys");
+    }
+    for conflict in footing.rules.conflicts() {
+        tracing::warn!("{conflict}");
+    }
+    for rule in &footing.inherited {
+        tracing::info!("keeping local, as the opposite direction did: {rule}");
     }
 }

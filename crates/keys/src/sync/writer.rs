@@ -3,15 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_store::kv::{Compare, Revision, Txn};
+use coffer_store::kv::{Compare, KvError, Revision, Txn};
 use parking_lot::Mutex;
 
 use super::batch::{self, Change};
-use super::checkpoint::{Checkpoint, owner_key};
+use super::checkpoint::{Checkpoint, owner_key, scope_key};
 use super::diff::{Diff, Entry};
 use super::gate::Gate;
 use super::pair::Problem;
 use super::rules::BUNDLES;
+use super::volumes::Volumes;
 use super::{Error, Link, Replicator, Rules, Side, printable};
 
 /// Writes under one claim and one set of rules.
@@ -20,6 +21,8 @@ pub(super) struct Writer<'a> {
     pub(super) link: &'a Link,
     pub(super) rules: &'a Rules,
     claim: Revision,
+    /// The target's revision of the latest checkpoint.
+    stored_at: Mutex<Revision>,
     /// The gate, and when it was read.
     gate: Mutex<(Arc<Gate>, Duration)>,
     /// Of concurrent transactions that are held back, one polls and the others queue.
@@ -31,10 +34,19 @@ impl<'a> Writer<'a> {
         replicator: &'a Replicator,
         rules: &'a Rules,
         claim: Revision,
+        stored_at: Revision,
     ) -> Result<Self, Error> {
         let link = &replicator.link;
         let gate = Mutex::new((Arc::new(Gate::read(link).await?), link.clock.monotonic()));
-        Ok(Self { replicator, link, rules, claim, gate, polling: tokio::sync::Mutex::default() })
+        Ok(Self {
+            replicator,
+            link,
+            rules,
+            claim,
+            stored_at: Mutex::new(stored_at),
+            gate,
+            polling: tokio::sync::Mutex::default(),
+        })
     }
 
     /// How many of the first changes fit into a transaction next to the checkpoint.
@@ -57,13 +69,58 @@ impl<'a> Writer<'a> {
         Ok(gate)
     }
 
-    /// Writes the changes and the checkpoint atomically, once the Standby can read all values.
-    pub(super) async fn commit(
+    /// Writes the scope and the checkpoint that refers to it.
+    pub(super) async fn begin(&self, checkpoint: &Checkpoint) -> Result<(), Error> {
+        let value = Some(serde_json::json!(self.rules.scope()).to_string().into());
+        let scope = [Change { key: scope_key(self.link), value, revision: 0 }];
+        loop {
+            match self.write(&*self.gate().await?, &scope, Some(checkpoint)).await {
+                Ok(false) => {}
+                Ok(true) => return Ok(()),
+                Err(Error::Target(KvError::TooLarge)) => {
+                    return Err(Error::Rules("the rules exceed the target's --max-request-bytes".to_owned()));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Writes the changes and the checkpoint, once the Standby can read all values.
+    ///
+    /// Volumes without their claims and oversized values are withheld.
+    pub(super) async fn commit(&self, changes: &[Change], checkpoint: &Checkpoint) -> Result<(), Error> {
+        let mut screened = changes.to_vec();
+        Volumes(self).screen(&mut screened).await?;
+        self.store(screened, Some(checkpoint)).await?;
+        self.replicator.metrics.written(changes);
+        Volumes(self).admit(Some(changes)).await
+    }
+
+    /// Uses one transaction unless the target rejects its size.
+    pub(super) async fn store(
         &self,
-        changes: &[Change],
+        changes: Vec<Change>,
         checkpoint: Option<&Checkpoint>,
     ) -> Result<(), Error> {
-        let mut changes = changes.to_vec();
+        let withheld = &self.replicator.withheld;
+        match self.transact(changes.clone(), checkpoint).await {
+            Err(Error::Target(KvError::TooLarge)) => {}
+            other => return other,
+        }
+        for change in changes {
+            let key = printable(&change.key);
+            match self.transact(vec![change], None).await {
+                Err(Error::Target(KvError::TooLarge)) => {
+                    tracing::warn!("skipping {key}: the target rejects its size");
+                    withheld.lock().oversized.insert(key);
+                }
+                other => other?,
+            }
+        }
+        self.transact(Vec::new(), checkpoint).await
+    }
+
+    async fn transact(&self, mut changes: Vec<Change>, checkpoint: Option<&Checkpoint>) -> Result<(), Error> {
         loop {
             let gate = self.gate().await?;
             if gate.first_held(self.link, &changes).is_some() {
@@ -83,21 +140,40 @@ impl<'a> Writer<'a> {
     ) -> Result<bool, Error> {
         let link = self.link;
         let mut success = batch::operations(changes);
-        success.extend(checkpoint.map(|checkpoint| checkpoint.put(link)));
-        let compare = vec![Compare::ModRevision(owner_key(link), self.claim), gate.unchanged(link)];
-        if link
-            .target
-            .txn(Txn { compare, success, failure: Vec::new() })
-            .await
-            .map_err(Error::Target)?
-            .succeeded
-        {
-            self.replicator.metrics.written(changes);
+        let resolved: Vec<String> = {
+            let withheld = self.replicator.withheld.lock();
+            let keys = changes.iter().filter(|_| !withheld.oversized.is_empty());
+            let resolved = keys.map(|change| printable(&change.key)).collect::<Vec<_>>();
+            if let Some(mut checkpoint) = checkpoint.cloned() {
+                checkpoint
+                    .record()
+                    .oversized
+                    .extend(withheld.recorded().filter(|key| !resolved.contains(key)));
+                success.push(checkpoint.put(link));
+            }
+            resolved
+        };
+        let mut compare = vec![Compare::ModRevision(owner_key(link), self.claim), gate.unchanged(link)];
+        // A restored target can keep the claim. Only a full copy has concurrent transactions.
+        let follows = checkpoint.filter(|checkpoint| checkpoint.complete).map(|_| *self.stored_at.lock());
+        compare.extend(follows.map(|stored_at| Compare::ModRevision(Checkpoint::key(link), stored_at)));
+        let response =
+            link.target.txn(Txn { compare, success, failure: Vec::new() }).await.map_err(Error::Target)?;
+        if response.succeeded {
+            if checkpoint.is_some() {
+                let mut stored_at = self.stored_at.lock();
+                *stored_at = response.revision.max(*stored_at);
+            }
+            self.replicator.withheld.lock().oversized.retain(|key| !resolved.contains(key));
             return Ok(true);
         }
         let owner = link.get(Side::Target, owner_key(link)).await?;
         if owner.is_none_or(|owner| owner.mod_revision != self.claim) {
             return Err(Error::Displaced);
+        }
+        let stored_at = link.get(Side::Target, Checkpoint::key(link)).await?.map(|item| item.mod_revision);
+        if follows.is_some() && follows != stored_at {
+            return Err(Error::Target(KvError::Other("its checkpoint went back".to_owned())));
         }
         self.refresh().await.map(|_| false)
     }
@@ -142,6 +218,7 @@ impl<'a> Writer<'a> {
                 };
                 if gate.first_held(self.link, &change).is_none() {
                     self.write(gate, &change, None).await?;
+                    self.replicator.metrics.written(&change);
                 }
             }
         }

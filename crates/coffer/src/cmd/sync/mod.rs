@@ -14,7 +14,7 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::operator::process::bind;
-use crate::cli::sync::{Check, Explain, Run, SyncCommand};
+use crate::cli::sync::{Check, CopyFlags, Explain, Plan, Run, SyncCommand};
 use crate::cli::{Global, Output};
 use crate::exit::{Exit, Failure};
 use crate::print::{columns, document};
@@ -25,6 +25,7 @@ pub(crate) async fn run(global: &Global, command: &SyncCommand) -> Result<Exit, 
     super::keys::forbid_core_dumps()?;
     match command {
         SyncCommand::Run(flags) => run_until_signal(global, flags).await,
+        SyncCommand::Plan(flags) => plan(global, flags).await,
         SyncCommand::Check(flags) => check(global, flags).await,
         SyncCommand::Explain(flags) => explain(global, flags).await,
     }
@@ -77,8 +78,8 @@ fn options(flags: &Run) -> Result<Options, Failure> {
         return Err(Failure::usage("--poll-interval must be greater than zero"));
     }
     let id = uuid(&SystemRandom::new()).map_err(Failure::problem)?;
-    let mut options = Options::new(format!("{}_{id}", super::node::host_name()));
-    options.prune = flags.prune;
+    let mut options = copy_options(format!("{}_{id}", super::node::host_name()), &flags.copy);
+    options.approve.clone_from(&flags.approve);
     options.accept_new_source = flags.accept_new_source;
     options.max_txn_ops = flags.max_txn_ops.into();
     options.poll_interval = flags.poll_interval;
@@ -86,13 +87,26 @@ fn options(flags: &Run) -> Result<Options, Failure> {
     Ok(options)
 }
 
+fn copy_options(identity: String, flags: &CopyFlags) -> Options {
+    let mut options = Options::new(identity);
+    options.prune = flags.prune;
+    options.drop_inherited_rules = flags.drop_inherited_rules;
+    options
+}
+
+async fn plan(global: &Global, flags: &Plan) -> Result<Exit, Failure> {
+    let (link, rules) = setup::sites(global, &flags.link).await?;
+    let plan = sync::plan(&link, &rules, &copy_options(String::new(), &flags.copy)).await?;
+    put(&match global.output {
+        Output::Table => format!("{plan}\n"),
+        Output::Name => lines(plan.endangered.values().flatten()),
+        format => document(&plan, format)?,
+    })?;
+    Ok(Exit::Done)
+}
+
 async fn check(global: &Global, flags: &Check) -> Result<Exit, Failure> {
-    let api = setup::api(global, &flags.link.rules).await?;
-    let rules = setup::all_rules(api.as_ref(), &flags.link.rules).await?;
-    let link = setup::link(&flags.link).await?;
-    if let Some(api) = &api {
-        sync::verify_target(&link, api).await?;
-    }
+    let (link, rules) = setup::sites(global, &flags.link).await?;
     let found = sync::check(&link, &rules, flags.wait).await?;
     put(&match global.output {
         Output::Table => found.to_string(),

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use coffer_config::encryption::{Reload, Transformers, parse};
-use coffer_keys::sync::{Error, KeyProof, Link, Rules, load_rules};
+use coffer_keys::sync::{Error, KeyProof, Link, Rules, load_rules, verify_target};
 use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
@@ -27,6 +27,17 @@ impl From<Error> for Failure {
             _ => Self::problem(error),
         }
     }
+}
+
+/// Both etcds and all rules, for a command that only reads.
+pub(super) async fn sites(global: &Global, flags: &LinkFlags) -> Result<(Link, Rules), Failure> {
+    let api = api(global, &flags.rules).await?;
+    let rules = all_rules(api.as_ref(), &flags.rules).await?;
+    let link = link(flags).await?;
+    if let Some(api) = &api {
+        verify_target(&link, api).await?;
+    }
+    Ok((link, rules))
 }
 
 pub(super) async fn link(flags: &LinkFlags) -> Result<Link, Failure> {

@@ -96,10 +96,10 @@ fn replication_over_tls_survives_a_source_crash_and_compaction() {
     };
     let identity = ["--target-etcd-certfile=admin.crt", "--target-etcd-keyfile=admin.key"];
     let check = |wait| run(anonymous("check").args(identity).args(["--wait", wait]));
-    let start = || {
+    let start = |flags: &[&str]| {
         Process::start(
             "sync",
-            anonymous("run").args(identity).args(["--prune", "--poll-interval=100ms"]),
+            anonymous("run").args(identity).args(["--prune", "--poll-interval=100ms"]).args(flags),
             home,
         )
     };
@@ -113,7 +113,7 @@ fn replication_over_tls_survives_a_source_crash_and_compaction() {
     );
     assert_eq!(run(&mut anonymous("check")).code, 3);
 
-    let mut replicator = start();
+    let mut replicator = start(&[]);
     assert_eq!(check("2m").code, 0, "{}", replicator.log());
     source.kill();
     source.restart();
@@ -124,7 +124,11 @@ fn replication_over_tls_survives_a_source_crash_and_compaction() {
     source.ctl(&["del", "/registry/roles/shop/a"]);
     source.put("/registry/roles/shop/c", b"1");
     source.ctl(&["compact", "5"]);
-    let replicator = start();
+    let plan = run(anonymous("plan").args(identity).arg("--prune")).stdout;
+    assert!(plan.contains("only the target has (1):\n  /registry/roles/shop/a\n"), "{plan}");
+    let replicator = start(&["--approve", plan.split_whitespace().last().expect("an ID")]);
+    let deleted = "deleting /registry/roles/shop/a, as approved";
+    until("the deletion", || replicator.log().contains(deleted).then_some(()));
     assert_eq!(check("2m").code, 0, "{}", replicator.log());
     assert!(replicator.log().contains("compacted the checkpoint's revision"), "{}", replicator.log());
 }

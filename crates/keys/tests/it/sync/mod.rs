@@ -1,9 +1,13 @@
 //! The replicator between two embedded stores.
 
+mod direction;
 mod faulty;
 mod keys;
+mod memory;
 mod replication;
 mod rules;
+mod simulation;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,6 +66,11 @@ impl Pair {
         let revision = self.source.put("events/shop/barrier", "").await;
         until("the replicator", async || running.metric("coffer_sync_applied_revision") >= revision as f64)
             .await;
+    }
+
+    async fn approve(&mut self) {
+        let plan = coffer_keys::sync::plan(&self.link(), &self.rules, &self.options).await.expect("a plan");
+        self.options.approve = Some(plan.id.parse().expect("an ID"));
     }
 
     /// Starts a replicator and waits until it has caught up.

@@ -34,12 +34,13 @@ async fn the_copy_and_the_watch_select_the_same_keys() {
 
 #[tokio::test]
 async fn a_restart_replays_deletions_and_rewrites_only_what_differs() {
-    let pair = Pair::new().await;
+    let mut pair = Pair::new().await;
     pair.source.write(["a", "b", "c"].map(|name| put(&format!("{SHOP}{name}"), "1")).to_vec()).await;
     drop(pair.synced().await);
     let before = pair.target.items("secrets/shop/a", 0).await;
     pair.source.delete("secrets/shop/b").await;
     pair.target.put("secrets/shop/c", "edited on the Standby").await;
+    pair.approve().await;
     pair.synced().await;
     assert_eq!(pair.target.content(SHOP, 0).await, pair.source.content(SHOP, 0).await);
     assert_eq!(pair.target.items("secrets/shop/a", 0).await, before);
@@ -58,6 +59,8 @@ async fn after_compaction_surplus_keys_are_reported_and_deleted_only_on_request(
     assert_eq!((found.consistent, found.missed.count), (false, 0));
     assert_eq!(found.surplus.keys, ["/registry/secrets/shop/old"]);
     pair.options.prune = true;
+    assert_eq!(pair.synced().await.replicator.check().await.expect("checked").surplus.count, 1);
+    pair.approve().await;
     assert!(pair.synced().await.replicator.check().await.expect("checked").consistent);
     assert_eq!(pair.target.names("").await, [kept[0], kept[1], "secrets/shop/new"]);
 }
@@ -107,7 +110,10 @@ async fn owners_are_copied_before_their_dependents() {
         ("b.io/machines/shop/m", owned("3", "2")),
         ("configmaps/shop/opaque", "?".to_owned()),
         // Protobuf: UID 5, owned by a ConfigMap.
-        ("jobs/shop/job", "k8s\0\x12\x15\x0a\x13\x2a\x015\x6a\x0e\x0a\x09ConfigMap\x22\x019".to_owned()),
+        (
+            "statefulsets/shop/db",
+            "k8s\0\x12\x15\x0a\x13\x2a\x015\x6a\x0e\x0a\x09ConfigMap\x22\x019".to_owned(),
+        ),
         ("b.io/results/shop/r", owned("6", "5")),
         ("a.io/cycles/shop/c", owned("4", "4")),
     ];
@@ -134,6 +140,8 @@ async fn a_replaced_or_restored_source_must_be_accepted() {
         pair.start().fails_with(expected).await;
         assert_eq!(pair.target.names(SHOP).await, ["a"]);
         pair.options.accept_new_source = true;
+        pair.start().fails_with("needs approval").await;
+        pair.approve().await;
         pair.synced().await;
         assert!(pair.target.names(SHOP).await.is_empty());
     }

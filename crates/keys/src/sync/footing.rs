@@ -1,0 +1,114 @@
+//! What the checkpoints of both sites prove about the direction of a pair and about its rules.
+
+use coffer_store::kv::Revision;
+
+use super::checkpoint::{self, Checkpoint, Record, cluster_id};
+use super::history::History;
+use super::rules::Scope;
+use super::{Error, Link, Rules, Side};
+
+/// A checkpoint that applies to both stores as they are now.
+pub(super) struct Established {
+    pub(super) checkpoint: Checkpoint,
+    pub(super) history: History,
+    /// `None` if the first release wrote the checkpoint.
+    pub(super) scope: Option<Scope>,
+}
+
+/// The state in which a replicator finds the pair.
+pub(super) struct Footing {
+    pub(super) established: Option<Established>,
+    /// Why the target's checkpoint does not apply.
+    pub(super) rejected: Option<String>,
+    /// The rules with those that the source passes on.
+    pub(super) rules: Rules,
+    /// Describes those that it passes on.
+    pub(super) inherited: Vec<String>,
+    pub(super) source: String,
+    pub(super) target: String,
+    pub(super) target_revision: Revision,
+    /// The target's revision of its checkpoint, even a rejected one; 0 if there is none.
+    pub(super) stored_at: Revision,
+    /// Whether the target has the marker.
+    pub(super) marked: bool,
+    /// Whether the source has been a replica of the target.
+    pub(super) reversed: bool,
+    /// Whether the source was a Standby whose rules were not recorded.
+    pub(super) rules_unknown: bool,
+    /// What a new checkpoint keeps of the stored one, even a rejected one.
+    pub(super) carried: Record,
+}
+
+impl Footing {
+    pub(super) async fn read(link: &Link, rules: &Rules, drop_inherited: bool) -> Result<Self, Error> {
+        let (stored, target_revision, mut rejected) = match Checkpoint::read(link).await {
+            Ok((stored, revision)) => (stored, revision, None),
+            Err(Error::NewSource(cause)) => (None, link.target_revision().await?, Some(cause)),
+            Err(error) => return Err(error),
+        };
+        let peer = match Checkpoint::read_from(link, Side::Source).await {
+            Err(Error::NewSource(_)) => None,
+            other => other?.0,
+        };
+        let (source, target) = (cluster_id(link, Side::Source).await?, cluster_id(link, Side::Target).await?);
+        let reversed = peer.as_ref().is_some_and(|peer| !target.is_empty() && peer.source == target);
+        let peer_at = peer.as_ref().map_or(0, |peer| peer.stored_at);
+        let record = stored.as_ref().and_then(|stored| stored.record.as_ref());
+        let carried = Record {
+            approvals: record.map_or(0, |record| record.approvals),
+            dropped_rules: drop_inherited
+                || record.is_some_and(|record| record.dropped_rules && record.peer_at == peer_at),
+            peer_at,
+            ..Record::default()
+        };
+        let served = reversed && record.is_some_and(|record| record.peer_at < peer_at);
+        let stored_at = stored.as_ref().map_or(0, |stored| stored.stored_at);
+        let mut established = None;
+        if let Some(checkpoint) = stored {
+            match Established::prove(link, checkpoint, served).await {
+                Ok(proven) => established = Some(proven),
+                Err(Error::NewSource(cause)) => rejected = Some(cause),
+                Err(error) => return Err(error),
+            }
+        }
+        let inherited = match peer.as_ref().filter(|_| !carried.dropped_rules) {
+            Some(peer) => Some(peer.scope(link, Side::Source).await?),
+            None => None,
+        };
+        let rules_unknown = matches!(inherited, Some(None));
+        let effective = inherited.flatten().iter().fold(rules.clone(), Rules::inheriting);
+        Ok(Self {
+            inherited: additions(rules, &effective),
+            rules: effective,
+            rules_unknown,
+            marked: checkpoint::has_marker(link, Side::Target).await?,
+            established,
+            rejected,
+            source,
+            target,
+            target_revision,
+            stored_at,
+            reversed,
+            carried,
+        })
+    }
+}
+
+fn additions(own: &Rules, effective: &Rules) -> Vec<String> {
+    let patterns = effective.provided().iter().skip(own.provided().len());
+    let namespaces =
+        effective.local_namespaces().iter().filter(|name| !own.local_namespaces().contains(name));
+    let patterns = patterns.map(|rule| format!("{} ({})", rule.pattern, rule.kind.file()));
+    patterns.chain(namespaces.map(|name| format!("namespace {name}"))).collect()
+}
+
+impl Established {
+    /// `served` says that the target has been replicated to the source since the checkpoint.
+    async fn prove(link: &Link, checkpoint: Checkpoint, served: bool) -> Result<Self, Error> {
+        let history = checkpoint.verify(link).await?;
+        if served || checkpoint.precedes_promotion(link).await? {
+            return Err(Error::NewSource("the target was promoted after the last run".to_owned()));
+        }
+        Ok(Self { scope: checkpoint.scope(link, Side::Target).await?, checkpoint, history })
+    }
+}

@@ -1,0 +1,117 @@
+//! Witnesses of the source's history: recent changes that a restored source no longer shows.
+//!
+//! They contain revisions and versions, and nothing that is derived from a value.
+
+use coffer_store::kv::{KeyValue, KvError, RangeRequest, Revision};
+use futures::future::try_join_all;
+use serde::{Deserialize, Serialize};
+
+use super::{Error, Link, Side, printable};
+
+/// Witnesses among the replicated keys, and as many among the others, whose Leases change every few seconds.
+const WITNESSES: usize = 4;
+/// Every transaction carries the witnesses.
+const MAX_KEY_BYTES: usize = 512;
+
+/// The last change of one key up to the checkpoint.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Witness {
+    key: String,
+    pub(super) revision: Revision,
+    created: Revision,
+    /// 0 for a deletion.
+    version: i64,
+    replicated: bool,
+}
+
+impl Witness {
+    pub(super) fn of(item: &KeyValue, deleted: bool, replicated: bool) -> Option<Self> {
+        let key = str::from_utf8(&item.key).ok().filter(|key| key.len() <= MAX_KEY_BYTES)?.to_owned();
+        let (created, version) = if deleted { (0, 0) } else { (item.create_revision, item.version) };
+        Some(Self { key, revision: item.mod_revision, created, version, replicated })
+    }
+
+    fn is(&self, item: &KeyValue) -> bool {
+        (item.mod_revision, item.create_revision, item.version) == (self.revision, self.created, self.version)
+    }
+
+    /// Whether changes after `checkpoint` can have led to `item`.
+    fn precedes(&self, item: &KeyValue, checkpoint: Revision) -> bool {
+        let updated = item.create_revision == self.created && self.version < item.version;
+        checkpoint < item.mod_revision && (updated || checkpoint < item.create_revision)
+    }
+}
+
+/// What the source shows of the history that was replicated.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum History {
+    /// It still has the checkpoint's revision.
+    Readable,
+    /// It has compacted that revision, but one of the last replicated changes is still current.
+    Confirmed,
+    /// It has compacted that revision, and the witnesses prove nothing.
+    Unknown,
+}
+
+/// The newest changes, in the order of their revisions.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Witnesses(Vec<Witness>);
+
+impl Witnesses {
+    pub(super) fn add(&mut self, witness: Witness) {
+        let replicated = witness.replicated;
+        self.0.retain(|known| known.key != witness.key);
+        self.0.insert(self.0.partition_point(|known| known.revision <= witness.revision), witness);
+        let mut alike = (0..self.0.len()).filter(|index| self.0[*index].replicated == replicated);
+        if let (Some(oldest), WITNESSES..) = (alike.next(), alike.count()) {
+            self.0.remove(oldest);
+        }
+    }
+
+    /// Adds a replicated key as the source has it at the checkpoint's revision.
+    pub(super) fn add_item(&mut self, item: &KeyValue) {
+        if let Some(witness) = Witness::of(item, false, true) {
+            self.add(witness);
+        }
+    }
+
+    /// Fails if the source contradicts a witness.
+    pub(super) async fn verify(&self, link: &Link, checkpoint: Revision) -> Result<History, Error> {
+        let readable = is_readable(link, checkpoint).await?;
+        let revision = if readable { checkpoint } else { 0 };
+        let read = |witness: &Witness| {
+            let request =
+                RangeRequest { start: witness.key.clone().into(), revision, ..RangeRequest::default() };
+            link.range(Side::Source, RangeRequest { keys_only: true, ..request })
+        };
+        let reads: Vec<_> = self.0.iter().map(read).collect();
+        let mut confirmed = false;
+        for (witness, found) in self.0.iter().zip(try_join_all(reads).await?) {
+            match found.items.first() {
+                Some(item) if witness.is(item) => confirmed |= witness.replicated,
+                Some(item) if witness.precedes(item, checkpoint) => {}
+                None if witness.version == 0 || !readable => {}
+                _ => {
+                    return Err(Error::NewSource(format!(
+                        "the source was restored: it has lost the change of {} at revision {}",
+                        printable(witness.key.as_bytes()),
+                        witness.revision
+                    )));
+                }
+            }
+        }
+        Ok(match (readable, confirmed) {
+            (true, _) => History::Readable,
+            (false, true) => History::Confirmed,
+            (false, false) => History::Unknown,
+        })
+    }
+}
+
+/// Whether the source can be read at this revision.
+pub(super) async fn is_readable(link: &Link, revision: Revision) -> Result<bool, Error> {
+    match link.source_revision(revision).await {
+        Err(Error::Source(KvError::Compacted(_) | KvError::FutureRevision)) => Ok(false),
+        other => other.map(|_| true),
+    }
+}

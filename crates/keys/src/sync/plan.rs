@@ -1,0 +1,217 @@
+//! What a full copy would destroy, as people read and approve it.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use bytes::Bytes;
+use coffer_store::kv::Revision;
+use serde::Serialize;
+
+use super::checkpoint::{require_active, require_data};
+use super::footing::Footing;
+use super::pair::{Problem, Reason};
+use super::survey::Survey;
+use super::{Error, Link, Options, Rules, printable};
+
+/// The keys of each kind that the text lists. The data lists all.
+const MAX_PRINTED: usize = 1000;
+
+/// Identifies the endangered keys of one plan. It can be used once.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PlanId {
+    /// The revision of the source that was surveyed.
+    pub(super) revision: Revision,
+    pub(super) digest: String,
+}
+
+impl PlanId {
+    pub(super) const DIGITS: usize = 16;
+}
+
+impl fmt::Display for PlanId {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}-{}", self.revision, self.digest)
+    }
+}
+
+impl FromStr for PlanId {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        let (revision, digest) = text.split_once('-').unwrap_or_default();
+        let is_digest = digest.len() == Self::DIGITS && digest.bytes().all(|digit| digit.is_ascii_hexdigit());
+        match revision.parse() {
+            Ok(revision @ 1..) if is_digest => Ok(Self { revision, digest: digest.to_ascii_lowercase() }),
+            _ => Err(Error::Misconfigured("expected the ID that `coffer sync plan` prints".to_owned())),
+        }
+    }
+}
+
+/// What would happen to a key of the target that is not proven to be a replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Harm {
+    /// A key that was not replicated from this source gets the source's value.
+    Overwrite,
+    /// A replicated key gets a value that may be older.
+    RollBack,
+    /// A first copy deletes a key that the source lacks.
+    Delete,
+    /// The key stays, but it shows that the cluster that would become a Standby is in use.
+    Demote,
+    /// An edit of a replicated key is undone.
+    Revert,
+    /// A later copy deletes a key that the source lacks.
+    Prune,
+}
+
+impl Harm {
+    /// Whether it casts doubt on the direction, the history or the rules, so that the watch is unsafe too.
+    pub(super) fn stops(self) -> bool {
+        !matches!(self, Self::Revert | Self::Prune)
+    }
+
+    pub(super) fn action(self) -> &'static str {
+        match self {
+            Self::Overwrite | Self::RollBack | Self::Revert => "overwrite",
+            Self::Delete | Self::Prune => "delete",
+            Self::Demote => "keep",
+        }
+    }
+
+    fn heading(self) -> &'static str {
+        match self {
+            Self::Overwrite => "Would overwrite keys that were not replicated from this source",
+            Self::RollBack => "Would overwrite keys that may be newer than the source's; was it restored?",
+            Self::Delete | Self::Prune => "Would delete keys that only the target has",
+            Self::Demote => "Would make a Standby of a cluster that has keys of its own",
+            Self::Revert => "Would overwrite keys that were edited on the target",
+        }
+    }
+}
+
+/// The result of a survey.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Plan {
+    /// The value for `--approve`.
+    pub id: String,
+    /// The UID of the source's `kube-system` namespace.
+    pub source: String,
+    /// The same for the target.
+    pub target: String,
+    /// Why the start needs `--accept-new-source`.
+    pub new_source: Option<String>,
+    /// Whether the source is a replica of the target, and nobody has marked the target as a Standby.
+    pub swapped: bool,
+    /// Whether replication waits for approval. If not, it leaves the endangered keys as they are.
+    pub stops: bool,
+    /// The keys that need approval.
+    pub endangered: BTreeMap<Harm, Vec<String>>,
+    /// The keys, prefixes and namespaces that stay local because the opposite direction ignored them.
+    pub inherited: Vec<String>,
+    /// Whether the source was a Standby whose rules were not recorded.
+    pub rules_unknown: bool,
+}
+
+/// Finds what a replicator with these rules and options would overwrite or delete. Writes nothing.
+///
+/// # Errors
+/// A store cannot be read, or the source is empty or a Standby.
+pub async fn plan(link: &Link, rules: &Rules, options: &Options) -> Result<Plan, Error> {
+    require_data(link).await?;
+    require_active(link).await?;
+    let footing = Footing::read(link, rules, options.drop_inherited_rules).await?;
+    Ok(Survey::run(link, footing, options).await?.plan())
+}
+
+impl Plan {
+    pub(super) fn new(
+        footing: &Footing,
+        id: String,
+        keys: &BTreeMap<Bytes, Harm>,
+        swapped: bool,
+        stops: bool,
+    ) -> Self {
+        let mut endangered = BTreeMap::<Harm, Vec<String>>::new();
+        for (key, harm) in keys {
+            endangered.entry(*harm).or_default().push(printable(key));
+        }
+        Self {
+            id,
+            source: footing.source.clone(),
+            target: footing.target.clone(),
+            new_source: footing.rejected.clone(),
+            swapped,
+            stops,
+            endangered,
+            inherited: footing.inherited.clone(),
+            rules_unknown: footing.rules_unknown && footing.established.is_none(),
+        }
+    }
+
+    /// Whether `--approve` changes what the replicator does.
+    pub fn needs_approval(&self) -> bool {
+        self.stops || !self.endangered.is_empty()
+    }
+
+    /// One line for the log, the status and the check.
+    pub(super) fn problem(&self) -> Problem {
+        let mut keys = self.endangered.values().flatten();
+        let subject = match (keys.next(), keys.count()) {
+            (None, _) => "the direction".to_owned(),
+            (Some(first), 0) => first.clone(),
+            (Some(first), more) => format!("{first} and {more} more"),
+        };
+        let effect = if self.stops { "replication waits for approval of" } else { "a full copy leaves out" };
+        let message = format!(
+            "{effect} {subject}; review plan {} with `coffer sync plan`, and restart with --approve",
+            self.id
+        );
+        Problem { reason: Reason::ApprovalRequired, message }
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(out, "Plan {} copies cluster {:?} to cluster {:?}.", self.id, self.source, self.target)?;
+        if let Some(cause) = &self.new_source {
+            writeln!(out, "It needs --accept-new-source: {cause}.")?;
+        }
+        if self.swapped {
+            writeln!(
+                out,
+                "The source is a replica of the target, and the target is not marked as a Standby."
+            )?;
+        }
+        if self.rules_unknown {
+            writeln!(out, "The source was a Standby whose rules are not recorded; repeat its ignore rules.")?;
+        }
+        list(out, "Stays local, as it did in the opposite direction", &self.inherited)?;
+        self.endangered.iter().try_for_each(|(harm, keys)| list(out, harm.heading(), keys))?;
+        if !self.needs_approval() {
+            return write!(out, "Nothing needs approval.");
+        }
+        let otherwise = if self.stops {
+            "Check that source and target are not swapped. Nothing is copied without approval."
+        } else {
+            "Without approval, the rest is replicated."
+        };
+        writeln!(out, "{otherwise}\nTo keep a key, add it to ignore-equal.txt.")?;
+        write!(out, "To go ahead, take a snapshot of the target and run with --approve {}", self.id)
+    }
+}
+
+fn list(out: &mut fmt::Formatter<'_>, heading: &str, lines: &[String]) -> fmt::Result {
+    if !lines.is_empty() {
+        writeln!(out, "{heading} ({}):", lines.len())?;
+    }
+    lines.iter().take(MAX_PRINTED).try_for_each(|line| writeln!(out, "  {line}"))?;
+    if lines.len() > MAX_PRINTED {
+        writeln!(out, "  and {} more; `coffer sync plan -o name` lists all", lines.len() - MAX_PRINTED)?;
+    }
+    Ok(())
+}

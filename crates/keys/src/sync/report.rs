@@ -1,0 +1,61 @@
+//! Adds to a comparison what the replicator refuses or withholds.
+
+use std::time::Duration;
+
+use super::check::{self, Differences};
+use super::footing::Footing;
+use super::pair::{Problem, Reason};
+use super::survey::Survey;
+use super::withheld::{oversized_problem, volume_problem};
+use super::{Error, Link, Options, Rules, volumes};
+
+/// The interval between comparisons while waiting for consistency.
+const RETRY: Duration = Duration::from_millis(500);
+
+/// Compares the stores, repeating for up to `wait` until they are consistent.
+///
+/// The target is compared with the source at the target's checkpoint, so concurrent writes are no difference.
+/// Inherited rules apply as they do in the replicator.
+///
+/// # Errors
+/// A store cannot be read, or the source is empty or a Standby.
+pub async fn check(link: &Link, rules: &Rules, wait: Duration) -> Result<Differences, Error> {
+    let deadline = link.clock.monotonic().saturating_add(wait);
+    loop {
+        let footing = Footing::read(link, rules, false).await?;
+        let mut found = check::check(link, &footing.rules, Duration::ZERO).await?;
+        if let Some(cause) = footing.rejected.clone() {
+            (found.consistent, found.problem) = (false, refusal(&Error::NewSource(cause)));
+        }
+        if found.consistent {
+            return Ok(found);
+        }
+        if deadline <= link.clock.monotonic() {
+            if found.problem.is_none() {
+                found.problem = explain(link, footing, &found).await?;
+            }
+            return Ok(found);
+        }
+        link.clock.sleep(RETRY).await;
+    }
+}
+
+/// The problem, if only a person can resolve the error.
+pub(super) fn refusal(error: &Error) -> Option<Problem> {
+    match error {
+        Error::NewSource(_) => Some(Problem { reason: Reason::SourceChanged, message: error.to_string() }),
+        Error::Unapproved(plan) => Some(plan.problem()),
+        _ => None,
+    }
+}
+
+async fn explain(link: &Link, footing: Footing, found: &Differences) -> Result<Option<Problem>, Error> {
+    let record = footing.established.as_ref().and_then(|pair| pair.checkpoint.record.as_ref());
+    let oversized = record.and_then(|record| oversized_problem(record.oversized.iter().cloned()));
+    let plan = Survey::run(link, footing, &Options::new(String::new())).await?.plan();
+    if plan.stops {
+        return Ok(Some(plan.problem()));
+    }
+    let missed = found.missed.keys.iter().filter(|key| volumes::is_volume(link, key.as_bytes())).cloned();
+    Ok(oversized.or_else(|| volume_problem(missed)))
+}

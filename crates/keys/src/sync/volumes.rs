@@ -1,0 +1,209 @@
+//! Keeps a bound PersistentVolume off the target unless its claim is there to stay.
+//!
+//! The Standby's controller would otherwise reclaim storage that the Active uses. Removing a volume from etcd
+//! reclaims nothing, so a volume leaves before its claim does.
+
+mod stored;
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+use coffer_store::kv::{KeyValue, RangeRequest};
+use prost::Message;
+use serde::de::DeserializeOwned;
+
+use super::batch::Change;
+use super::withheld::Waiting;
+use super::writer::Writer;
+use super::{Error, Link, Side, printable};
+use stored::{Claim, Metadata, Object, Volume};
+
+const VOLUMES: &str = "persistentvolumes/";
+const CLAIMS: &str = "persistentvolumeclaims/";
+const NAMESPACES: &str = "namespaces/";
+const PAGE: i64 = 500;
+
+pub(super) fn is_volume(link: &Link, key: &[u8]) -> bool {
+    below(link, key, VOLUMES).is_some()
+}
+
+fn below<'k>(link: &Link, key: &'k [u8], resource: &str) -> Option<&'k str> {
+    str::from_utf8(key.strip_prefix(link.root.as_bytes())?.strip_prefix(resource.as_bytes())?).ok()
+}
+
+fn claim_key(link: &Link, claim: &Claim) -> Bytes {
+    link.key(&format!("{CLAIMS}{}/{}", claim.namespace, claim.name))
+}
+
+/// The guard around the transactions of a writer.
+pub(super) struct Volumes<'a>(pub(super) &'a Writer<'a>);
+
+impl Volumes<'_> {
+    /// Removes the volumes whose claims the changes take away, and replaces those that must wait by deletions.
+    pub(super) async fn screen(&self, changes: &mut [Change]) -> Result<(), Error> {
+        let Writer { link, replicator, .. } = self.0;
+        let mut leaving = HashSet::new();
+        for change in changes.iter() {
+            if self.takes_claims_away(change).await? {
+                leaving.insert(change.key.clone());
+            }
+        }
+        let loses = |claim: &Claim| {
+            leaving.contains(&claim_key(link, claim))
+                || leaving.contains(&link.key(&format!("{NAMESPACES}{}", claim.namespace)))
+        };
+        if !leaving.is_empty() {
+            for (key, volume) in self.bound_on_target().await? {
+                if volume.claim().is_some_and(loses) {
+                    self.evict(key).await?;
+                }
+            }
+        }
+        for change in changes.iter_mut().filter(|change| is_volume(link, &change.key)) {
+            replicator.withheld.lock().volumes.remove(&change.key);
+            let Some(value) = &change.value else { continue };
+            let volume = self.parse::<Volume>(&change.key, value).await?;
+            if volume.as_ref().and_then(Volume::claim).is_some_and(loses)
+                || !self.is_safe(volume.as_ref()).await?
+            {
+                self.withhold(change, volume.as_ref());
+                change.value = None;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the waiting volumes whose claims are among `written`; with `None`, tries all.
+    pub(super) async fn admit(&self, written: Option<&[Change]>) -> Result<(), Error> {
+        let Writer { link, replicator, .. } = self.0;
+        let claims = written.map(|changes| {
+            let keys = changes.iter().map(|change| &change.key);
+            keys.filter(|key| below(link, key, CLAIMS).is_some()).collect::<HashSet<_>>()
+        });
+        if claims.as_ref().is_some_and(HashSet::is_empty) {
+            return Ok(());
+        }
+        let is_due = |waiting: &&Waiting| {
+            claims
+                .as_ref()
+                .is_none_or(|claims| waiting.claim.as_ref().is_some_and(|key| claims.contains(key)))
+        };
+        let due: Vec<_> = replicator.withheld.lock().volumes.values().filter(is_due).cloned().collect();
+        for Waiting { change, .. } in due {
+            let volume = self.parse(&change.key, change.value.as_deref().unwrap_or_default()).await?;
+            if self.is_safe(volume.as_ref()).await? {
+                self.0.store(vec![change.clone()], None).await?;
+                replicator.withheld.lock().volumes.remove(&change.key);
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the source's volumes that an earlier run left on the target without their claims.
+    pub(super) async fn sweep(&self, was_replicated: impl Fn(&[u8]) -> bool) -> Result<(), Error> {
+        for (key, volume) in self.bound_on_target().await? {
+            if was_replicated(&key)
+                && !self.is_safe(Some(&volume)).await?
+                && self
+                    .metadata(Side::Source, key.clone())
+                    .await?
+                    .is_some_and(|it| it.uid == volume.metadata.uid)
+            {
+                self.evict(key).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn takes_claims_away(&self, change: &Change) -> Result<bool, Error> {
+        let link = self.0.link;
+        let claim = below(link, &change.key, CLAIMS);
+        if claim.is_none() && below(link, &change.key, NAMESPACES).is_none() {
+            return Ok(false);
+        }
+        let Some(value) = &change.value else { return Ok(true) };
+        let new = self.parse::<Object>(&change.key, value).await?.map(|object| object.metadata);
+        let Some((namespace, _)) = claim.and_then(|path| path.split_once('/')) else {
+            return Ok(new.is_some_and(|namespace| namespace.deletion_timestamp.is_some()));
+        };
+        Ok(match (self.metadata(Side::Target, change.key.clone()).await?, new) {
+            (None, _) => false,
+            (Some(old), Some(new)) if old.uid == new.uid => !self.stays(namespace, &new).await?,
+            (Some(_), _) => true,
+        })
+    }
+
+    async fn is_safe(&self, volume: Option<&Volume>) -> Result<bool, Error> {
+        let Some(volume) = volume else { return Ok(false) };
+        let Some(wanted) = volume.claim() else { return Ok(true) };
+        let link = self.0.link;
+        let claim = self.metadata(Side::Target, claim_key(link, wanted)).await?;
+        let Some(claim) = claim.filter(|claim| claim.uid == wanted.uid) else { return Ok(false) };
+        let namespace =
+            self.metadata(Side::Target, link.key(&format!("{NAMESPACES}{}", wanted.namespace))).await?;
+        Ok(namespace.is_none_or(|namespace| namespace.deletion_timestamp.is_none())
+            && self.stays(&wanted.namespace, &claim).await?)
+    }
+
+    /// Whether the Standby keeps the claim. No Pod protects it there, and it may lack the claim's owners.
+    async fn stays(&self, namespace: &str, claim: &Metadata) -> Result<bool, Error> {
+        if claim.deletion_timestamp.is_some() {
+            return Ok(false);
+        }
+        for owner in &claim.owner_references {
+            for path in owner.paths(namespace) {
+                let found = self.metadata(Side::Target, self.0.link.key(&path)).await?;
+                if found.is_some_and(|found| found.uid == owner.uid) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(claim.owner_references.is_empty())
+    }
+
+    async fn evict(&self, key: Bytes) -> Result<(), Error> {
+        tracing::warn!("removing {} from the target, where it would lose its claim", printable(&key));
+        if self.0.rules.copies(&key)
+            && let Some(item) = self.0.link.get(Side::Source, key.clone()).await?
+        {
+            let volume = self.parse(&key, &item.value).await?;
+            self.withhold(&Change::put(item), volume.as_ref());
+        }
+        self.0.store(vec![Change { key, value: None, revision: 0 }], None).await
+    }
+
+    fn withhold(&self, change: &Change, volume: Option<&Volume>) {
+        let claim = volume.and_then(Volume::claim).map(|claim| claim_key(self.0.link, claim));
+        let change = change.detached();
+        self.0.replicator.withheld.lock().volumes.insert(change.key.clone(), Waiting { change, claim });
+    }
+
+    async fn bound_on_target(&self) -> Result<Vec<(Bytes, Volume)>, Error> {
+        let (mut span, mut found) = (self.0.rules.span(VOLUMES), Vec::new());
+        loop {
+            let (start, end) = (span.start, span.end.clone());
+            let request = RangeRequest { start, end, limit: PAGE, ..RangeRequest::default() };
+            let page = self.0.link.range(Side::Target, request).await?;
+            for KeyValue { key, value, .. } in &page.items {
+                let volume =
+                    self.parse::<Volume>(key, value).await?.filter(|volume| volume.claim().is_some());
+                found.extend(volume.map(|volume| (Bytes::copy_from_slice(key), volume)));
+            }
+            let Some(last) = page.items.last().filter(|_| page.more) else { return Ok(found) };
+            span.start = [&last.key[..], &[0]].concat().into();
+        }
+    }
+
+    async fn metadata(&self, side: Side, key: Bytes) -> Result<Option<Metadata>, Error> {
+        let Some(item) = self.0.link.get(side, key).await? else { return Ok(None) };
+        Ok(self.parse::<Object>(&item.key, &item.value).await?.map(|object| object.metadata))
+    }
+
+    async fn parse<T>(&self, key: &[u8], value: &[u8]) -> Result<Option<T>, Error>
+    where
+        T: Message + Default + DeserializeOwned,
+    {
+        let plain = self.0.gate().await?.decrypt(self.0.link, key, value);
+        Ok(stored::parse(plain.as_ref().map_or(value, |plain| plain.expose())))
+    }
+}

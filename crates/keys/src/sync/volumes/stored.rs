@@ -1,0 +1,115 @@
+//! The fields of stored volumes, claims and their owners that decide whether a volume is safe.
+
+use prost::Message;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+/// `runtime.Unknown`.
+#[derive(Message)]
+struct Envelope {
+    #[prost(bytes = "vec", tag = "2")]
+    raw: Vec<u8>,
+}
+
+/// `None` for ciphertext and anything else that is not an object in protobuf or JSON.
+pub(super) fn parse<T: Message + Default + DeserializeOwned>(stored: &[u8]) -> Option<T> {
+    match stored.strip_prefix(b"k8s\0") {
+        Some(envelope) => T::decode(&*Envelope::decode(envelope).ok()?.raw).ok(),
+        None => serde_json::from_slice(stored).ok(),
+    }
+}
+
+#[derive(Message, Deserialize)]
+pub(super) struct Object {
+    #[prost(message, required, tag = "1")]
+    #[serde(default)]
+    pub(super) metadata: Metadata,
+}
+
+#[derive(Message, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Metadata {
+    #[prost(string, tag = "5")]
+    pub(super) uid: String,
+    #[prost(message, optional, tag = "9")]
+    #[serde(deserialize_with = "presence")]
+    pub(super) deletion_timestamp: Option<()>,
+    #[prost(message, repeated, tag = "13")]
+    pub(super) owner_references: Vec<Owner>,
+}
+
+fn presence<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Option<()>, D::Error> {
+    Ok(Option::<String>::deserialize(input)?.map(drop))
+}
+
+#[derive(Message, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Owner {
+    #[prost(string, tag = "1")]
+    kind: String,
+    #[prost(string, tag = "3")]
+    name: String,
+    #[prost(string, tag = "4")]
+    pub(super) uid: String,
+    #[prost(string, tag = "5")]
+    api_version: String,
+}
+
+impl Owner {
+    /// Where the owner may be stored. A kind with an irregular plural is not found.
+    pub(super) fn paths(&self, namespace: &str) -> Vec<String> {
+        let (kind, name) = (self.kind.to_lowercase(), &self.name);
+        let plural = match kind.strip_suffix('y').filter(|stem| !stem.ends_with(['a', 'e', 'o', 'u'])) {
+            Some(stem) => format!("{stem}ies"),
+            None if ["s", "x", "ch", "sh"].iter().any(|end| kind.ends_with(end)) => format!("{kind}es"),
+            None => format!("{kind}s"),
+        };
+        let grouped = self.api_version.split_once('/').map(|(group, _)| format!("{group}/{plural}"));
+        let paths = |resource| [format!("{resource}/{namespace}/{name}"), format!("{resource}/{name}")];
+        [plural].into_iter().chain(grouped).flat_map(paths).collect()
+    }
+}
+
+#[derive(Message, Deserialize)]
+#[serde(default)]
+pub(super) struct Volume {
+    #[prost(message, required, tag = "1")]
+    pub(super) metadata: Metadata,
+    #[prost(message, required, tag = "2")]
+    spec: Spec,
+    #[prost(message, required, tag = "3")]
+    status: Status,
+}
+
+impl Volume {
+    /// The claim without which a controller would reclaim the volume, unless that has already begun.
+    pub(super) fn claim(&self) -> Option<&Claim> {
+        let released = matches!(&*self.status.phase, "Released" | "Failed");
+        self.spec.claim_ref.as_ref().filter(|claim| !claim.uid.is_empty() && !released)
+    }
+}
+
+#[derive(Message, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Spec {
+    #[prost(message, optional, tag = "4")]
+    claim_ref: Option<Claim>,
+}
+
+#[derive(Message, Deserialize)]
+#[serde(default)]
+struct Status {
+    #[prost(string, tag = "1")]
+    phase: String,
+}
+
+#[derive(Message, Deserialize)]
+#[serde(default)]
+pub(super) struct Claim {
+    #[prost(string, tag = "2")]
+    pub(super) namespace: String,
+    #[prost(string, tag = "3")]
+    pub(super) name: String,
+    #[prost(string, tag = "4")]
+    pub(super) uid: String,
+}

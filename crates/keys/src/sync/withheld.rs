@@ -1,0 +1,65 @@
+//! Values that replication has passed without writing them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::batch::Change;
+use super::pair::{Problem, Reason};
+use super::printable;
+
+/// The checkpoint names this many oversized keys. A full copy takes further ones for edits.
+const MAX_RECORDED: usize = 32;
+
+/// A volume that waits for its claim.
+#[derive(Clone)]
+pub(super) struct Waiting {
+    pub(super) change: Change,
+    /// The claim's key; `None` if the volume cannot be read.
+    pub(super) claim: Option<Bytes>,
+}
+
+/// Outlives a connection. After a restart, the full copy finds the same values again.
+#[derive(Default)]
+pub(super) struct Withheld {
+    pub(super) volumes: BTreeMap<Bytes, Waiting>,
+    /// Printable keys whose latest value the target has rejected for its size.
+    pub(super) oversized: BTreeSet<String>,
+}
+
+impl Withheld {
+    pub(super) fn recorded(&self) -> impl Iterator<Item = String> {
+        self.oversized.iter().take(MAX_RECORDED).cloned()
+    }
+
+    pub(super) fn problem(&self) -> Option<Problem> {
+        oversized_problem(self.oversized.iter().cloned())
+            .or_else(|| volume_problem(self.volumes.keys().map(|key| printable(key))))
+    }
+}
+
+pub(super) fn oversized_problem(keys: impl Iterator<Item = String>) -> Option<Problem> {
+    let message = format!(
+        "the target rejects the size of {}; shrink or ignore the object, \
+         or raise the target's --max-request-bytes and restart the replicator",
+        summary(keys)?
+    );
+    Some(Problem { reason: Reason::ValueTooLarge, message })
+}
+
+pub(super) fn volume_problem(keys: impl Iterator<Item = String>) -> Option<Problem> {
+    let message = format!(
+        "withholding {} until the Standby has the claim, its namespace and its owners; \
+         replicate those, or ignore the volume",
+        summary(keys)?
+    );
+    Some(Problem { reason: Reason::ClaimMissing, message })
+}
+
+fn summary(mut keys: impl Iterator<Item = String>) -> Option<String> {
+    let first = keys.next()?;
+    Some(match keys.count() {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    })
+}

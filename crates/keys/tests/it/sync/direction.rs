@@ -1,0 +1,283 @@
+//! The replicator proves its direction and the source's history before it overwrites or deletes.
+
+use coffer_keys::sync::pair::{MarkerStatus, Problem, Reason};
+use coffer_keys::sync::{Harm, PlanId, Rules};
+use coffer_store::kv::{Op, SharedValue};
+use serde_json::json;
+
+use super::ROOT;
+use super::memory::{CHECKPOINT, MARKER, Memory, Sites};
+
+const DB: &str = "secrets/shop/db";
+const OWN: &str = "secrets/shop/own";
+
+fn has(store: &Memory, path: &str, value: &str) -> bool {
+    store.value(path).is_some_and(|found| found == value)
+}
+
+fn paired() -> Sites {
+    let sites = Sites::new();
+    sites.source.put(DB, "one");
+    sites.target.put(MARKER, "");
+    sites.synced();
+    sites
+}
+
+/// Promotes the target, and marks the source as the runbook does.
+fn fail_over(sites: &Sites) -> Sites {
+    sites.target.delete(MARKER);
+    sites.source.put(MARKER, "");
+    let mut back = sites.reversed();
+    (back.options.accept_new_source, back.options.prune) = (true, true);
+    back
+}
+
+fn store_old_checkpoint(sites: &Sites, complete: bool) {
+    let old =
+        json!({"source": "a", "revision": sites.source.revision(), "complete": complete, "marked": false});
+    sites.target.write(Op::Put {
+        key: CHECKPOINT.into(),
+        value: SharedValue(old.to_string().into()),
+        lease: 0,
+    });
+}
+
+#[test]
+fn a_swapped_first_start_writes_nothing_to_production() {
+    for prune in [false, true] {
+        let sites = Sites::new();
+        sites.source.put(DB, "one");
+        let mut swapped = sites.reversed();
+        (swapped.options.prune, swapped.options.accept_new_source) = (prune, true);
+        let refusal = swapped.refusal();
+        assert!(refusal.contains("\n  /registry/secrets/shop/db\n"), "{refusal}");
+        assert!(refusal.ends_with(&format!("--approve {}", swapped.plan().id)), "{refusal}");
+    }
+}
+
+#[test]
+fn equal_sites_cannot_be_swapped_and_an_old_direction_cannot_resume() {
+    let sites = Sites::new();
+    sites.source.put(DB, "one");
+    sites.synced();
+    let mut back = sites.reversed();
+    assert!(back.refusal().contains("The source is a replica of the target"));
+    back.approve();
+    back.synced();
+    assert!(sites.refusal().contains("the target was promoted"));
+}
+
+#[test]
+fn a_fresh_cluster_needs_no_approval_and_the_source_is_read_once() {
+    let sites = Sites::new();
+    for (store, uid) in [(&sites.source, "1"), (&sites.target, "2")] {
+        let labels = json!({"kubernetes.io/bootstrapping": "rbac-defaults"});
+        store.put("clusterroles/admin", json!({"metadata": {"uid": uid, "labels": labels}}).to_string());
+    }
+    (0..1000).for_each(|index| sites.source.put(&format!("{DB}{index}"), "x"));
+    sites.synced();
+    assert!(has(&sites.target, "secrets/shop/db999", "x"));
+    assert!(sites.source.0.lock().items_read < 1100);
+}
+
+#[test]
+fn a_restored_source_does_not_roll_the_standby_back() {
+    for (bump, later_writes) in [(true, 0), (true, 9), (false, 0), (false, 9)] {
+        let mut sites = paired();
+        let (mut process, backup) = (sites.synced(), sites.source.snapshot());
+        sites.source.put(DB, "two");
+        sites.source.put(OWN, "made after the backup");
+        process.settle();
+        sites.source.restore(backup, bump);
+        sites.source.disconnect();
+        (0..later_writes).for_each(|_| sites.source.put("secrets/shop/later", "x"));
+        process.settle();
+        assert!(process.problem().starts_with("SourceChanged"), "{}", process.problem());
+        assert!(process.registry.render().contains("key_problem{reason=\"SourceChanged\"} 1"));
+        assert_eq!(sites.check().problem.map(|problem| problem.reason), Some(Reason::SourceChanged));
+        drop(process);
+        assert!(sites.refusal().contains("--accept-new-source"));
+        sites.options.accept_new_source = true;
+        assert!(sites.refusal().contains(DB));
+        assert!(has(&sites.target, DB, "two"));
+        sites.approve();
+        sites.synced();
+        assert!(has(&sites.target, DB, "one") && sites.target.value(OWN).is_some());
+    }
+}
+
+#[test]
+fn without_witnesses_an_older_value_shows_the_restore() {
+    let sites = Sites::new();
+    sites.source.put(DB, "one");
+    let backup = sites.source.snapshot();
+    [&sites.source, &sites.target].iter().for_each(|store| store.put(DB, "two"));
+    store_old_checkpoint(&sites, true);
+    sites.source.restore(backup, true);
+    assert!(sites.refusal().contains("was it restored?"));
+    assert_eq!(sites.check().problem.map(|problem| problem.reason), Some(Reason::ApprovalRequired));
+}
+
+#[test]
+fn a_checkpoint_of_the_first_release_resumes_without_approval() {
+    for (complete, compacted) in [(true, true), (true, false), (false, true), (false, false)] {
+        let sites = Sites::new();
+        [&sites.source, &sites.target].iter().for_each(|store| store.put(DB, "one"));
+        store_old_checkpoint(&sites, complete);
+        sites.target.put(OWN, "own");
+        sites.source.put(DB, "two");
+        if compacted {
+            sites.source.compact_all();
+        }
+        sites.synced();
+        assert!(has(&sites.target, DB, "two") && has(&sites.target, OWN, "own"));
+    }
+}
+
+#[test]
+fn an_edit_on_the_standby_is_kept_and_does_not_stop_replication() {
+    let mut sites = paired();
+    sites.target.put(DB, "edited");
+    sites.source.put(DB, "two");
+    sites.source.put("secrets/shop/new", "x");
+    sites.source.compact_all();
+    sites.synced();
+    assert!(has(&sites.target, DB, "edited") && has(&sites.target, "secrets/shop/new", "x"));
+    assert_eq!(sites.approve().endangered[&Harm::Revert], ["/registry/secrets/shop/db"]);
+    sites.synced();
+    assert!(has(&sites.target, DB, "two"));
+    sites.target.put(DB, "edited again, with the flag still set");
+    sites.synced();
+    assert!(!has(&sites.target, DB, "two"));
+}
+
+#[test]
+fn an_approval_holds_on_a_busy_source_and_through_a_kill_at_any_request() {
+    for steps in 0.. {
+        let mut back = fail_over(&paired());
+        back.options.max_txn_ops = 2;
+        ["a", "b"].iter().for_each(|name| back.target.put(&format!("{OWN}{name}"), "never replicated"));
+        back.source.put("roles/shop/r", "new");
+        back.target.put("roles/shop/r", "old");
+        back.approve();
+        back.source.put(DB, "after the plan");
+        let mut process = back.start();
+        (0..steps).for_each(|_| process.step().expect("approved"));
+        let finished = has(&back.target, DB, "after the plan");
+        drop(process);
+        back.synced();
+        assert!(back.check().consistent, "{steps}: {}", back.check());
+        if finished {
+            break;
+        }
+    }
+}
+
+#[test]
+fn an_approval_covers_only_the_listed_keys() {
+    let mut back = fail_over(&paired());
+    back.source.put(DB, "two");
+    back.approve();
+    back.target.put(OWN, "written after the plan");
+    assert!(back.refusal().contains(OWN));
+    for invalid in ["", "yes", "0-0123456789abcdef", "7-0123"] {
+        assert!(invalid.parse::<PlanId>().is_err(), "{invalid}");
+    }
+}
+
+#[test]
+fn removing_an_ignore_rule_waits_visibly_until_the_rule_is_back() {
+    let mut sites = Sites::new();
+    sites.rule("ignore-equal.txt", "/registry/secrets/shop/db");
+    sites.source.put(DB, "site-a");
+    sites.target.put(DB, "site-b");
+    let mut process = sites.synced();
+    process.replicator.set_rules(Rules::builtin(ROOT));
+    process.settle();
+    assert!(process.problem().starts_with("ApprovalRequired") && process.problem().contains(DB));
+    process.replicator.set_rules(sites.rules.clone());
+    process.settle();
+    assert!(process.problem().is_empty() && has(&sites.target, DB, "site-b"));
+}
+
+#[test]
+fn ignore_rules_follow_a_failover_until_they_are_dropped() {
+    let mut sites = Sites::new();
+    sites.rule("ignore-prefix-file.txt", "/registry/secrets/vault/");
+    sites.rule("ignore-equal.txt", "/registry/secrets/shop/db");
+    sites.source.put("secrets/vault/unseal", "only on a");
+    sites.target.put("secrets/vault/token", "only on b");
+    sites.source.put(DB, "site-a");
+    sites.target.put(DB, "site-b");
+    sites.target.put(MARKER, "");
+    sites.synced();
+    let mut back = fail_over(&sites);
+    let plan = back.plan().to_string();
+    assert!(plan.contains("  /registry/secrets/vault/ (ignore-prefix-file.txt)\n"), "{plan}");
+    back.synced();
+    assert!(back.check().consistent);
+    assert!(has(&back.target, "secrets/vault/unseal", "only on a") && has(&back.target, DB, "site-a"));
+    assert_eq!(back.target.value("secrets/vault/token"), None);
+
+    (back.options.drop_inherited_rules, back.options.prune) = (true, false);
+    assert!(back.refusal().contains(DB));
+    back.approve();
+    back.synced();
+    back.options.drop_inherited_rules = false;
+    back.source.put(DB, "shared");
+    back.synced();
+    assert!(has(&back.target, DB, "shared"));
+}
+
+#[test]
+fn a_restored_target_gets_again_what_it_lost() {
+    let sites = paired();
+    let (mut process, backup) = (sites.synced(), sites.target.snapshot());
+    sites.source.put(DB, "two");
+    process.settle();
+    sites.target.restore(backup, true);
+    sites.source.put("leases/kube-system/any", "");
+    process.settle();
+    assert!(has(&sites.target, DB, "two"));
+}
+
+#[test]
+fn deleted_seed_bundles_stay_on_the_standby() {
+    const BUNDLE: &str = "cluster.alauda.io/etcdkeyseedbundles/rev-1";
+    let sites = paired();
+    sites.source.put(BUNDLE, "{}");
+    let mut process = sites.synced();
+    sites.source.delete(BUNDLE);
+    process.settle();
+    assert!(has(&sites.target, BUNDLE, "{}") && sites.check().consistent);
+}
+
+#[test]
+fn an_oversized_value_is_named_and_does_not_stop_the_rest() {
+    let sites = paired();
+    sites.target.0.lock().max_request = Some(10_000);
+    let (mut process, large) = (sites.synced(), "x".repeat(20_000));
+    sites.source.put(DB, &large);
+    sites.source.put("secrets/shop/after", "x");
+    process.settle();
+    assert!(has(&sites.target, "secrets/shop/after", "x"));
+    assert!(process.problem().starts_with("ValueTooLarge") && process.problem().contains(DB));
+    process = sites.synced();
+    assert!(sites.check().to_string().contains(&process.problem()) && process.problem().contains(DB));
+    sites.source.put(DB, "small");
+    process.settle();
+    assert!(process.problem().is_empty() && sites.check().consistent);
+
+    sites.source.put(DB, &large);
+    process.settle();
+    sites.target.0.lock().max_request = None;
+    assert!(sites.synced().problem().is_empty() && has(&sites.target, DB, &large));
+}
+
+#[test]
+fn the_first_release_can_read_a_status_with_a_later_reason() {
+    let problem = Some(Problem { reason: Reason::SourceChanged, message: "restored".to_owned() });
+    let status = MarkerStatus { problem, ..MarkerStatus::default() };
+    assert_eq!(json!(status)["problem"]["reason"], "KeyUnknown");
+    assert_eq!(serde_json::from_value::<MarkerStatus>(json!(status)).expect("a status"), status);
+}

@@ -1,0 +1,148 @@
+//! A bound volume is never on the target without its claim.
+
+use coffer_keys::sync::Rules;
+use coffer_store::kv::{Op, SharedValue};
+use serde_json::{Value as Json, json};
+
+use super::memory::{CHECKPOINT, MARKER, Memory, Sites};
+use super::{ROOT, key};
+
+const VOLUME: &str = "persistentvolumes/pv";
+const CLAIM: &str = "persistentvolumeclaims/shop/db";
+const TERMINATING: &str = r#"{"metadata":{"uid":"c","deletionTimestamp":"2026-01-01T00:00:00Z"}}"#;
+
+fn volume(namespace: &str, phase: &str) -> String {
+    let claim = json!({"namespace": namespace, "name": "db", "uid": "c"});
+    json!({"metadata": {"uid": "v"}, "spec": {"claimRef": claim}, "status": {"phase": phase}}).to_string()
+}
+
+fn object(uid: &str) -> String {
+    json!({"metadata": {"uid": uid}}).to_string()
+}
+
+fn owned_claim(api_version: &str, kind: &str) -> String {
+    let owner = json!({"apiVersion": api_version, "kind": kind, "name": "db", "uid": "o"});
+    json!({"metadata": {"uid": "c", "ownerReferences": [owner]}}).to_string()
+}
+
+fn with_volumes() -> Sites {
+    let mut sites = Sites::new();
+    sites.rule(
+        "sync-prefix-file.txt",
+        "/registry/\n/registry/persistentvolumes/\n/registry/persistentvolumeclaims/",
+    );
+    sites.target.put(MARKER, "");
+    sites.source.put(VOLUME, volume("shop", "Bound"));
+    sites
+}
+
+/// Checks every revision. A claim must even precede its volume, because their watches are independent.
+fn assert_never_alone(target: &Memory) {
+    let data = target.snapshot();
+    for revision in 1..=data.revision {
+        let read = |path, at| serde_json::from_slice::<Json>(&data.get(&key(path), at)?.value).ok();
+        if read(VOLUME, revision).is_none_or(|volume| volume["status"]["phase"] != "Bound") {
+            continue;
+        }
+        for at in [revision - 1, revision, revision + 1] {
+            let claim = read(CLAIM, at).unwrap_or_default();
+            assert_eq!(claim["metadata"]["uid"], "c", "revision {at}");
+            for object in [claim, read("namespaces/shop", at).unwrap_or_default()] {
+                assert!(object["metadata"]["deletionTimestamp"].is_null(), "revision {at}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_volume_follows_its_claim_in_the_copy_and_in_the_watch() {
+    for watched in [false, true] {
+        let sites = with_volumes();
+        let process = watched.then(|| sites.synced());
+        sites.source.put("z.io/databases/shop/db", object("o"));
+        sites.source.put(CLAIM, owned_claim("z.io/v1", "Database"));
+        let mut process = process.unwrap_or_else(|| sites.start());
+        process.settle();
+        assert!(sites.target.value(VOLUME).is_some() && process.problem().is_empty());
+        assert_never_alone(&sites.target);
+    }
+}
+
+#[test]
+fn a_volume_is_withheld_and_reported_unless_its_claim_stays() {
+    // Protobuf: bound to shop/db with UID c.
+    let protobuf = "k8s\0\x12\x11\x12\x0f\x22\x0d\x12\x04shop\x1a\x02db\x22\x01c";
+    let bound = volume("shop", "Bound");
+    for (volume, path, claim, arrives) in [
+        (&*volume("default", "Bound"), "persistentvolumeclaims/default/db", object("c"), false),
+        (&bound, CLAIM, object("another"), false),
+        (&bound, CLAIM, TERMINATING.to_owned(), false),
+        (&bound, CLAIM, owned_claim("v1", "Pod"), false),
+        (&bound, CLAIM, "k8s:enc:aesgcm:v1:key_1:".to_owned(), false),
+        ("k8s:enc:aesgcm:v1:key_1:", CLAIM, object("c"), false),
+        (protobuf, CLAIM, object("another"), false),
+        (protobuf, CLAIM, object("c"), true),
+    ] {
+        let sites = with_volumes();
+        sites.source.put(VOLUME, volume);
+        sites.source.put(path, &claim);
+        let problem = sites.synced().problem();
+        assert_eq!(sites.target.value(VOLUME).is_some(), arrives, "{claim}");
+        assert_eq!(problem.starts_with("ClaimMissing: withholding /registry/persistentvolumes/pv"), !arrives);
+        assert!(sites.check().to_string().contains(&problem));
+    }
+}
+
+#[test]
+fn a_volume_leaves_before_its_claim_and_returns_once_it_is_released() {
+    let removals: [fn(&Memory); 5] = [
+        |source| source.delete(CLAIM),
+        |source| source.put(CLAIM, TERMINATING),
+        |source| source.put(CLAIM, object("another")),
+        |source| source.put("namespaces/shop", TERMINATING),
+        |source| source.delete("namespaces/shop"),
+    ];
+    for remove in removals {
+        let sites = with_volumes();
+        sites.source.put("namespaces/shop", object("n"));
+        sites.source.put(CLAIM, object("c"));
+        let mut process = sites.synced();
+        remove(&sites.source);
+        process.settle();
+        assert_never_alone(&sites.target);
+        sites.source.put(VOLUME, volume("shop", "Released"));
+        process.settle();
+        assert!(sites.check().consistent && process.problem().is_empty());
+    }
+}
+
+#[test]
+fn a_pruned_claim_takes_a_volume_with_it_that_is_no_longer_replicated() {
+    let mut sites = with_volumes();
+    sites.source.put(CLAIM, object("c"));
+    sites.synced();
+    sites.rule("ignore-prefix-file.txt", "/registry/persistentvolumes/");
+    sites.source.delete(CLAIM);
+    sites.source.compact_all();
+    sites.options.prune = true;
+    sites.approve();
+    sites.synced();
+    assert_eq!(sites.target.value(CLAIM), None);
+    assert_never_alone(&sites.target);
+}
+
+#[test]
+fn a_volume_that_the_first_release_copied_without_its_claim_is_removed() {
+    let mut sites = with_volumes();
+    sites.rules = Rules::builtin(ROOT);
+    sites.target.put(VOLUME, volume("shop", "Bound"));
+    sites.target.put("persistentvolumes/own", volume("shop", "Bound"));
+    let old = json!({"source": "a", "revision": sites.source.revision(), "complete": true, "marked": true});
+    sites.target.write(Op::Put {
+        key: CHECKPOINT.into(),
+        value: SharedValue(old.to_string().into()),
+        lease: 0,
+    });
+    sites.synced();
+    assert!(sites.target.value(VOLUME).is_none() && sites.target.value("persistentvolumes/own").is_some());
+}

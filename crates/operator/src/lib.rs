@@ -31,6 +31,7 @@ mod secret;
 mod shared;
 mod shutdown;
 pub mod source;
+mod standby;
 mod store;
 pub mod store_check;
 mod tree;
@@ -177,6 +178,10 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
     tasks.spawn(probes.task("events", &end, writer.run(end.clone())));
     let expiry = end.clone().run_until_cancelled_owned(shared.reads.clone().expire());
     tasks.spawn(probes.task("read-cache", &end, expiry.map(drop)));
+    if shared.options.idle_on_standby {
+        let follow = standby::follow(shared.clone(), Api::new(config.client.clone()));
+        tasks.spawn(probes.task("standby", &end, end.clone().run_until_cancelled_owned(follow).map(drop)));
+    }
     let watches =
         Watches { shared: shared.clone(), client: config.client, namespace: config.namespace, stop: end };
     let reconcile = controllers(&watches, &mut tasks, &config.metrics);
@@ -304,6 +309,7 @@ fn share(config: &OperatorConfig, options: Options, api: Api, recorder: events::
         probes: Probes { health, registry: config.metrics.clone(), clock: config.clock.clone() },
         recorder,
         settings,
+        idle: tokio::sync::watch::Sender::new(options.idle_on_standby),
         options,
         engine,
         kinds: external_secret::generic::Kinds::default(),

@@ -50,6 +50,8 @@ pub struct Options {
     pub rate_limit: Option<RateLimit>,
     /// Receives the operator's liveness and readiness checks.
     pub health: Option<Arc<Health>>,
+    /// Whether the built-in controllers idle while the ConfigMap `kube-public/etcd-sync` exists.
+    pub idle_on_standby: bool,
     /// Whether a store may log in with the token of the pod that this process runs in.
     pub(crate) pod_token: bool,
 }
@@ -73,6 +75,7 @@ impl Default for Options {
             concurrent_total: 128,
             rate_limit: None,
             health: None,
+            idle_on_standby: false,
             pod_token: true,
         }
     }

@@ -78,6 +78,8 @@ pub(crate) struct Shared {
     pub(crate) options: Options,
     pub(crate) engine: Engine,
     pub(crate) kinds: Kinds,
+    /// Pauses every queue.
+    pub(crate) idle: tokio::sync::watch::Sender<bool>,
 }
 
 impl Shared {
@@ -92,7 +94,8 @@ impl Shared {
         let reserve = all / 4;
         let per_lane = self.settings.concurrent.max(1);
         let config = QueueConfig { per_lane, total: all - 2 * reserve, ..QueueConfig::default() };
-        let queue = Arc::new(WorkQueue::new(config, self.clock.clone()).with_reserves(reserve, tenant));
+        let queue = WorkQueue::new(config, self.clock.clone()).with_reserves(reserve, tenant);
+        let queue = Arc::new(queue.with_pause(self.idle.subscribe()));
         self.probes.queue(name, &queue);
         queue
     }

@@ -12,3 +12,4 @@ pub mod metrics;
 pub mod queue;
 pub mod random;
 pub mod serve;
+pub mod site;

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use coffer_operator::{LeaderTask, OperatorConfig};
+use coffer_runtime::api::Api;
+use coffer_runtime::site::Site;
 use coffer_trace::restart::{self, Action, automatic};
 use coffer_trace::target::{self, Target};
 use coffer_trace::text::printable;
@@ -23,6 +25,9 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
     let server = client::connect(global).await?;
     let names = trace::secret_names(&server, &targets).await?;
     let (client, options) = (&server.client, trace::options(global, &flags.consumers));
+    if !flags.dry_run {
+        require_active(Site::read(&Api::new(client.clone()), &*options.clock).await)?;
+    }
     let report = restart::run(client, client.default_namespace(), &names, &options, flags.dry_run).await;
     let report = report.map_err(|error| trace::failed(&server, &error))?;
     put(&match global.output {
@@ -37,6 +42,20 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
         format => print::document(&report, format)?,
     })?;
     Ok(trace::exit(report.verdict))
+}
+
+fn require_active(site: Site) -> Result<(), Failure> {
+    match site {
+        Site::Standby => {
+            Err(Failure::problem("this cluster is a Standby: the ConfigMap kube-public/etcd-sync exists")
+                .next("restart the workloads on the Active; the replicator copies the change"))
+        }
+        Site::Unknown(error) => {
+            Err(Failure::unreachable(format!("cannot tell whether this cluster is a Standby: {error}"))
+                .next("try again"))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// The restart controller, if it is enabled.

@@ -41,7 +41,8 @@ pub(super) struct Counts {
 impl Marker {
     pub(super) fn new(shared: Arc<Shared>, delay: Duration) -> Self {
         let config = QueueConfig { per_lane: CONCURRENT, ..QueueConfig::default() };
-        let queue = Arc::new(WorkQueue::new(config, shared.clock.clone()));
+        let queue =
+            Arc::new(WorkQueue::new(config, shared.clock.clone()).with_pause(shared.idle.subscribe()));
         Self { shared, delay, queue, pending: Mutex::new(Some(BTreeSet::new())) }
     }
 

@@ -35,6 +35,7 @@ mod resolver;
 mod role;
 mod sharing;
 mod simulation;
+mod standby;
 mod start;
 mod takeover;
 mod templates;

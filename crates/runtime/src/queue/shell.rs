@@ -10,7 +10,7 @@ use std::time::Duration;
 use coffer_types::time::Clock;
 use futures::FutureExt;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -59,6 +59,7 @@ pub struct WorkQueue<K, L> {
     clock: Arc<dyn Clock>,
     state: Mutex<State<K, L>>,
     changed: Notify,
+    paused: watch::Receiver<bool>,
 }
 
 struct State<K, L> {
@@ -84,7 +85,7 @@ where
             active: false,
             unseen: None,
         };
-        Self { clock, state: Mutex::new(state), changed: Notify::new() }
+        Self { clock, state: Mutex::new(state), changed: Notify::new(), paused: watch::channel(false).1 }
     }
 
     /// See [`Queue::with_reserves`].
@@ -92,7 +93,13 @@ where
     pub fn with_reserves(self, reserve: usize, tenant: fn(&K) -> u64) -> Self {
         let mut state = self.state.into_inner();
         state.queue = state.queue.with_reserves(reserve, tenant);
-        Self { clock: self.clock, state: Mutex::new(state), changed: self.changed }
+        Self { clock: self.clock, state: Mutex::new(state), changed: self.changed, paused: self.paused }
+    }
+
+    /// Starts no work while `paused` is true. Work that has started goes on.
+    #[must_use]
+    pub fn with_pause(self, paused: watch::Receiver<bool>) -> Self {
+        Self { paused, ..self }
     }
 
     /// Asks for `key` as soon as possible.
@@ -126,7 +133,7 @@ where
         self.state.lock().queue.depth()
     }
 
-    /// `None` before [`WorkQueue::run`] and after its shutdown.
+    /// `None` before [`WorkQueue::run`], during a pause and after its shutdown.
     pub fn status(&self) -> Option<QueueStatus> {
         let state = self.state.lock();
         let now = self.clock.monotonic();
@@ -146,8 +153,15 @@ where
         F: Fn(Work<K>) -> Fut,
         Fut: Future<Output = Outcome> + Send + 'static,
     {
-        let mut tasks = JoinSet::new();
+        let (mut tasks, mut paused) = (JoinSet::new(), self.paused.clone());
         loop {
+            while *paused.borrow_and_update() {
+                self.state.lock().active = false;
+                if !matches!(shutdown.run_until_cancelled(paused.changed()).await, Some(Ok(()))) {
+                    shutdown.cancelled().await;
+                    break;
+                }
+            }
             while let Some(work) = self.next(&shutdown) {
                 let (queue, key) = (self.clone(), work.key.clone());
                 let task = AssertUnwindSafe(handler(work)).catch_unwind();
@@ -164,6 +178,7 @@ where
             tokio::select! {
                 () = shutdown.cancelled() => break,
                 () = self.changed.notified() => {}
+                Ok(()) = paused.changed() => {}
                 Some(_) = tasks.join_next(), if !tasks.is_empty() => {}
                 () = self.clock.sleep(wake.unwrap_or_default().saturating_sub(now)), if wake.is_some() => {}
             }
@@ -173,7 +188,7 @@ where
     }
 
     fn next(&self, shutdown: &CancellationToken) -> Option<Work<K>> {
-        if shutdown.is_cancelled() {
+        if shutdown.is_cancelled() || *self.paused.borrow() {
             return None;
         }
         let mut state = self.state.lock();

@@ -2,6 +2,7 @@
 //!
 //! It watches the metadata of Secrets, and lists a namespace's workloads only after a change there. It stores
 //! nothing: a new leader examines every Secret, and so finds the proven changes that happened while none ran.
+//! On the Standby of a disaster-recovery pair, changes wait for the promotion.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,6 +10,7 @@ use std::time::Duration;
 use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
 use coffer_runtime::events::{self, Recorder, Severity};
 use coffer_runtime::informer::{self, Change, Informer, Kept};
+use coffer_runtime::site::Site;
 use futures::future::BoxFuture;
 use kube::Client;
 use kube::api::{DynamicObject, PartialObjectMeta};
@@ -131,6 +133,10 @@ impl Restarter {
         namespace: &str,
         names: &BTreeSet<String>,
     ) -> Result<Option<(Duration, BTreeSet<String>)>, String> {
+        if !Site::read(&Api::new(self.client.clone()), &*self.options.clock).await.permits_writes() {
+            tracing::debug!(namespace, "restarts wait, because this cluster is or may be a Standby");
+            return Ok(Some((RETRY, names.clone())));
+        }
         let inventory =
             Inventory::read(&self.client, &*self.options.clock, namespace, kinds::WORKLOADS).await;
         if let Some(error) = kinds::WORKLOADS.iter().find_map(|resource| inventory.failure(resource)) {

@@ -105,6 +105,7 @@ fn settings(global: &Global, flags: &Operator, client: Client) -> (OperatorConfi
 /// The defaults, with this process's proxies and cloud credentials.
 fn default_options(config: &OperatorConfig) -> Options {
     let mut options = Options::default();
+    options.idle_on_standby = true;
     options.record_key_changes = config.record_source_versions;
     options.ambient = Some(Ambient::system(environment::variables(), config.clock.clone()));
     options

@@ -1,0 +1,39 @@
+//! Keeps the controllers idle on the Standby of a disaster-recovery pair.
+
+use std::sync::Arc;
+
+use coffer_runtime::api::Api;
+use coffer_runtime::site::Site;
+
+use crate::shared::Shared;
+
+/// Pauses every queue unless the marker permits writes. Never returns.
+pub(crate) async fn follow(shared: Arc<Shared>, api: Api) {
+    let help = "1 while the controllers are idle, because the cluster is or may be a Standby.";
+    let gauge = shared.probes.registry.gauge("coffer_operator_idle", help, &["reason"]);
+    let (mut last, mut warned) = (None, false);
+    let report = |site: &Site| {
+        let was_idle = shared.idle.send_replace(!site.permits_writes());
+        gauge.set(&["standby"], f64::from(*site == Site::Standby));
+        gauge.set(&["unknown"], f64::from(matches!(site, Site::Unknown(_))));
+        let previous = last.replace(std::mem::discriminant(site));
+        match site {
+            _ if previous == last => {}
+            Site::Standby => {
+                tracing::warn!(
+                    "this cluster is a Standby; idle until the ConfigMap kube-public/etcd-sync is deleted"
+                );
+            }
+            Site::Unknown(error) => {
+                tracing::warn!(%error, "cannot tell whether this cluster is a Standby; idle until kube-public/etcd-sync can be read");
+            }
+            Site::Forbidden if !std::mem::replace(&mut warned, true) => tracing::warn!(
+                "the operator may not read the ConfigMap kube-public/etcd-sync, so it would keep working on a Standby; \
+                 in a disaster-recovery pair, grant it get and watch"
+            ),
+            _ if was_idle && previous.is_some() => tracing::warn!("the controllers resume"),
+            _ => {}
+        }
+    };
+    match Site::follow(&api, &*shared.clock, report).await {}
+}

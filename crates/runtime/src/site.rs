@@ -1,0 +1,88 @@
+//! Whether a cluster is the Standby of a disaster-recovery pair, whose objects belong to the replicator.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::time::Duration;
+
+use coffer_types::time::Clock;
+use futures::StreamExt as _;
+use serde::de::IgnoredAny;
+
+use crate::api::{Api, ApiError, CONFIG_MAPS, ObjectKey};
+
+const NAMESPACE: &str = "kube-public";
+const MARKER: &str = "etcd-sync";
+/// The shortest interval between reads that find nothing new.
+const POLL: Duration = Duration::from_secs(2);
+const FORBIDDEN_POLL: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// Bounds the effect of a connection that died silently.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// What the ConfigMap `kube-public/etcd-sync` says about a cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Site {
+    /// It does not exist.
+    Active,
+    /// It exists.
+    Standby,
+    /// The caller may not read it. Roles that predate it must keep working, so this permits writes.
+    Forbidden,
+    /// It could not be read.
+    Unknown(ApiError),
+}
+
+impl Site {
+    /// Reads the marker.
+    pub async fn read(api: &Api, clock: &dyn Clock) -> Self {
+        let key = ObjectKey::new(NAMESPACE, MARKER);
+        let found = tokio::select! {
+            biased;
+            found = api.get::<IgnoredAny>(&CONFIG_MAPS, &key) => found,
+            () = clock.sleep(READ_TIMEOUT) => Err(ApiError::unreachable("the API server did not respond")),
+        };
+        match found {
+            Ok(None) => Self::Active,
+            Ok(Some(_)) => Self::Standby,
+            Err(error) if error.code == 403 => Self::Forbidden,
+            Err(error) => Self::Unknown(error),
+        }
+    }
+
+    /// Whether a controller may change objects.
+    pub fn permits_writes(&self) -> bool {
+        matches!(self, Self::Active | Self::Forbidden)
+    }
+
+    /// Reports every read of the marker. Without the permission to watch it, this polls.
+    pub async fn follow(api: &Api, clock: &dyn Clock, mut report: impl FnMut(&Self)) -> Infallible {
+        let (mut was_standby, mut watched) = (false, false);
+        loop {
+            let site = match Self::read(api, clock).await {
+                // Losing a permission is no promotion.
+                Self::Forbidden if was_standby => Self::Standby,
+                site => site,
+            };
+            was_standby = site == Self::Standby || (was_standby && site != Self::Active);
+            report(&site);
+            watched = site == Self::Active && !watched;
+            let pause = if site == Self::Forbidden { FORBIDDEN_POLL } else { POLL };
+            tokio::select! {
+                () = created(api), if watched => {}
+                () = clock.sleep(if watched { WATCH_TIMEOUT } else { pause }) => {}
+            }
+        }
+    }
+}
+
+/// Returns when the marker exists or the watch ends.
+async fn created(api: &Api) {
+    let collection = CONFIG_MAPS.path(NAMESPACE, "", "");
+    let path = format!("{collection}?watch=true&fieldSelector=metadata.name%3D{MARKER}");
+    if let Ok(request) = http::Request::get(path).body(Vec::new())
+        && let Ok(events) = api.client().request_events::<serde_json::Value>(request).await
+    {
+        pin!(events).next().await;
+    }
+}

@@ -1,5 +1,7 @@
 //! Compares the stores without writing to either.
 
+mod left_out;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
@@ -13,6 +15,7 @@ use super::gate::Gate;
 use super::pair::Problem;
 use super::rules::BUNDLES;
 use super::{Error, KeyProof, Link, Rules, Side, printable};
+pub(super) use left_out::left_out;
 
 const MAX_LISTED: usize = 1000;
 /// How long a running replicator gets to reach the revision at which the check began.
@@ -63,6 +66,10 @@ pub struct Differences {
     pub different: Finding,
     /// Values in the target that the Standby is not proven to decrypt.
     pub undecryptable: Finding,
+    /// The number of keys in which the Standby's own controllers caused the only difference.
+    pub left_to_controllers: usize,
+    /// What a failover would lack although no rule ignores it, as sentences.
+    pub left_out: Vec<String>,
     /// False if the encryption keys were assumed to be equal.
     pub keys_verified: bool,
     /// The reason for which values are, or will be, held back.
@@ -112,6 +119,7 @@ async fn compare(link: &Link, rules: &Rules) -> Result<Differences, Error> {
         source_revision,
         local_namespaces: rules.local_namespaces().to_vec(),
         keys_verified: !matches!(link.proof, KeyProof::Assumed),
+        left_out: left_out(link, rules).await?,
         problem: gate.foresee(link).await?,
         ..Differences::default()
     };
@@ -119,7 +127,7 @@ async fn compare(link: &Link, rules: &Rules) -> Result<Differences, Error> {
         let mut diff = Diff::new(span, source_revision, target_revision);
         while let Some(entries) = diff.next(link, rules).await? {
             for entry in entries {
-                let Some(source) = found.record(link, &gate, entry) else { continue };
+                let Some(source) = found.record(link, rules, &gate, entry) else { continue };
                 found.compared += 1;
                 *found.keys_by_rule.entry(rules.explain(&source.key).origin.to_owned()).or_default() += 1;
                 if found.problem.is_none()
@@ -146,24 +154,30 @@ impl Differences {
     }
 
     /// Returns the source's side of the entry.
-    fn record(&mut self, link: &Link, gate: &Gate, entry: Entry) -> Option<KeyValue> {
+    fn record(&mut self, link: &Link, rules: &Rules, gate: &Gate, entry: Entry) -> Option<KeyValue> {
+        let is_equal = matches!(&entry, Entry::Both { source, target } if source.value == target.value);
+        let explained = !is_equal && rules.left_to_controllers(&entry);
+        let mut add = |finding: &mut Finding, item: &KeyValue, explained: bool| {
+            if explained { self.left_to_controllers += 1 } else { finding.add(item) }
+        };
         let (source, target, writer) = match entry {
             Entry::Missed(source) => {
-                self.missed.add(&source);
+                add(&mut self.missed, &source, explained);
                 return Some(source);
             }
             Entry::Surplus(target) if target.key.starts_with(&link.key(BUNDLES)) => return None,
             Entry::Surplus(target) => {
-                self.surplus.add(&target);
+                add(&mut self.surplus, &target, explained);
                 (None, target, Side::Target)
             }
-            Entry::Both { source, target } if source.value == target.value => {
-                (Some(source), target, Side::Source)
-            }
+            Entry::Both { source, target } if is_equal => (Some(source), target, Side::Source),
             Entry::Both { source, target } => {
                 let [one, other] = [&source, &target].map(|item| gate.decrypt(link, &item.key, &item.value));
                 if one.is_none() || one != other {
-                    self.different.add(&target);
+                    let decrypted = one.zip(other).is_some_and(|(one, other)| {
+                        rules.differ_by_controllers(&source.key, one.expose(), other.expose())
+                    });
+                    add(&mut self.different, &target, explained || decrypted);
                 }
                 (Some(source), target, Side::Target)
             }
@@ -190,6 +204,10 @@ impl fmt::Display for Differences {
             }
         }
         writeln!(out, "Namespaces that are not replicated: {}", self.local_namespaces.join(", "))?;
+        if self.left_to_controllers > 0 {
+            writeln!(out, "Keys that only the Standby's controllers changed: {}", self.left_to_controllers)?;
+        }
+        self.left_out.iter().try_for_each(|message| writeln!(out, "{message}"))?;
         if let Some(problem) = &self.problem {
             writeln!(out, "{problem}")?;
         } else if self.different.count + self.surplus.count > 0 {

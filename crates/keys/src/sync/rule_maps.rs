@@ -13,7 +13,7 @@ const UNLABELLED: &str = "etcd-sync-ignore-text";
 const CONFIGS: Resource =
     Resource::cluster("cluster.alauda.io", "v1alpha1", "etcdencryptionconfigs", "EtcdEncryptionConfig");
 
-/// Adds the rules of every provider ConfigMap to `rules`.
+/// Adds the rules of every provider ConfigMap to `rules`, and Jobs and CronJobs if the cluster enforces the fence.
 ///
 /// # Errors
 /// A request failed, or any rule is invalid.
@@ -43,5 +43,5 @@ pub async fn load_rules(api: &Api, mut rules: Rules) -> Result<Rules, Error> {
             rules = rules.with(&name, file, text.as_str().unwrap_or_default())?;
         }
     }
-    Ok(rules)
+    Ok(rules.with_fence_of(api).await?)
 }

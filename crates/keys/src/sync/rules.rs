@@ -1,6 +1,7 @@
 //! Which keys are replicated, and in what order.
 
 mod controllers;
+mod fence;
 mod kinds;
 mod object;
 mod scope;
@@ -295,13 +296,18 @@ impl Rules {
     }
 
     fn has_allow_list(&self) -> bool {
-        self.sync_prefixes().any(|path| !only_adds(path))
+        self.restricting().next().is_some()
     }
 
-    /// The sync prefixes, below the root.
-    fn sync_prefixes(&self) -> impl Iterator<Item = &str> {
+    /// The sync prefixes that form an allow list.
+    fn restricting(&self) -> impl Iterator<Item = &Rule> {
         let prefixes = self.rules.iter().filter(|rule| rule.kind == RuleKind::SyncPrefix);
-        prefixes.map(|rule| &rule.pattern[self.root.len()..])
+        prefixes.filter(|rule| !only_adds(&rule.pattern[self.root.len()..]))
+    }
+
+    /// The first rule of an allow list that leaves something out.
+    pub(super) fn allow_list(&self) -> Option<&Rule> {
+        self.restricting().next().filter(|_| self.restricting().all(|rule| rule.pattern != self.root))
     }
 
     pub(super) fn span(&self, path: &str) -> Span {

@@ -1,5 +1,7 @@
 //! Recognizes what the Standby's own controllers and API servers write.
 
+use coffer_store::kv::KeyValue;
+
 use super::super::diff::Entry;
 use super::kinds::Kind;
 use super::object::{Body, Field, Metadata, Object, Owner};
@@ -15,6 +17,10 @@ const AGGREGATION_RULE: Field = Field("aggregationRule", 3);
 const SUBJECTS: Field = Field("subjects", 2);
 const DATA: Field = Field("data", 2);
 const SECRET_TYPE: Field = Field("type", 3);
+const PHASE: Field = Field("phase", 1);
+const CLAIM: Field = Field("claimRef", 4);
+const CLAIM_NAMESPACE: Field = Field("namespace", 2);
+const CLAIM_NAME: Field = Field("name", 3);
 
 const CONTROLLER_MANAGER: &str = "kube-controller-manager";
 const MANAGERS: [&str; 3] = [CONTROLLER_MANAGER, "kube-apiserver", "clusterrole-aggregation-controller"];
@@ -49,24 +55,52 @@ impl Rules {
     /// A target that controllers created, but that lacks the source's content, is not explained. To learn whether
     /// overwriting it loses anything, pass it as `Entry::Surplus`.
     pub(in crate::sync) fn left_to_controllers(&self, entry: &Entry) -> bool {
-        let (Entry::Missed(item) | Entry::Surplus(item) | Entry::Both { target: item, .. }) = entry;
-        let path = item.key.strip_prefix(self.root.as_bytes()).and_then(|path| str::from_utf8(path).ok());
-        let (Some(path), Some(object)) = (path, Object::parse(&item.value)) else { return false };
         match entry {
-            _ if path.starts_with(BUNDLES) => false,
-            Entry::Missed(_) => is_collected(&object.metadata),
-            Entry::Surplus(_) => is_generated(path, &object),
-            Entry::Both { source, .. } => {
-                Object::parse(&source.value).is_some_and(|source| is_equivalent(path, source, object))
+            Entry::Missed(item) if self.lacks_claim(item) => true,
+            Entry::Missed(item) => {
+                self.object(&item.key, &item.value).is_some_and(|(_, it)| is_collected(&it.metadata))
+            }
+            Entry::Surplus(item) => {
+                self.object(&item.key, &item.value).is_some_and(|(path, it)| is_generated(path, &it))
+            }
+            Entry::Both { source, target } => {
+                self.differ_by_controllers(&source.key, &source.value, &target.value)
             }
         }
     }
+
+    /// The same for two values that are not encrypted, or were decrypted.
+    pub(in crate::sync) fn differ_by_controllers(&self, key: &[u8], source: &[u8], target: &[u8]) -> bool {
+        let both = self.object(key, source).zip(Object::parse(target));
+        both.is_some_and(|((path, source), target)| is_equivalent(path, source, target))
+    }
+
+    /// Whether this is a PersistentVolume whose claim is deleted or not replicated, so that a copy would be reclaimed.
+    pub(in crate::sync) fn lacks_claim(&self, item: &KeyValue) -> bool {
+        let volume =
+            self.object(&item.key, &item.value).filter(|(path, _)| path.starts_with("persistentvolumes/"));
+        let Some((_, Object { mut body, .. })) = volume else { return false };
+        let Some(claim) = body.remove(SPEC).and_then(|mut spec| spec.remove(CLAIM)) else { return false };
+        let [namespace, name] =
+            [CLAIM_NAMESPACE, CLAIM_NAME].map(|field| claim.string(field).unwrap_or_default());
+        body.remove(STATUS).is_some_and(|status| matches!(status.string(PHASE), Some("Released" | "Failed")))
+            || !self.copies(format!("{}persistentvolumeclaims/{namespace}/{name}", self.root).as_bytes())
+    }
+
+    /// The key below the root, and the object, unless it is a seed bundle.
+    fn object<'a>(&self, key: &'a [u8], value: &'a [u8]) -> Option<(&'a str, Object<'a>)> {
+        let path =
+            str::from_utf8(key).ok()?.strip_prefix(&self.root).filter(|path| !path.starts_with(BUNDLES))?;
+        Some((path, Object::parse(value)?))
+    }
 }
 
-/// Whether the garbage collector deletes a copy at once, because its owners exist on one site only.
+/// Whether controllers delete a copy at once: its owners exist on one site only, or its deletion waits only for them.
 fn is_collected(metadata: &Metadata) -> bool {
     let is_local = |owner: &Owner| owner.api_version == "v1" && matches!(&*owner.kind, "Pod" | "Node");
-    !metadata.owner_references.is_empty() && metadata.owner_references.iter().all(is_local)
+    let is_orphan = !metadata.owner_references.is_empty() && metadata.owner_references.iter().all(is_local);
+    let is_released = metadata.finalizers.iter().all(|name| FINALIZERS.contains(&&**name));
+    is_orphan || (metadata.deletion_timestamp.is_some() && is_released)
 }
 
 /// Whether each site creates this object by itself, and nobody has edited it.
@@ -87,8 +121,8 @@ fn is_generated(path: &str, Object { metadata, body }: &Object<'_>) -> bool {
             ("namespaces", name) => is_bare && (name == "default" || SYSTEM_NAMESPACES.contains(&name)),
             ("services", "specs/default/kubernetes") => true,
             ("priorityclasses", "system-cluster-critical" | "system-node-critical") => true,
-            ("clusterroles", "admin" | "edit" | "view" | "cluster-admin") => is_default_rbac,
-            ("clusterrolebindings", "cluster-admin") => is_default_rbac && body.count(SUBJECTS) == 1,
+            ("clusterroles", _) => is_default_rbac,
+            ("clusterrolebindings", _) => is_default_rbac && body.count(SUBJECTS) == 1,
             ("replicasets", _) => is_controlled_by(&["Deployment"]),
             ("controllerrevisions", _) => is_controlled_by(&["DaemonSet", "StatefulSet"]),
             _ => false,
@@ -121,7 +155,7 @@ fn is_equivalent<'a>(path: &str, mut source: Object<'a>, mut target: Object<'a>)
         match resource {
             "clusterroles" if body.count(AGGREGATION_RULE) > 0 => drop(body.remove(RULES)),
             "controllerrevisions" if is_generated => drop(body.remove(REVISION)),
-            "secrets" if body.has_string(SECRET_TYPE, "kubernetes.io/service-account-token") => {
+            "secrets" if body.string(SECRET_TYPE) == Some("kubernetes.io/service-account-token") => {
                 body.remove_entry(DATA, "ca.crt");
             }
             "controllers" | "deployments" | "replicasets" | "statefulsets" if is_scaled => {

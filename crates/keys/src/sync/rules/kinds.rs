@@ -63,6 +63,7 @@ pub(super) const KINDS: &[Kind] = &[
     row("clusterroles/", Copied),
     row("clustertrustbundles/kubernetes.io:", Withdrawn),
     row("clustertrustbundles/", Copied),
+    row("compositepodgroups/", Withdrawn),
     row("configmaps/", Copied),
     row("controllerrevisions/", Copied),
     with_status("controllers/", Copied),
@@ -76,6 +77,8 @@ pub(super) const KINDS: &[Kind] = &[
     row("devicetaintrules/", Withdrawn),
     row("endpointslices/", Site),
     row("events/", Site),
+    row("evictionrequests/", Withdrawn),
+    row("evictions/", Withdrawn),
     row("flowschemas/", Site),
     row("groupsnapshot.storage.k8s.io/volumegroupsnapshotcontents/", Storage),
     row("groupsnapshot.storage.k8s.io/volumegroupsnapshots/", Storage),
@@ -99,6 +102,7 @@ pub(super) const KINDS: &[Kind] = &[
     with_status("persistentvolumes/", Storage),
     row("podcertificaterequests/", Withdrawn),
     with_status("poddisruptionbudgets/", Copied),
+    row("podgroups/", Withdrawn),
     row("pods/", Site),
     row("podtemplates/", Copied),
     row("priorityclasses/system-", Site),
@@ -108,6 +112,7 @@ pub(super) const KINDS: &[Kind] = &[
     with_status("replicasets/", Copied),
     row("resourceclaims/", Withdrawn),
     row("resourceclaimtemplates/", Copied),
+    row("resourcepoolstatusrequests/", Withdrawn),
     with_status("resourcequotas/", Copied),
     row("resourceslices/", Site),
     row("rolebindings/", Copied),
@@ -129,4 +134,49 @@ pub(super) const KINDS: &[Kind] = &[
     row("validatingwebhookconfigurations/", Site),
     row("volumeattachments/", Site),
     row("volumeattributesclasses/", Copied),
+    row("workloads/", Copied),
 ];
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use coffer_store::key::{Origin, resource_path};
+
+    use super::*;
+
+    #[test]
+    fn the_documented_table_is_the_one_in_use() {
+        let page = include_str!("../../../../../docs/sync-rules.md");
+        let table = page.split("\n## Kinds\n").nth(1).and_then(|rest| rest.split("\n## ").next()).unwrap();
+        let mut documented = BTreeSet::new();
+        for row in table.lines().filter(|line| line.starts_with("| `")) {
+            let cells: Vec<&str> = row.split('|').map(str::trim).collect();
+            documented.extend(cells[1].split(", ").map(|path| (path.trim_matches('`'), cells[2])));
+        }
+        let word = |kind: &Kind| match kind.treatment {
+            Copied => "yes",
+            Site | Withdrawn | Storage => "no",
+            Fenced => "with the fence",
+        };
+        assert_eq!(documented, KINDS.iter().map(|kind| (kind.path, word(kind))).collect());
+    }
+
+    #[test]
+    fn every_resource_of_kube_apiserver_has_a_row() {
+        for line in include_str!("resources.txt").lines().filter(|line| !line.starts_with('#')) {
+            let (resource, group) = line.split_once('.').unwrap_or((line, ""));
+            let is_extension = matches!(group, "apiextensions.k8s.io" | "apiregistration.k8s.io");
+            let origin = if is_extension { Origin::Extension } else { Origin::BuiltIn };
+            let path = resource_path(group, resource, origin).unwrap();
+            assert!(Kind::of(format!("{path}/name").as_bytes()).is_some(), "{line} at {path}");
+        }
+    }
+
+    #[test]
+    fn no_row_is_hidden_by_an_earlier_one() {
+        for kind in KINDS {
+            assert_eq!(Kind::of(kind.path.as_bytes()).map(|found| found.path), Some(kind.path));
+        }
+    }
+}

@@ -109,10 +109,10 @@ impl<'a> Body<'a> {
         }
     }
 
-    pub(super) fn has_string(&self, Field(name, number): Field, value: &str) -> bool {
+    pub(super) fn string(&self, Field(name, number): Field) -> Option<&str> {
         match self {
-            Self::Protobuf(fields) => fields.contains(&(number, value.as_bytes())),
-            Self::Json(fields) => fields.get(name).is_some_and(|found| found == value),
+            Self::Protobuf(fields) => str::from_utf8(fields.iter().rfind(|field| field.0 == number)?.1).ok(),
+            Self::Json(fields) => fields.get(name)?.as_str(),
         }
     }
 

@@ -98,3 +98,44 @@ impl From<Record> for Scope {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ROOT: &str = "/registry/";
+
+    #[test]
+    fn a_scope_survives_storage_and_ignores_order_and_origin() {
+        let rules = |provider, text| Rules::builtin(ROOT).with(provider, "ignore-equal.txt", text).unwrap();
+        let scope = rules("one", "/registry/roles/a/x\n/registry/roles/a/y").scope();
+        assert_eq!(scope, rules("other", "/registry/roles/a/y\n/registry/roles/a/x").scope());
+        assert_ne!(scope, rules("one", "/registry/roles/a/x").scope());
+        let stored: Scope = serde_json::from_slice(&serde_json::to_vec(&scope).unwrap()).unwrap();
+        assert_eq!(stored, scope);
+        assert!(!stored.copies(b"/registry/roles/a/x") && stored.copies(b"/registry/roles/a/z"));
+    }
+
+    #[test]
+    fn the_first_release_copied_volumes_and_jobs() {
+        let copies = |key: &str| Scope::released(ROOT).copies(format!("{ROOT}{key}").as_bytes());
+        let keys = ["persistentvolumes/pv", "jobs/shop/a", "pods/shop/a", "secrets/default/a"];
+        assert_eq!(keys.map(copies), [true, true, false, false]);
+    }
+
+    #[test]
+    fn inherited_rules_apply_until_a_sync_rule_cancels_them() {
+        let old = Rules::new(ROOT, ["site"].into_iter());
+        let old = old.with("test", "ignore-equal.txt", "/registry/secrets/shop/site").unwrap().scope();
+        let rules = Rules::builtin(ROOT).inheriting(&old);
+        let keys: [&[u8]; 2] = [b"/registry/secrets/shop/site", b"/registry/secrets/site/a"];
+        assert_eq!(
+            keys.map(|key| rules.explain(key)).map(|it| (it.replicated, it.origin)),
+            [(false, INHERITED); 2]
+        );
+        assert_eq!(rules.clone().inheriting(&old), rules);
+        let rules =
+            rules.with("test", "sync-equal.txt", "/registry/secrets/shop/site\n/registry/namespaces/site");
+        assert_eq!(keys.map(|key| rules.as_ref().unwrap().copies(key)), [true; 2]);
+    }
+}

@@ -1,5 +1,8 @@
 //! The grammar and precedence of rules.
 
+mod controllers;
+mod fence;
+
 use super::*;
 
 const SYNC: &str = "sync-prefix-file.txt";
@@ -42,10 +45,12 @@ async fn no_rule_replicates_roles_roots_or_keys() {
         "secrets/kube-system/etcd-encryption-key-1",
         "secrets/kube-system/etcd-derivation-root",
         "configmaps/kube-public/etcd-sync",
+        "validatingadmissionpolicies/coffer-standby",
+        "validatingadmissionpolicybindings/coffer-standby",
     ];
     let lines = protected.map(|path| format!("{ROOT}{path}\n")).concat();
     let rules = Rules::builtin(ROOT).with("test", "sync-equal.txt", &lines).expect("valid");
-    assert_eq!(protected.map(|path| rules.copies(&key(path))), [false; 5]);
+    assert_eq!(protected.map(|path| rules.copies(&key(path))), [false; 7]);
 }
 
 #[tokio::test]
@@ -72,12 +77,65 @@ async fn custom_resources_match_in_both_spellings() {
     }
 }
 
+#[tokio::test]
+async fn what_a_standbys_controllers_would_destroy_or_repeat_stays_local() {
+    let ignored = [
+        "cronjobs/shop/bill",
+        "jobs/shop/bill-1",
+        "persistentvolumeclaims/shop/db",
+        "persistentvolumes/pv",
+        "snapshot.storage.k8s.io/volumesnapshotcontents/a",
+        "storageversionmigrations/secrets",
+    ];
+    check(&[(SYNC, "/registry/")], &["deployments/shop/web", "storageclasses/fast"], &ignored).await;
+    check(&[], &["deployments/shop/web"], &ignored).await;
+}
+
+#[tokio::test]
+async fn asking_for_volumes_or_jobs_turns_nothing_off() {
+    let lines = "/registry/persistentvolumes\n/registry/persistentvolumeclaims/shop/\n/registry/cronjobs/\n\
+        /registry/volumesnapshots.snapshot.storage.k8s.io/";
+    let copied = [
+        "cronjobs/shop/bill",
+        "persistentvolumeclaims/shop/db",
+        "secrets/shop/db",
+        "snapshot.storage.k8s.io/volumesnapshots/shop/a",
+    ];
+    check(&[(SYNC, lines)], &copied, &["jobs/shop/one", "persistentvolumeclaims/other/db"]).await;
+    assert!(
+        Rules::builtin(ROOT).with("test", SYNC, lines).expect("valid").copies(&key("persistentvolumes/pv"))
+    );
+}
+
+#[tokio::test]
+async fn the_protocols_own_rules_replicate_more_than_bundles() {
+    let files = [
+        (SYNC, "/registry/etcdkeyseedbundles.cluster.alauda.io/"),
+        (
+            IGNORE,
+            "/registry/etcdkeyseedbundlestates.cluster.alauda.io/\n/registry/secrets/kube-system/etcd-encryption-key-",
+        ),
+        (
+            "ignore-equal.txt",
+            "/registry/etcdencryptionconfigs.cluster.alauda.io/default\n\
+             /registry/secrets/kube-system/etcd-derivation-root\n/registry/configmaps/kube-public/etcd-sync",
+        ),
+    ];
+    let copied = ["cluster.alauda.io/etcdkeyseedbundles/rev-1", "namespaces/shop", "secrets/shop/db"];
+    check(&files, &copied, &["secrets/kube-system/etcd-encryption-key-1"]).await;
+}
+
 #[test]
 fn invalid_rules_name_their_line() {
     for (file, text, expected) in [
         (IGNORE, "\nsecrets/", "ignore-prefix-file.txt:2: a rule starts with /registry/"),
         (IGNORE, "/registry/secrets/*", "wildcard"),
         (IGNORE, "/registry/secrets/ # all", "no space"),
+        (
+            IGNORE,
+            &format!("/registry/{}\n", "a".repeat(1 << 19)).repeat(2),
+            ":2: the rules are longer than 1 MiB",
+        ),
         ("ignore.txt", "", "is not one of ignore-equal.txt"),
         (SYNC, &"/registry/a\n".repeat(10_001), ":10001: there are more than 10000 rules"),
     ] {

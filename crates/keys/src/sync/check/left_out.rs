@@ -1,0 +1,85 @@
+//! Describes what a failover would lack although no rule ignores it.
+
+use coffer_store::kv::KeyValue;
+
+use super::super::diff::{Diff, Entry};
+use super::super::owners::Lineage;
+use super::super::{Error, Link, Rules};
+
+/// The objects that are left out only to protect the Active.
+#[derive(Default)]
+struct Count {
+    source: usize,
+    target: usize,
+    /// Those that both sites have with one UID.
+    copies: usize,
+    /// Volumes that a rule asks for, but that cannot be copied.
+    unclaimed: usize,
+}
+
+/// One message for each omission, with its remedy.
+pub(in crate::sync) async fn left_out(link: &Link, rules: &Rules) -> Result<Vec<String>, Error> {
+    let jobs = count(link, rules, &["cronjobs/", "jobs/"]).await?;
+    let volumes = count(link, rules, &["persistentvolumes/"]).await?;
+    let messages = [
+        (jobs.source > 0).then(|| {
+            format!(
+                "Jobs and CronJobs that are not replicated, because the Standby has no fence: {}. \
+                 Apply deploy/sync/fence.yaml there; if you have, restart its API servers.",
+                jobs.source
+            )
+        }),
+        (jobs.target > 0).then(|| {
+            format!(
+                "Jobs and CronJobs that still run on the Standby, such as copies made by an earlier version: {}. \
+                 The fence stops them.",
+                jobs.target
+            )
+        }),
+        (volumes.source > 0).then(|| {
+            format!("PersistentVolumes that are not replicated, because no sync prefix names them: {}.", volumes.source)
+        }),
+        (volumes.unclaimed > 0).then(|| {
+            format!("PersistentVolumes that are not replicated, because their claims are not: {}.", volumes.unclaimed)
+        }),
+        (volumes.copies > 0).then(|| {
+            format!(
+                "Earlier copies of PersistentVolumes, whose data the Standby can delete: {}. \
+                 Set their reclaim policy to Retain there.",
+                volumes.copies
+            )
+        }),
+        rules.allow_list().map(|first| {
+            format!(
+                "Only keys with a sync rule are replicated, because of {} at {}. \
+                 To replicate the rest, add the sync prefix {}.",
+                first.pattern, first.origin, link.root
+            )
+        }),
+    ];
+    Ok(messages.into_iter().flatten().collect())
+}
+
+async fn count(link: &Link, rules: &Rules, paths: &[&str]) -> Result<Count, Error> {
+    let (unguarded, mut count) = (rules.unguarded(), Count::default());
+    let uid = |item: &KeyValue| Lineage::of(&item.value).map(|lineage| lineage.uid);
+    for path in paths {
+        let mut diff = Diff::new(rules.span(path), 0, 0);
+        while let Some(entries) = diff.next(link, &unguarded).await? {
+            for entry in entries {
+                let (Entry::Missed(item) | Entry::Surplus(item) | Entry::Both { source: item, .. }) = &entry;
+                if rules.copies(&item.key) {
+                    count.unclaimed +=
+                        usize::from(matches!(entry, Entry::Missed(_)) && rules.lacks_claim(item));
+                    continue;
+                }
+                count.source += usize::from(!matches!(entry, Entry::Surplus(_)));
+                count.target += usize::from(!matches!(entry, Entry::Missed(_)));
+                count.copies += usize::from(
+                    matches!(&entry, Entry::Both { source, target } if uid(source) == uid(target)),
+                );
+            }
+        }
+    }
+    Ok(count)
+}

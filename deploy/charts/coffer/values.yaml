@@ -343,8 +343,12 @@ sync:
     servers: []
     secretName: ""
   etcdPrefix: /registry
-  # Not replicated. The namespaces of this release are always added.
+  # Not replicated. The namespaces of this release are always added; add those of the Active's release if they differ.
   localNamespaces: [default]
+  # The admission policy that keeps Jobs from running on the Standby. Without it, they are not replicated.
+  fence: true
+  # The ID of a `coffer sync plan` whose overwrites and deletions you accept. An ID works once.
+  approve: ""
   # A Secret whose key `kubeconfig` selects the Active.
   sourceKubeconfigSecretName: ""
   # For sites without the key manager: a Secret whose key `encryption.yaml` is this cluster's configuration.

@@ -1,6 +1,7 @@
 //! The Helm chart and the systemd unit. `cargo xtask conformance install` runs the chart with containers.
 
 mod monitoring;
+mod pair;
 
 use std::process::Command;
 

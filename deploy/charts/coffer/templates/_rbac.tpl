@@ -44,7 +44,7 @@ subjects:
 {{- include "coffer.role" (list (first .) (dict "ending" "-leaderelection" "rules" $rules)) }}
 {{- end -}}
 
-{{/* Takes (list COMPONENT FILE NAME): the roles of that name in a plain manifest, under the release's names. */}}
+{{/* Takes (list COMPONENT FILE NAME): the roles of that name in a plain manifest, under the release's names and the component's `roleEnding`. */}}
 {{- define "coffer.rolesFromFile" -}}
 {{- $c := first . -}}
 {{- $name := last . -}}
@@ -54,7 +54,7 @@ subjects:
 {{- if and $role.rules (eq $role.metadata.name $name) -}}
 {{- $cluster := eq $role.kind "ClusterRole" -}}
 {{- $rules := concat $role.rules (and $cluster $c.values.rbac.extraRules | default list) -}}
-{{- include "coffer.role" (list $c (dict "cluster" $cluster "namespace" $role.metadata.namespace "rules" $rules)) }}
+{{- include "coffer.role" (list $c (dict "ending" $c.roleEnding "cluster" $cluster "namespace" $role.metadata.namespace "rules" $rules)) }}
 {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -68,6 +68,10 @@
 {{- if $v.rbac.create -}}
 {{- $rules := include "coffer.operatorRules" . | fromYamlArray -}}
 {{- include "coffer.role" (list $c (dict "ending" "-controller" "cluster" (not $v.scopedRBAC) "namespace" $scope "rules" $rules)) -}}
+{{- if and $v.scopedRBAC (or $v.sync.create $v.keyManager.create) -}}
+{{- $marker := dict "apiGroups" (list "") "resources" (list "configmaps") "resourceNames" (list "etcd-sync") "verbs" (list "get" "watch") -}}
+{{- include "coffer.role" (list $c (dict "ending" "-marker" "namespace" "kube-public" "rules" (list $marker))) -}}
+{{- end -}}
 {{- $extra := $v.extraArgs | default dict -}}
 {{- if or $v.leaderElect (hasKey $extra "enable-leader-election") -}}
 {{- include "coffer.leaseRole" (list $c (get $extra "leader-election-id" | default ($v.leaderElect | ternary $lease "external-secrets-controller"))) -}}

@@ -50,6 +50,9 @@ pub(crate) fn status(global: &Global, report: &Report, now: Timestamp) -> Result
         };
         text += &format!("\n{reason}: {}\n", condition.message);
     }
+    for warning in &report.warnings {
+        text += &format!("\n{}: {warning}\n", paint.bold("Warning"));
+    }
     if !report.is_current(now) {
         text += &format!("\n{NO_MANAGER}\n");
     }

@@ -55,9 +55,12 @@ impl Config {
     /// The agents' reports. A garbled one proves nothing, but its node still counts.
     pub(super) fn nodes(&self) -> Vec<(String, NodeStatus)> {
         let reports = self.object["status"]["deployStatus"].as_object().into_iter().flatten();
-        reports
-            .map(|(name, report)| (name.clone(), NodeStatus::deserialize(report).unwrap_or_default()))
-            .collect()
+        let parse = |report| {
+            let mut report = NodeStatus::deserialize(report).unwrap_or_default();
+            report.evidence.take_if(|evidence| evidence.observed_at != report.observed_at);
+            report
+        };
+        reports.map(|(name, report)| (name.clone(), parse(report))).collect()
     }
 
     pub(super) fn uid(&self) -> &str {

@@ -33,6 +33,11 @@ impl KeyId {
         self.prefix.is_empty()
     }
 
+    /// Whether this is a key that a file contains, unlike plaintext and a KMS plugin.
+    pub(super) fn is_local(&self) -> bool {
+        !self.is_identity() && !self.is_kms()
+    }
+
     pub(super) fn is_kms(&self) -> bool {
         self.prefix.starts_with("k8s:enc:kms:")
     }
@@ -135,6 +140,14 @@ pub(super) fn managed<'a>(rules: &'a [Rule], resources: &'a [String]) -> impl It
 pub(super) fn manages(rules: &[Rule], resources: &[String], resource: &str) -> bool {
     selector(rules, resource)
         .is_some_and(|name| managed(rules, resources).any(|rule| rule.resources.contains(name)))
+}
+
+/// The keys with which a server reads `resource`. The first one writes.
+pub(super) fn keys_for<'a>(rules: &'a [Rule], resource: &str) -> &'a [KeyId] {
+    static PLAINTEXT: [KeyId; 1] = [KeyId { prefix: String::new(), check_value: String::new() }];
+    let rule =
+        selector(rules, resource).and_then(|name| rules.iter().find(|rule| rule.resources.contains(name)));
+    rule.map_or(&PLAINTEXT, |rule| &rule.keys)
 }
 
 fn is_managed(rule: &Rule, rules: &[Rule], resources: &[String]) -> bool {

@@ -5,11 +5,17 @@ use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::Error;
-use super::kinds::Config;
+use super::kinds::{Config, annotation};
+use super::layout::{KeyId, distinct, names};
 use super::machine::{Approval, Strategy};
 use super::role::{self, Role};
 use super::spec::format_millis;
 use super::status::{Condition, DeployState, HistoryEntry, NodeStatus, STALE_AFTER, is_recent};
+
+/// A JSON array of the check values of the keys that `coffer keys export` has saved.
+const EXPORTED: &str = "coffer.dev/exported-keys";
+/// A warning names this many keys.
+const NAMED_KEYS: usize = 5;
 
 /// The manager's current activity.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,6 +85,8 @@ pub struct Report {
     pub migration: Migration,
     /// The manager's health.
     pub conditions: Vec<Condition>,
+    /// Risks that do not affect the manager's health.
+    pub warnings: Vec<String>,
     /// The latest transitions, oldest first.
     pub history: Vec<HistoryEntry>,
     /// The time at which a manager last wrote the status. It does so at least once a minute.
@@ -229,7 +237,7 @@ impl Report {
             target_revision: state.target.as_ref().map(|target| target.revision),
             next_revision: status.next_revision.max(1),
             keep_revisions: spec.keep_revisions,
-            resources: super::layout::distinct(spec.resources.iter().chain(&state.loaded_resources)),
+            resources: distinct(spec.resources.iter().chain(&state.loaded_resources)),
             last_rotation: state.rotated_at,
             next_rotation: scheduled.and_then(|policy| state.rotated_at?.checked_add(policy.interval).ok()),
             deterministic: pairing(config, policy.map(|policy| policy.strategy)),
@@ -242,6 +250,7 @@ impl Report {
                 rate: spec.rate().get(),
             },
             conditions: status.conditions.clone(),
+            warnings: warnings(config),
             history: status.history.clone(),
             observed_at: status.observed_at,
             pending_request,
@@ -269,9 +278,10 @@ impl Report {
             prepared.insert(prepared.len().min(1), key.clone());
         }
         let mut others: Vec<&Key> = self.keys.iter().filter(|other| other.name != key).collect();
-        others.sort_by_key(|other| std::cmp::Reverse(other.revision));
+        others.sort_by_key(|other| std::cmp::Reverse((other.revision, !other.key_check_value.is_empty())));
         let expired = others.iter().enumerate().filter(|(newer, other)| {
-            other.revision.is_none_or(|own| self.keep_revisions <= newer + usize::from(own < revision))
+            let is_older = other.revision < Some(revision);
+            other.key_check_value.is_empty() || self.keep_revisions <= newer + usize::from(is_older)
         });
         let objects =
             self.keys.iter().map(|key| key.objects).sum::<Option<u64>>().filter(|_| !self.keys.is_empty());
@@ -307,6 +317,23 @@ fn pairing(config: &Config, strategy: Option<Strategy>) -> Option<Pairing> {
         approval_at: unapproved.and_then(|target| target.added_at?.checked_add(delay?).ok()),
         preparation: state.preparation_millis.map(format_millis),
     })
+}
+
+fn warnings(config: &Config) -> Vec<String> {
+    let exported: Vec<String> =
+        serde_json::from_str(annotation(&config.object, EXPORTED)).unwrap_or_default();
+    let unsaved = || config.status.sole_keys.iter().filter(|sole| !exported.contains(&sole.key.check_value));
+    let warn = |node: String| {
+        let keys: Vec<KeyId> =
+            unsaved().filter(|sole| sole.node == node).map(|sole| sole.key.clone()).collect();
+        let (named, rest) = keys.split_at(keys.len().min(NAMED_KEYS));
+        let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+        format!(
+            "only node {node} has {}{more}, which backups may need; on that node, save a copy with: coffer keys export",
+            names(named)
+        )
+    };
+    distinct(unsaved().map(|sole| &sole.node)).into_iter().map(warn).collect()
 }
 
 fn nodes(config: &Config) -> Vec<Node> {

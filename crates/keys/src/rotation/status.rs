@@ -7,7 +7,7 @@ use std::time::Duration;
 use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::layout::Rule;
+use super::layout::{KeyId, Rule};
 use super::machine::State;
 use super::report::{Key, Phase};
 use crate::migrate::Progress;
@@ -34,12 +34,23 @@ pub(super) struct Status {
     pub(super) observed_generation: u64,
     pub(super) observed_at: Option<Timestamp>,
     pub(super) rotation: State,
+    /// The token that agents repeat after they have checked their servers again.
+    pub(super) challenge: String,
+    pub(super) sole_keys: Vec<SoleKey>,
     pub(super) keyring: Keyring,
     pub(super) keys: Vec<Key>,
     pub(super) missing_nodes: Vec<String>,
     pub(super) migration: Option<Migration>,
     pub(super) conditions: Vec<Condition>,
     pub(super) history: Vec<HistoryEntry>,
+}
+
+/// A key that cannot be derived, and that only one node has.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct SoleKey {
+    pub(super) node: String,
+    pub(super) key: KeyId,
 }
 
 /// The progress of the last migration.
@@ -110,7 +121,7 @@ pub enum DeployState {
 /// An agent's part: one entry of `deployStatus`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct NodeStatus {
+pub struct NodeStatus {
     pub(super) revision: u64,
     pub(super) state: DeployState,
     pub(super) message: String,
@@ -123,4 +134,61 @@ pub(super) struct NodeStatus {
     pub(super) highest_revision: u64,
     pub(super) rules: Vec<Rule>,
     pub(super) observed_at: Option<Timestamp>,
+    /// Absent in the reports of agents whose proofs do not expire.
+    pub(super) evidence: Option<Evidence>,
+}
+
+/// The source and the age of a report's proof.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Evidence {
+    /// Differs from the report's time if an older agent has written since and left this field behind.
+    pub(super) observed_at: Option<Timestamp>,
+    /// The manager's token that preceded the last response of the server.
+    pub(super) challenge: String,
+    /// Whether the last request for the server's metrics succeeded.
+    pub(super) responds: bool,
+    pub(super) publishes_hash: bool,
+    /// The start of the server's process; 0 if it publishes none.
+    pub(super) started_micros: i64,
+    /// The server's last load and the file's last change, in Unix seconds.
+    pub(super) loaded_at: Option<i64>,
+    pub(super) changed_at: i64,
+    /// Counts the server's restarts, and changes of the file that the agent did not make.
+    pub(super) disturbances: u64,
+    /// The rules with which the server runs, if they are known. Empty if it has no configuration.
+    pub(super) served: Option<Vec<Rule>>,
+    /// The keys of the file and of its history.
+    pub(super) known: Vec<KeyId>,
+}
+
+impl NodeStatus {
+    /// Sets the time of the report.
+    pub fn stamp(&mut self, now: Timestamp) {
+        self.observed_at = Some(now);
+        self.evidence.get_or_insert_default().observed_at = Some(now);
+    }
+
+    /// The write keys of the file.
+    pub fn writers(&self) -> impl Iterator<Item = &KeyId> {
+        self.rules.iter().filter_map(|rule| rule.keys.first())
+    }
+
+    /// The name and start of the server's process, while it responds.
+    pub(super) fn process(&self) -> Option<(&str, i64)> {
+        self.evidence.as_ref().filter(|of| of.responds).map(|of| (self.server.as_str(), of.started_micros))
+    }
+
+    pub(super) fn served(&self) -> Option<&[Rule]> {
+        self.evidence.as_ref()?.served.as_deref()
+    }
+
+    pub(super) fn known(&self) -> &[KeyId] {
+        self.evidence.as_ref().map_or(&[], |evidence| &evidence.known)
+    }
+
+    /// Whether the node's file or history has the key.
+    pub(super) fn knows(&self, key: &KeyId) -> bool {
+        self.known().contains(key) || self.rules.iter().any(|rule| rule.keys.contains(key))
+    }
 }

@@ -7,7 +7,7 @@ use coffer_runtime::random::SystemRandom;
 use coffer_types::time::Clock;
 use serde_json::json;
 
-use super::cluster::{Cluster, paused};
+use super::cluster::{Cluster, exit_code, paused};
 use super::serve::is_embedded;
 use crate::cli::Output;
 use crate::cli::rotation::{Approve, Change, Pause, Rollback, Rotate, Wait};
@@ -38,7 +38,7 @@ async fn set_up(cluster: &Cluster<'_>, flags: &Change) -> Result<Exit, Failure> 
     if flags.dry_run {
         let config = cluster.check(control::preview(&cluster.api, &spec).await)?;
         let text = "Rotation is not set up yet. The first rotation installs its CRDs, adds a new key to encryption.yaml,\n\
-                    re-encrypts the stored objects and moves the old keys to encryption-history.bak.\n";
+                    re-encrypts the stored objects and copies the old keys to encryption-history.bak.\n";
         return print::either(cluster.global, &config, text, "").map(|()| Exit::Done);
     }
     cluster.check(control::configure(&cluster.api, &cluster.clock, &spec).await)?;
@@ -140,10 +140,5 @@ async fn conclude(
     let report =
         if flags.wait { cluster.wait(flags.timeout, request).await? } else { cluster.report().await? };
     print::status(cluster.global, &report, cluster.clock.now())?;
-    let audit = report.conditions.iter().find(|condition| flags.wait && condition.kind == "Audited");
-    Ok(match audit.map(|condition| condition.status.as_str()) {
-        Some("False") => Exit::Problem,
-        Some("Unknown") => Exit::Undetermined,
-        _ => Exit::Done,
-    })
+    Ok(if flags.wait { exit_code(&report, cluster.clock.now()) } else { Exit::Done })
 }

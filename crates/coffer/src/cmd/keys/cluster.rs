@@ -81,12 +81,18 @@ impl<'a> Cluster<'a> {
         request: Option<&str>,
     ) -> Result<Report, Failure> {
         let started = self.clock.monotonic();
-        let (mut healthy_at, mut narrator) = (started, Narrator::default());
+        let (mut healthy_at, mut idle_at, mut narrator) = (started, None, Narrator::default());
         loop {
             let (result, now) = (self.report().await, self.clock.monotonic());
             let trouble = match result {
-                Ok(report) if is_finished(&report, request)? => return Ok(report),
+                Ok(report) if is_finished(&report, request)? => {
+                    if !is_settling(&report) || PROBLEM_TIMEOUT <= now - *idle_at.get_or_insert(now) {
+                        return Ok(report);
+                    }
+                    None
+                }
                 Ok(report) => {
+                    idle_at = None;
                     narrator.show(&report);
                     self.trouble(&report)
                 }
@@ -122,7 +128,10 @@ impl<'a> Cluster<'a> {
                 .is_some_and(|pairing| pairing.activation_policy == "ready-approval");
         let mut failing = report.conditions.iter().filter(|condition| condition.status == "False");
         let condition = failing.find(|condition| {
-            matches!(condition.kind.as_str(), "Reconciled" | "Deployed")
+            // A server that lacks a key is repaired by its next reload, which can take a minute.
+            (matches!(condition.kind.as_str(), "Reconciled" | "Deployed")
+                && condition.reason != "ServerLacksKey")
+                || (condition.kind == "Audited" && condition.reason.starts_with("Key"))
                 || (awaits_standby && condition.reason.ends_with("Mismatch"))
         })?;
         let failure = Failure::problem(format!("{}: {}", condition.reason, condition.message));
@@ -139,6 +148,12 @@ pub(in crate::cmd) fn exit_code(report: &Report, now: Timestamp) -> Exit {
         (false, true) => Exit::Undetermined,
         (false, false) => Exit::Done,
     }
+}
+
+/// Whether an idle manager lacks evidence that usually arrives within seconds.
+fn is_settling(report: &Report) -> bool {
+    let reasons = ["AuditPending", "ServerUnproven", "StandbyNotReady"];
+    report.conditions.iter().any(|condition| reasons.contains(&condition.reason.as_str()))
 }
 
 fn is_finished(report: &Report, request: Option<&str>) -> Result<bool, Failure> {

@@ -1,13 +1,17 @@
 //! The configuration file of one node, with its history and backups.
 
-use std::fs::{DirBuilder, File, Metadata, OpenOptions};
+use std::fs::{DirBuilder, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::os::unix::fs::{
+    DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown,
+};
 use std::path::{Path, PathBuf};
 
+use coffer_config::encryption::reload::content_hash;
 use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 
+use super::decide::Layout;
 use crate::rotation::Error;
 use crate::rotation::file::KeyFile;
 use crate::rotation::layout::{KeyId, Rule, distinct};
@@ -46,34 +50,58 @@ impl NodeFile {
         Ok(Self { path, metadata, content, keys, recorded, history_is_torn })
     }
 
-    /// The time of the last change, in Unix seconds. Unlike the modification time, a copy cannot preserve it.
-    pub(super) fn changed_at(&self) -> i64 {
-        self.metadata.ctime()
+    /// Describes the file. Call it before adding keys from elsewhere.
+    pub(super) fn layout(&self) -> Layout {
+        Layout {
+            hash: content_hash(self.content.expose()),
+            // Unlike the modification time, a copy cannot preserve it.
+            changed_at: self.metadata.ctime(),
+            rules: self.keys.rules.clone(),
+            known: self.keys.keys().cloned().collect(),
+        }
+    }
+
+    /// Whether the file ends with the empty line of [`Self::pad`].
+    pub(super) fn is_padded(&self) -> bool {
+        self.content.expose().ends_with(b"\n\n")
+    }
+
+    /// Appends an empty line, so that the server reloads the same configuration.
+    pub fn pad(self) -> Result<Self, Error> {
+        let content = SecretBytes::from([self.content.expose(), b"\n\n"].concat());
+        self.replace(&self.path, &content, self.metadata.mode()).map_err(failed("replace", &self.path))?;
+        Self::read(&self.path)
     }
 
     /// Replaces the file atomically, after the history has every key and a backup has the old content.
     pub fn write(self, rules: &[Rule], generation: u64, now: Timestamp) -> Result<Self, Error> {
+        // First, so that the file's keys survive even if it is replaced by hand after a failure.
+        let (history, backups) = (sibling(&self.path, "history.bak"), sibling(&self.path, "bak"));
+        self.append_history(&history, rules, now).map_err(failed("write", &history))?;
         // The generation makes each hash unique, so that an earlier load is never taken for this one.
         let comment = format!("Managed by coffer keys, generation {generation}.");
         let content = self.keys.render(&self.path.display().to_string(), rules, &comment)?;
-        if content == self.content {
+        if content.expose().trim_ascii_end() == self.content.expose().trim_ascii_end() {
             return Ok(self);
         }
-        let (history, backups) = (sibling(&self.path, "history.bak"), sibling(&self.path, "bak"));
-        self.append_history(&history, rules, now).map_err(failed("write", &history))?;
         self.back_up(&backups, generation, now).map_err(failed("write to", &backups))?;
-        self.replace(&self.path, &content).map_err(failed("replace", &self.path))?;
+        self.replace(&self.path, &content, self.metadata.mode()).map_err(failed("replace", &self.path))?;
         tracing::info!(file = %self.path.display(), generation, "wrote the encryption configuration");
         Self::read(&self.path)
     }
 
     fn append_history(&self, path: &Path, rules: &[Rule], now: Timestamp) -> io::Result<()> {
         let keys = self.keys.rules.iter().chain(rules).flat_map(|rule| &rule.keys);
+        let new =
+            distinct(keys.filter(|key| key.is_local() && self.keys.has(key) && !self.recorded.contains(key)));
+        if new.is_empty() {
+            return Ok(());
+        }
         let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(path)?;
         if self.history_is_torn {
             file.write_all(b"\n")?;
         }
-        for key in distinct(keys.filter(|key| !self.recorded.contains(key))) {
+        for key in new {
             file.write_all(self.keys.history_line(&key, now).unwrap_or_default().expose())?;
         }
         file.sync_all()?;
@@ -86,18 +114,25 @@ impl NodeFile {
         let written = Timestamp::from_second(self.metadata.mtime()).unwrap_or(now);
         let mut name = self.path.file_name().unwrap_or_default().to_owned();
         name.push(format!(".{}.{}", generation.saturating_sub(1), written.strftime("%Y%m%dT%H%M%SZ")));
-        self.replace(&directory.join(name), &self.content)
+        self.replace(&directory.join(name), &self.content, 0o600)
     }
 
-    fn replace(&self, path: &Path, content: &SecretBytes) -> io::Result<()> {
+    fn replace(&self, path: &Path, content: &SecretBytes, mode: u32) -> io::Result<()> {
         let temporary = sibling(path, "coffer.tmp");
         // A crash can leave one behind. If it cannot be removed, the next call reports that.
         let _ = std::fs::remove_file(&temporary);
         let file = create_private(&temporary, content)?;
-        // The API server may run as the file's owner and not as this user.
-        if file.metadata()?.uid() != self.metadata.uid() {
-            fchown(&file, Some(self.metadata.uid()), Some(self.metadata.gid()))?;
+        // The API server may read the file as its owner or through its group. A group that the mode does not
+        // distinguish from others need not be kept, and an unprivileged owner may be unable to keep it.
+        let (created, old) = (file.metadata()?, &self.metadata);
+        if created.uid() != old.uid() || created.gid() != old.gid() {
+            let result = fchown(&file, Some(old.uid()), Some(old.gid()));
+            if created.uid() != old.uid() || (mode >> 3) & 0o7 != mode & 0o7 {
+                result?;
+            }
         }
+        file.set_permissions(Permissions::from_mode(mode & 0o777))?;
+        file.sync_all()?;
         std::fs::rename(&temporary, path)?;
         sync_parent(path)
     }

@@ -1,7 +1,8 @@
 //! The agent of one control-plane node: it applies the plan to the file and proves that the server loaded it.
 //!
-//! It keeps no state of its own on disk, and removes only the keys that the plan names.
+//! It keeps no state of its own on disk, and removes keys only from the file that the manager audited.
 
+mod decide;
 mod disk;
 mod proof;
 
@@ -10,26 +11,31 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_config::encryption::reload::content_hash;
 use coffer_runtime::api::{Api, ApiError};
 use coffer_runtime::health::Health;
 use coffer_runtime::metrics::Registry;
 use coffer_types::time::Clock;
 use serde_json::json;
 
+pub use decide::{Layout, Orders, Scrape};
 pub use disk::{NodeFile, create_private, read_bounded};
-pub use proof::Proof;
+pub use proof::{Metrics, Proof};
+
+pub use super::status::NodeStatus;
 
 use super::Error;
 use super::changes::Changes;
 use super::kinds::{Config, get_request};
-use super::layout::{KeyId, Rule};
 use super::manager::Readiness;
 use super::material::KeySecret;
-use super::status::{DeployState, HEARTBEAT, NodeStatus, is_recent};
+use super::status::{DeployState, HEARTBEAT, is_recent};
 
 /// The first pause between two checks for a reload. Coffer's server reloads within milliseconds.
 const FIRST_CHECK: Duration = Duration::from_millis(20);
+/// kube-apiserver reads its file once a minute. One that publishes no hash may have had the content all along.
+const PAD_AFTER: Duration = Duration::from_secs(90);
+/// A server that hangs must not keep its agent from reporting.
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An agent's settings.
 pub struct Agent {
@@ -49,8 +55,14 @@ pub struct Agent {
     pub clock: Arc<dyn Clock>,
 }
 
-/// The hash of a file that is not loaded yet, and the time at which that was first seen.
-type Unloaded = Option<(String, Duration)>;
+/// What one agent process knows beyond its stored report.
+#[derive(Default)]
+struct Memory {
+    /// The last report, even if it could not be stored.
+    report: Option<NodeStatus>,
+    /// The hash of a file that is not loaded yet, and the time at which that was first seen.
+    unloaded: Option<(String, Duration)>,
+}
 
 impl Agent {
     /// Runs until the future is dropped.
@@ -61,12 +73,12 @@ impl Agent {
             "1 if this node's API server has loaded the current plan.",
             &[],
         );
-        let (mut changes, mut unloaded) = (Changes::of_config(&self.api), None);
+        let (mut changes, mut memory) = (Changes::of_config(&self.api), Memory::default());
         loop {
-            let result = self.reconcile(&mut unloaded).await;
+            let result = self.reconcile(&mut memory).await;
             gauge.set(&[], f64::from(u8::from(result == Ok(true))));
             readiness.record(result.as_ref().err());
-            let pause = match &unloaded {
+            let pause = match &memory.unloaded {
                 Some((_, since)) => self.clock.monotonic().saturating_sub(*since).max(FIRST_CHECK),
                 None => self.poll_interval,
             };
@@ -75,102 +87,128 @@ impl Agent {
     }
 
     /// Returns whether the server has loaded the plan.
-    async fn reconcile(&self, unloaded: &mut Unloaded) -> Result<bool, Error> {
+    async fn reconcile(&self, memory: &mut Memory) -> Result<bool, Error> {
         let config = Config::get(&self.api).await?;
-        let own = config.nodes().into_iter().find(|(name, _)| *name == self.node);
-        let before = own.map(|(_, report)| report).unwrap_or_default();
-        let due = !is_recent(before.observed_at, self.clock.now(), HEARTBEAT);
-        let mut report = NodeStatus { loaded_generation: None, ..before.clone() };
-        (report.state, report.message) = match self.update_file(&config).await {
-            Ok(file) => {
-                let failure = self.inspect(&file, &mut report, due).await.err();
-                self.classify(&config, &mut report, failure, unloaded)
-            }
+        let orders = self.orders(&config);
+        let due = !is_recent(orders.stored.observed_at, self.clock.now(), HEARTBEAT);
+        let mut report = memory.report.take().unwrap_or_else(|| orders.stored.clone());
+        let result = self.update(&config, &orders, &mut report, due, memory).await;
+        report.conclude(result.is_ok().then_some(orders.plan.generation));
+        (report.state, report.message) = match result {
+            Ok(failure) => self.classify(&config, &report, failure, memory),
             Err(error) => (DeployState::UpdateFailed, error.to_string()),
         };
-        if due || report != before {
+        report.stamp(orders.stored.observed_at.unwrap_or_default());
+        let changed = due || report != orders.stored;
+        let report = memory.report.insert(report);
+        if changed {
             if matches!(report.state, DeployState::UpdateFailed | DeployState::RestartFailed) {
                 tracing::warn!(state = ?report.state, "{}", report.message);
             }
-            report.observed_at = Some(self.clock.now());
+            report.stamp(self.clock.now());
             config.patch_status(&self.api, json!({"deployStatus": {&self.node: report}})).await?;
         }
         Ok(report.loaded_generation.is_some())
     }
 
-    async fn update_file(&self, config: &Config) -> Result<NodeFile, Error> {
-        let plan = &config.status.rotation.plan;
-        let mut file = NodeFile::read(&self.file)?;
-        if plan.generation == 0 {
-            return Ok(file);
+    fn orders(&self, config: &Config) -> Orders {
+        let (own, others): (Vec<_>, Vec<_>) =
+            config.nodes().into_iter().partition(|(name, _)| *name == self.node);
+        let promotions = config.status.history.iter().filter(|entry| entry.event == "Promoted");
+        Orders {
+            plan: config.status.rotation.plan.clone(),
+            promoted: promotions.map(|entry| entry.keys.clone()).collect(),
+            stored: own.into_iter().next().map(|(_, report)| report).unwrap_or_default(),
+            other_writers: others.iter().flat_map(|(_, report)| report.writers()).cloned().collect(),
         }
-        if !plan.keys.iter().all(|key| file.keys.has(key)) {
-            for key in KeySecret::list(&self.api).await? {
+    }
+
+    /// Checks the file and the server, then applies the plan. Returns the failure to read the server's metrics.
+    async fn update(
+        &self,
+        config: &Config,
+        orders: &Orders,
+        report: &mut NodeStatus,
+        due: bool,
+        memory: &Memory,
+    ) -> Result<Option<ApiError>, Error> {
+        let (mut file, challenge) = (NodeFile::read(&self.file)?, &config.status.challenge);
+        let (layout, generation) = (file.layout(), orders.plan.generation);
+        let is_settled = (report.loaded_generation, &report.loaded_hash) == (Some(generation), &layout.hash)
+            && report.evidence.as_ref().is_some_and(|evidence| {
+                evidence.responds
+                    && evidence.challenge == *challenge
+                    && evidence.changed_at == layout.changed_at
+            });
+        let (scrape, failure) = if is_settled && !due { (None, None) } else { self.scrape().await };
+        report.observe(&layout, scrape.as_ref(), challenge);
+        let now = self.clock.now();
+        let pad = matches!(&scrape, Some(Scrape::Read(metrics)) if report.loaded_hash != layout.hash && {
+            let overdue = memory.unloaded.as_ref().is_some_and(|(hash, since)| {
+                *hash == layout.hash && *since + PAD_AFTER <= self.clock.monotonic()
+            });
+            metrics.is_ambiguous(layout.changed_at, now.as_second())
+                || (overdue && metrics.hash.is_none() && metrics.encrypts() && !file.is_padded())
+        });
+        let mut unlisted = None;
+        if !orders.plan.keys.iter().all(|key| file.keys.has(key)) {
+            let secrets = KeySecret::list(&self.api).await.map_err(|error| unlisted = Some(error));
+            for key in secrets.iter().flatten().filter(|key| orders.plan.keys.contains(&key.id)) {
                 file.keys.add_revision(key.revision, &key.secret);
             }
         }
-        let rules = plan.apply(&file.keys.rules);
-        let has = |rules: &[Rule], key: &KeyId| rules.iter().any(|rule| rule.keys.contains(key));
-        for (name, peer) in config.nodes().iter().filter(|(name, _)| *name != self.node) {
-            let mut writers = peer.rules.iter().filter_map(|rule| rule.keys.first());
-            if let Some(key) = writers.find(|key| has(&file.keys.rules, key) && !has(&rules, key)) {
-                return Err(Error::Rejected(format!(
-                    "the plan removes {key}, which is the write key of {name}"
-                )));
-            }
-        }
-        let (generation, now) = (plan.generation, self.clock.now());
-        tokio::task::spawn_blocking(move || file.write(&rules, generation, now))
-            .await
-            .map_err(Error::rejected)?
+        let rules = report.next_rules(orders);
+        let write = move || {
+            let file = if generation == 0 { file } else { file.write(&rules, generation, now)? };
+            if pad { file.pad() } else { Ok(file) }
+        };
+        let written = tokio::task::spawn_blocking(write).await.map_err(Error::rejected)?;
+        let file = written.map_err(|error| match unlisted {
+            Some(cause) => Error::Rejected(format!("cannot list the key Secrets: {cause}; {error}")),
+            None => error,
+        })?;
+        report.describe(&file.layout());
+        Ok(failure)
     }
 
-    /// Describes the file and asks the server for proof. An earlier proof stands while the server is down.
-    async fn inspect(&self, file: &NodeFile, report: &mut NodeStatus, recheck: bool) -> Result<(), ApiError> {
-        report.config_hash = content_hash(file.content.expose());
-        report.rules.clone_from(&file.keys.rules);
-        report.revision =
-            report.rules.iter().filter_map(|rule| rule.keys.first()?.revision()).max().unwrap_or(0);
-        report.highest_revision = file.keys.keys().filter_map(KeyId::revision).max().unwrap_or(0);
-        if recheck || report.loaded_hash != report.config_hash {
-            let metrics = self.server.request_text(get_request("/metrics")?).await?;
-            let proof = Proof::read(&metrics, &report.config_hash, file.changed_at());
-            if !proof.loaded_hash.is_empty() {
-                (report.loaded_hash, report.server) = (proof.loaded_hash, proof.server);
-            }
+    async fn scrape(&self) -> (Option<Scrape>, Option<ApiError>) {
+        let text = async { Ok::<_, ApiError>(self.server.request_text(get_request("/metrics")?).await?) };
+        let response = tokio::select! {
+            response = text => response,
+            () = self.clock.sleep(SCRAPE_TIMEOUT) => Err(ApiError::unreachable("the request timed out")),
+        };
+        match response {
+            Ok(text) => (Some(Scrape::Read(Metrics::parse(&text))), None),
+            Err(error) if matches!(error.code, 0 | 429 | 500..) => (Some(Scrape::Unreachable), Some(error)),
+            Err(error) => (Some(Scrape::Denied), Some(error)),
         }
-        Ok(())
     }
 
     fn classify(
         &self,
         config: &Config,
-        report: &mut NodeStatus,
+        report: &NodeStatus,
         failure: Option<ApiError>,
-        unloaded: &mut Unloaded,
+        memory: &mut Memory,
     ) -> (DeployState, String) {
-        if report.loaded_hash == report.config_hash {
-            *unloaded = None;
-            report.loaded_generation = Some(config.status.rotation.plan.generation);
+        let failure = failure.map(|error| format!("cannot read the API server's metrics: {error}"));
+        if report.loaded_generation.is_some() {
+            memory.unloaded = None;
             let mut conditions = config.status.conditions.iter();
             return match conditions
                 .find(|condition| condition.kind == "Derived" && condition.status == "False")
             {
                 Some(condition) => (DeployState::UpdateFailed, condition.message.clone()),
-                None => (DeployState::Success, String::new()),
+                None => (DeployState::Success, failure.unwrap_or_default()),
             };
         }
         let now = self.clock.monotonic();
-        unloaded.take_if(|(hash, _)| *hash != report.config_hash);
-        let (_, since) = unloaded.get_or_insert_with(|| (report.config_hash.clone(), now));
-        let late = *since + self.reload_timeout <= now;
+        memory.unloaded.take_if(|(hash, _)| *hash != report.config_hash);
+        let (_, since) = memory.unloaded.get_or_insert_with(|| (report.config_hash.clone(), now));
+        let late = *since + self.reload_timeout <= now || report.is_unconfigured();
         let message = match failure {
-            Some(error) => format!("cannot read the API server's metrics: {error}"),
-            None if late => format!(
-                "the API server has not loaded {}; restart it, or run it with \
-                 --encryption-provider-config-automatic-reload and the file's directory mounted",
-                self.file.display()
-            ),
+            Some(message) => message,
+            None if late => report.advice(&self.file.display().to_string()),
             None => "waiting for the API server to load the file".to_owned(),
         };
         (if late { DeployState::RestartFailed } else { DeployState::Updated }, message)

@@ -4,6 +4,8 @@ const CONFIG_INFO: &str = "apiserver_encryption_config_controller_last_config_in
 const LAST_RELOAD: &str = "apiserver_encryption_config_controller_automatic_reload_last_timestamp_seconds";
 const TRANSFORMATIONS: &str = "apiserver_storage_transformation_operations_total";
 const STARTED: &str = "process_start_time_seconds";
+/// A server records a reload after it has read the file. In whole seconds, this leaves at least one between them.
+const MARGIN: i64 = 2;
 
 /// The evidence in one response of `/metrics`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -19,19 +21,62 @@ impl Proof {
     ///
     /// Older servers publish no hash. For them, a successful reload or a start after the change is the proof.
     pub fn read(metrics: &str, hash: &str, changed_at: i64) -> Self {
-        if let Some(info) = samples(metrics, CONFIG_INFO).next() {
-            return Self {
-                loaded_hash: label(info, "hash").to_owned(),
-                server: label(info, "apiserver_id_hash").to_owned(),
-            };
-        }
+        let metrics = Metrics::parse(metrics);
+        let proven = metrics.proves(hash, changed_at).then(|| hash.to_owned());
+        Self { loaded_hash: metrics.hash.or(proven).unwrap_or_default(), server: metrics.server }
+    }
+}
+
+/// What one response of `/metrics` shows about a server's process and configuration.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Metrics {
+    /// The hash of the server's identity; empty if it is unknown.
+    pub server: String,
+    /// The start of the process in Unix microseconds; 0 if it is unknown.
+    pub started_micros: i64,
+    /// The hash of the loaded file. Servers before 1.34 publish none.
+    pub hash: Option<String>,
+    /// The time at which a configuration was last loaded, in Unix seconds.
+    pub loaded_at: Option<i64>,
+}
+
+impl Metrics {
+    /// Parses the text format of Prometheus.
+    pub fn parse(metrics: &str) -> Self {
+        let value = |sample: &str| sample.rsplit(' ').next()?.parse::<f64>().ok();
+        let info = samples(metrics, CONFIG_INFO).next();
+        let named = info.or_else(|| samples(metrics, LAST_RELOAD).next());
+        let started = samples(metrics, STARTED).find_map(value);
         let reloads = samples(metrics, LAST_RELOAD).filter(|sample| label(sample, "status") == "success");
         // A server that was started without a configuration counts no transformations.
-        let starts = samples(metrics, STARTED).filter(|_| samples(metrics, TRANSFORMATIONS).next().is_some());
-        let mut times =
-            reloads.chain(starts).filter_map(|sample| sample.rsplit(' ').next()?.parse::<f64>().ok());
-        let loaded = times.any(|time| (changed_at + 1) as f64 <= time);
-        Self { loaded_hash: if loaded { hash.to_owned() } else { String::new() }, server: String::new() }
+        let first_load = started.filter(|_| samples(metrics, TRANSFORMATIONS).next().is_some());
+        Self {
+            server: named.map(|sample| label(sample, "apiserver_id_hash")).unwrap_or_default().to_owned(),
+            started_micros: started.map_or(0, |seconds| (seconds * 1e6) as i64),
+            hash: info.map(|sample| label(sample, "hash").to_owned()),
+            loaded_at: reloads.filter_map(value).chain(first_load).map(|seconds| seconds as i64).max(),
+        }
+    }
+
+    pub(super) fn encrypts(&self) -> bool {
+        self.hash.is_some() || self.loaded_at.is_some()
+    }
+
+    pub(super) fn proves(&self, hash: &str, changed_at: i64) -> bool {
+        match &self.hash {
+            Some(loaded) => loaded == hash,
+            None => self.loaded_at.is_some_and(|at| changed_at + MARGIN <= at),
+        }
+    }
+
+    /// Whether a load was too close to the file's change to show which came first, and a change `now` is not.
+    ///
+    /// The server may have the file already. It then reloads, and so proves it, only if the bytes change.
+    pub fn is_ambiguous(&self, changed_at: i64, now: i64) -> bool {
+        let is_close =
+            |at: i64| (changed_at - MARGIN..changed_at + MARGIN).contains(&at) && at + MARGIN < now;
+        self.hash.is_none() && self.loaded_at.is_some_and(is_close)
     }
 }
 

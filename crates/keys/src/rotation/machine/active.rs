@@ -52,7 +52,7 @@ impl Machine {
         known.fold(view.state.highest.max(view.highest_seen), u64::max).saturating_add(1)
     }
 
-    fn new_target(&self, view: &View<'_>) -> Target {
+    pub(super) fn new_target(&self, view: &View<'_>) -> Target {
         match view.policy.strategy {
             Strategy::Plaintext => Target { key: Some(KeyId::default()), ..Target::default() },
             _ => Target { revision: self.next_revision(view), ..Target::default() },
@@ -136,7 +136,7 @@ impl Machine {
     }
 }
 
-fn start(view: &View<'_>, target: Target, cause: &'static str, request: Option<&str>) -> Step {
+pub(super) fn start(view: &View<'_>, target: Target, cause: &'static str, request: Option<&str>) -> Step {
     view.save(Event::Started(target.revision, cause), |state| {
         state.highest = state.highest.max(target.revision);
         state.lineage.clone_from(&view.policy.lineage);

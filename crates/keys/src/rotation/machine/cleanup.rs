@@ -17,7 +17,7 @@ use crate::rotation::layout::KeyId;
 use crate::rotation::role::Role;
 
 /// The longest time between two audits, or two attempts at a migration.
-const LONGEST_RETRY: Duration = Duration::from_secs(600);
+pub(super) const LONGEST_RETRY: Duration = Duration::from_secs(600);
 
 impl Machine {
     pub(super) fn clean_up(&mut self, view: &View<'_>) -> Step {
@@ -124,8 +124,14 @@ impl View<'_> {
         let Some(write) = &self.state.plan.write else { return Vec::new() };
         let mut held = self.held();
         let revisions: BTreeSet<u64> = held.iter().filter_map(KeyId::revision).collect();
+        // Adopted keys are older than any revision. Plaintext and KMS plugins are not keys to keep.
+        let adopted = held.iter().filter(|key| key.is_local() && key.revision().is_none());
+        let kept: Vec<KeyId> =
+            adopted.take(self.policy.keep.saturating_sub(revisions.len())).cloned().collect();
         let oldest_kept = revisions.into_iter().rev().take(self.policy.keep).min().unwrap_or(0);
-        held.retain(|key| key.prefix != write.prefix && key.revision() < Some(oldest_kept));
+        held.retain(|key| {
+            key.prefix != write.prefix && key.revision() < Some(oldest_kept) && !kept.contains(key)
+        });
         if self.role == Role::Standby {
             let expected = expected_keys(self);
             // An adopted key cannot be derived again, so it stays until the Active is known to have removed it.

@@ -13,10 +13,15 @@
 //! | a rule of `cleanup.rs` applies | migrate, audit and prune |
 //!
 //! Every action is one atomic write, and repeating it is harmless, so the caller may crash at any point.
+//! The manager runs the machine inside a [`Guard`], which checks the evidence behind each step.
 
 mod active;
 mod approval;
+mod challenge;
 mod cleanup;
+mod guard;
+mod members;
+mod repair;
 mod standby;
 mod state;
 mod view;
@@ -24,6 +29,11 @@ mod view;
 use std::time::Duration;
 
 pub use approval::Approval;
+pub use challenge::Cleared;
+pub use guard::Guard;
+pub use members::{Concern, Members};
+pub(crate) use repair::RESTORED;
+pub use repair::Usage;
 pub use state::{Event, Problem, State, Step, Target, Wait};
 pub use view::{Bundle, Counts, Node, Policy, Request, Strategy, View};
 
@@ -97,12 +107,17 @@ impl Machine {
         }
         // A server with another configuration may have written under any key.
         if self.generation != state.plan.generation || !view.converged() {
-            (self.generation, self.migration, self.audit) = (state.plan.generation, None, None);
-            self.state_seen = Some((state.serial, view.monotonic));
+            (self.generation, self.migration) = (state.plan.generation, None);
+            self.distrust(view);
         }
         if !state.unmigrated || view.policy.paused {
             self.migration = None;
         }
+    }
+
+    /// Discards the audit and starts the prune delay again.
+    fn distrust(&mut self, view: &View<'_>) {
+        (self.audit, self.state_seen) = (None, Some((view.state.serial, view.monotonic)));
     }
 
     fn in_use(&self, key: &KeyId) -> bool {
@@ -198,7 +213,8 @@ fn record_loaded(view: &View<'_>) -> Option<Step> {
 }
 
 fn delete_pruned(view: &View<'_>) -> Option<Step> {
-    let key = view.state.plan.remove.iter().find(|key| view.secrets.contains(key))?;
+    let key =
+        view.state.plan.remove.iter().find(|key| view.secrets.contains(key) && !view.held().contains(key))?;
     (view.converged() && view.state.target.is_none()).then(|| Step::Delete(key.clone()))
 }
 

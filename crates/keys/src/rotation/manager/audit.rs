@@ -13,7 +13,7 @@ use crate::pages::Pages;
 use crate::rotation::Error;
 use crate::rotation::kinds::{CONFIG_NAME, CONFIGS, Config, GROUP, text};
 use crate::rotation::layout::{manages, prefix_of};
-use crate::rotation::machine::{Counts, View};
+use crate::rotation::machine::{Counts, Usage, View};
 
 pub(super) async fn count(
     api: &Api,
@@ -21,10 +21,11 @@ pub(super) async fn count(
     prefix: &str,
     config: &Config,
     view: &View<'_>,
-) -> Result<Counts, Error> {
+) -> Result<(Counts, Usage), Error> {
     let root = clean_prefix(prefix).map_err(Error::rejected)?;
     verify_cluster(kv, &root, config).await?;
     let (held, mut counts, mut in_scope) = (view.held(), Counts::new(), BTreeMap::new());
+    let mut usage = Usage::new();
     for range in ranges(&root, view) {
         let mut pages = Pages::new(&range, false);
         while let Some((items, _)) = pages.next(kv).await.map_err(Error::rejected)? {
@@ -37,14 +38,16 @@ pub(super) async fn count(
                     view.nodes.iter().any(|node| manages(&node.rules, view.scope(), name))
                 });
                 if *managed {
-                    *counts.entry(prefix_of(&item.value, &held)).or_default() += 1;
+                    let prefix = prefix_of(&item.value, &held);
+                    *counts.entry(prefix.clone()).or_default() += 1;
+                    usage.entry(resource.to_string()).or_default().insert(prefix);
                 }
             }
         }
     }
     let mut unseen = view.state.loaded_resources.clone();
     unseen.retain(|name| !name.starts_with('*') && !in_scope.contains_key(name));
-    verify_empty(api, &unseen).await.map(|()| counts)
+    verify_empty(api, &unseen).await.map(|()| (counts, usage))
 }
 
 /// A resource without stored values may live in another etcd.

@@ -5,18 +5,17 @@ use coffer_types::time::Timestamp;
 
 use super::observe::Observed;
 use crate::rotation::layout::{KeyId, manages, names};
-use crate::rotation::machine::{Approval, Machine, Problem, Step, Strategy, View, Wait};
+use crate::rotation::machine::{Approval, Concern, Guard, Problem, RESTORED, Step, Strategy, View, Wait};
 use crate::rotation::report::Phase;
 use crate::rotation::role::Role;
 use crate::rotation::spec::format_millis;
-use crate::rotation::status::{Condition, DeployState, STALE_AFTER, Status, is_recent};
+use crate::rotation::status::{Condition, Status};
 use crate::sync::pair;
 
 /// The manager's own knowledge.
 pub(super) struct Inputs<'a> {
-    pub(super) machine: &'a Machine,
+    pub(super) guard: &'a Guard,
     pub(super) step: &'a Step,
-    pub(super) can_audit: bool,
 }
 
 /// The status, reason and message of a condition that is not `True`.
@@ -36,6 +35,15 @@ impl From<Problem> for Finding {
     }
 }
 
+impl From<Concern> for Finding {
+    fn from(concern: Concern) -> Self {
+        match concern {
+            Concern::Failed(problem) => problem.into(),
+            Concern::Unknown(problem) => unknown(problem.reason, problem.message),
+        }
+    }
+}
+
 pub(super) fn all(
     observed: &Observed,
     view: &View<'_>,
@@ -48,9 +56,9 @@ pub(super) fn all(
     };
     let mut findings = vec![
         ("Reconciled", blocked),
-        ("Deployed", deployed(observed)),
-        ("Audited", audited(view, status, inputs)),
-        ("KeysIntact", intact(observed, view)),
+        ("Deployed", inputs.guard.servers(view, &observed.members).map(Finding::from)),
+        ("Audited", audited(observed, view, status, inputs.guard)),
+        ("KeysIntact", intact(observed, view).or_else(|| restored(observed, view, status, inputs.guard))),
     ];
     if observed.derivation.root.is_some() {
         let newest = || observed.derivation.bundles.last()?.key.as_ref().err().cloned();
@@ -97,55 +105,16 @@ pub(super) fn root_problem(observed: &Observed) -> Option<Problem> {
 
 /// The reason for which no revision may be chosen. A restored etcd has old reports, which lack later revisions.
 pub(super) fn outdated_reports(observed: &Observed) -> Option<Problem> {
-    let silent = silent_agents(observed).collect::<Vec<_>>().join(", ");
+    let silent = observed.members.silent(observed.now).join(", ");
     let message = format!("a rotation is due, but no agent has reported for {silent} in the last 5 minutes");
     (!silent.is_empty()).then(|| Problem::new("AgentMissing", message))
 }
 
-fn silent_agents(observed: &Observed) -> impl Iterator<Item = &str> {
-    let reports = observed.members.reports.iter();
-    reports
-        .filter(|(_, report)| !is_recent(report.observed_at, observed.now, STALE_AFTER))
-        .map(|(name, _)| name.as_str())
-}
-
-fn deployed(observed: &Observed) -> Option<Finding> {
-    let members = &observed.members;
-    let broken = members.reports.iter().find(|(_, report)| {
-        report.loaded_generation.is_none()
-            && matches!(report.state, DeployState::UpdateFailed | DeployState::RestartFailed)
-    });
-    if let Some((name, report)) = broken {
-        return Some(failed(&format!("{:?}", report.state), format!("{name}: {}", report.message)));
+fn audited(observed: &Observed, view: &View<'_>, status: &Status, guard: &Guard) -> Option<Finding> {
+    if let Some(concern) = guard.values(view, &observed.members) {
+        return Some(concern.into());
     }
-    let absent: Vec<&str> =
-        silent_agents(observed).chain(members.missing.iter().map(String::as_str)).collect();
-    match absent.as_slice() {
-        [] => members.reports.is_empty().then(|| unknown("AgentMissing", "no agent has reported")),
-        absent => Some(unknown("AgentMissing", format!("no agent reports for {}", absent.join(", ")))),
-    }
-}
-
-fn audited(view: &View<'_>, status: &Status, inputs: &Inputs<'_>) -> Option<Finding> {
-    let Some(counts) = inputs.machine.counts() else {
-        return Some(match inputs.can_audit {
-            true => unknown("AuditPending", "the stored values have not been counted yet"),
-            false => unknown(
-                "NoStore",
-                "without --etcd-servers, the manager verifies no migration and prunes no key",
-            ),
-        });
-    };
-    let listed = |prefix: &String| status.keyring.keys.iter().any(|key| key.prefix == *prefix);
-    if let Some(prefix) = counts.keys().find(|prefix| !listed(prefix)) {
-        let key = KeyId { prefix: prefix.clone(), ..KeyId::default() };
-        let reason = if view.role == Role::Standby && key.revision().is_some() {
-            "BundleMissing"
-        } else {
-            "KeyMissing"
-        };
-        return Some(failed(reason, format!("stored values use {key}, which no node has")));
-    }
+    let counts = guard.machine().counts()?;
     let mut kept = view.expired();
     kept.retain(|key| counts.contains_key(&key.prefix) && key.revision().is_some());
     (status.phase == Phase::Blocked && !kept.is_empty()).then(|| {
@@ -153,12 +122,26 @@ fn audited(view: &View<'_>, status: &Status, inputs: &Inputs<'_>) -> Option<Find
     })
 }
 
+/// The restored write key may be one that an emergency rotation had replaced.
+fn restored(observed: &Observed, view: &View<'_>, status: &Status, guard: &Guard) -> Option<Finding> {
+    let started = status.history.iter().rfind(|entry| entry.event == "Started");
+    let replacing = view.state.target.is_some() && started.is_some_and(|entry| entry.detail == RESTORED);
+    let message =
+        "etcd was restored to a time before the nodes' newest key; a rotation replaces the write key";
+    (replacing || guard.is_restored(view, &observed.members)).then(|| failed("WriteKeyRestored", message))
+}
+
 fn intact(observed: &Observed, view: &View<'_>) -> Option<Finding> {
+    if let Some(problem) = &observed.unlisted {
+        return Some(unknown(problem.reason, &problem.message));
+    }
     let keys = &view.state.plan.keys;
     if let Some(key) = keys.iter().find(|key| key.revision().is_some() && observed.key(key).is_none()) {
         return Some(failed(
             "KeyMissing",
-            format!("the Secret of {key} is missing; only the nodes' files have the key"),
+            format!(
+                "the Secret of {key} is missing; only the nodes' files have the key; replace it with: coffer keys rotate"
+            ),
         ));
     }
     // The conflict is over once a later key writes.

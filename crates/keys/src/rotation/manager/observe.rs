@@ -7,10 +7,10 @@ use coffer_types::SecretBytes;
 use coffer_types::time::{Clock, Timestamp};
 use serde_json::Value as Json;
 
-use super::nodes::Members;
+use super::nodes;
 use crate::rotation::kinds::{BUNDLES, Config, NAMESPACE, STATES, list, text};
 use crate::rotation::layout::KeyId;
-use crate::rotation::machine::{Bundle, Node, Policy, Problem, View};
+use crate::rotation::machine::{Bundle, Members, Node, Policy, Problem, View};
 use crate::rotation::material::{KeySecret, Seed, derive_bundle, read_root};
 use crate::rotation::role::Role;
 use crate::rotation::spec::Deterministic;
@@ -23,6 +23,10 @@ pub(super) struct Observed {
     pub(super) config: Config,
     pub(super) policy: Policy,
     pub(super) members: Members,
+    /// The silent agents whose nodes have left the cluster.
+    pub(super) departed: Vec<String>,
+    /// The reason for which `secrets` and `derivation` are empty.
+    pub(super) unlisted: Option<Problem>,
     pub(super) secrets: Vec<KeySecret>,
     pub(super) derivation: Derivation,
     pub(super) peer: Peer,
@@ -73,14 +77,17 @@ impl Observed {
         (role, marker): (Role, Json),
     ) -> Result<Self, ApiError> {
         let now = clock.now();
-        let members = Members::read(api, &config, now).await?;
-        let secrets = KeySecret::list(api).await?;
-        let derivation = match config.spec.derivation() {
-            Some(settings) => Derivation::read(api, settings, &secrets).await?,
-            None => Derivation::default(),
+        let (members, departed) = nodes::read(api, &config, now).await?;
+        // One value that a server cannot decrypt breaks every list of its resource.
+        let ((secrets, derivation), unlisted) = match read_keys(api, &config).await {
+            Ok(keys) => (keys, None),
+            Err(error) => {
+                let message = format!("cannot read the key Secrets or seed bundles: {error}");
+                (Default::default(), Some(Problem::new("SecretsUnreadable", message)))
+            }
         };
         let peer = match role {
-            Role::Active => Peer::standby(api, now).await?,
+            Role::Active => Peer::standby(api, now).await.unwrap_or(Peer { silent: true, ..Peer::default() }),
             Role::Standby => Peer::active(&marker),
         };
         let peer = Peer { replicating: is_replicating(api, now).await?, ..peer };
@@ -96,6 +103,8 @@ impl Observed {
             config,
             policy,
             members,
+            departed,
+            unlisted,
             secrets,
             derivation,
             peer,
@@ -108,7 +117,7 @@ impl Observed {
     }
 
     pub(super) fn view(&self) -> View<'_> {
-        let in_histories = self.members.reports.iter().map(|(_, report)| report.highest_revision);
+        let newest_bundle = self.derivation.newest.as_ref().map_or(0, |seed| seed.revision);
         View {
             role: self.role,
             policy: &self.policy,
@@ -117,10 +126,7 @@ impl Observed {
             secrets: &self.secret_ids,
             orphans: &self.derivation.orphans,
             bundles: &self.bundles,
-            highest_seen: in_histories
-                .chain(self.derivation.newest.iter().map(|seed| seed.revision))
-                .max()
-                .unwrap_or(0),
+            highest_seen: self.members.highest_revision().max(newest_bundle),
             peer: self.peer.keyring.as_ref(),
             replicating: self.peer.replicating,
             request: self.config.request(),
@@ -134,6 +140,15 @@ impl Observed {
         let derived = self.derivation.bundles.iter().filter_map(|bundle| bundle.key.as_ref().ok());
         self.secrets.iter().chain(derived).find(|key| key.id == *id)
     }
+}
+
+async fn read_keys(api: &Api, config: &Config) -> Result<(Vec<KeySecret>, Derivation), ApiError> {
+    let secrets = KeySecret::list(api).await?;
+    let derivation = match config.spec.derivation() {
+        Some(settings) => Derivation::read(api, settings, &secrets).await?,
+        None => Derivation::default(),
+    };
+    Ok((secrets, derivation))
 }
 
 impl Derivation {

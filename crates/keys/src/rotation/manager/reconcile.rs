@@ -12,7 +12,7 @@ use crate::migrate::Client;
 use crate::rotation::Error;
 use crate::rotation::changes::Changes;
 use crate::rotation::kinds::{Config, NAMESPACE};
-use crate::rotation::machine::{Event, Machine, Problem, Step, Wait};
+use crate::rotation::machine::{Cleared, Event, Guard, Machine, Problem, Step, Wait};
 use crate::rotation::material::{KeySecret, Seed, generate, redact};
 use crate::rotation::report::Phase;
 use crate::rotation::role::{self, Role};
@@ -26,7 +26,7 @@ pub(super) struct Leader<'a> {
     role: Role,
     /// The UID of the EtcdEncryptionConfig to which the other fields belong.
     uid: String,
-    machine: Machine,
+    guard: Guard,
     /// Kept here so that a conflict on the status does not repeat a page.
     migration: Option<Migration>,
     /// The discovered resources, between consecutive pages of a migration.
@@ -36,7 +36,7 @@ pub(super) struct Leader<'a> {
 impl<'a> Leader<'a> {
     pub(super) fn new(manager: &'a Manager, role: Role) -> Self {
         let machine = Machine::new(manager.store.is_some(), manager.poll_interval * RETRY_POLLS);
-        Self { manager, role, uid: String::new(), machine, migration: None, objects: None }
+        Self { manager, role, uid: String::new(), guard: Guard::new(machine), migration: None, objects: None }
     }
 
     pub(super) async fn run(mut self, readiness: &Readiness) {
@@ -59,26 +59,27 @@ impl<'a> Leader<'a> {
     /// Performs one step. Returns the longest pause before the next.
     async fn reconcile(&mut self) -> Result<Duration, Error> {
         let Some(observed) = self.observe().await? else { return Ok(Duration::MAX) };
-        let step = self.machine.step(&observed.view());
-        let obstacle = match step {
+        let cleared = self.guard.step(&observed.view(), &observed.members, observed.unlisted.as_ref());
+        let obstacle = match cleared.step() {
             Step::Generate(_) => conditions::root_problem(&observed),
             Step::Save(_, Event::Started(..)) => conditions::outdated_reports(&observed),
             _ => None,
         };
-        let mut step = obstacle.map_or(step, Step::from);
-        let result = self.perform(&observed, &step).await;
+        let mut cleared = obstacle.map_or(cleared, Cleared::from);
+        let result = self.perform(&observed, cleared.step()).await;
         if let Err(error) = &result {
-            step = Problem::new("StepFailed", error.to_string()).into();
+            cleared = Problem::new("StepFailed", error.to_string()).into();
         }
-        self.conclude_migration(&observed, &step);
-        let mut status = summary::status(&observed, &self.machine, &step, self.manager.store.is_some());
+        let step = cleared.step();
+        self.conclude_migration(&observed, step);
+        let mut status = summary::status(&observed, &self.guard, &cleared);
         status.migration.clone_from(&self.migration);
         // First, so that the State exists when the status asks for approval.
         let states = match matches!(step, Step::Wait(_) | Step::Migrate) {
             true => bundle_states::update(&self.manager.api, &observed, &status).await,
             false => Ok(()),
         };
-        self.write_status(&observed.config, status, &observed.members.departed).await?;
+        self.write_status(&observed.config, status, &observed.departed).await?;
         states?;
         result.map(|()| match step {
             Step::Wait(Wait::PruneDelay) => observed.policy.prune_delay,
@@ -138,7 +139,8 @@ impl<'a> Leader<'a> {
                 let (kv, prefix) =
                     self.manager.store.as_ref().ok_or_else(|| Error::rejected("no etcd to audit"))?;
                 let view = observed.view();
-                self.machine.audited(&view, audit::count(api, &**kv, prefix, &observed.config, &view).await?);
+                let (counts, usage) = audit::count(api, &**kv, prefix, &observed.config, &view).await?;
+                self.guard.audited(&view, counts, usage);
             }
         }
         Ok(())
@@ -153,8 +155,8 @@ impl<'a> Leader<'a> {
         let migration = migration::advance(self.manager, &objects, observed, self.migration.as_ref()).await?;
         match (&migration.checkpoint, migration.failed) {
             (Some(_), _) => self.objects = Some(objects),
-            (None, 0) => self.machine.migrated(&observed.view(), Ok(())),
-            (None, _) => self.machine.migrated(&observed.view(), Err(migration.message.clone())),
+            (None, 0) => self.guard.migrated(&observed.view(), Ok(())),
+            (None, _) => self.guard.migrated(&observed.view(), Err(migration.message.clone())),
         }
         self.migration = Some(migration);
         Ok(())

@@ -6,16 +6,17 @@ use coffer_runtime::metrics::{Counted, Registry};
 use super::conditions;
 use super::observe::Observed;
 use crate::rotation::layout::{KeyId, distinct, names};
-use crate::rotation::machine::{Approval, Counts, Event, Machine, Step, Strategy, View, Wait};
+use crate::rotation::machine::{Approval, Cleared, Counts, Event, Guard, Step, Strategy, View, Wait};
 use crate::rotation::report::{Key, Phase};
-use crate::rotation::status::{HistoryEntry, Status};
+use crate::rotation::status::{HistoryEntry, SoleKey, Status};
 use crate::sync::pair::Keyring;
 
 /// About fifteen rotations.
 const HISTORY_LENGTH: usize = 100;
 
-/// The status after `step`.
-pub(super) fn status(observed: &Observed, machine: &Machine, step: &Step, can_audit: bool) -> Status {
+/// The status after a step. Only this function stores a promotion or a removal.
+pub(super) fn status(observed: &Observed, guard: &Guard, cleared: &Cleared) -> Status {
+    let (machine, step) = (guard.machine(), cleared.step());
     let (mut status, mut view) = (observed.config.status.clone(), observed.view());
     if let Step::Save(state, event) = step {
         view.state = state;
@@ -28,7 +29,13 @@ pub(super) fn status(observed: &Observed, machine: &Machine, step: &Step, can_au
         && status.phase == Phase::Idle
         && status.observed_generation == observed.config.generation();
     if !routine {
-        (status.phase, status.message) = phase(&view, step);
+        (status.phase, status.message) = phase(&view, step, guard.unanswered(&observed.members));
+    }
+    if let Some(token) = guard.challenge() {
+        token.clone_into(&mut status.challenge);
+    }
+    if observed.unlisted.is_none() {
+        status.sole_keys = sole_keys(observed, &view);
     }
     status.revision = view.state.revision;
     status.next_revision = machine.next_revision(&view);
@@ -36,12 +43,19 @@ pub(super) fn status(observed: &Observed, machine: &Machine, step: &Step, can_au
     let rewriting = matches!(status.phase, Phase::Promoting | Phase::Migrating);
     status.keys = keys(observed, &view, machine.counts().filter(|_| !rewriting));
     status.missing_nodes.clone_from(&observed.members.missing);
-    status.conditions =
-        conditions::all(observed, &view, &status, &conditions::Inputs { machine, step, can_audit });
+    status.conditions = conditions::all(observed, &view, &status, &conditions::Inputs { guard, step });
     status
 }
 
-fn phase(view: &View<'_>, step: &Step) -> (Phase, String) {
+fn sole_keys(observed: &Observed, view: &View<'_>) -> Vec<SoleKey> {
+    let is_derived = |key: &KeyId| view.bundles.iter().any(|bundle| bundle.key.as_ref() == Ok(key));
+    let is_spreading =
+        |key: &KeyId| 1 < view.nodes.len() && view.state.plan.keys.contains(key) && !view.converged();
+    let keys = observed.members.sole_keys().filter(|(_, key)| !is_derived(key) && !is_spreading(key));
+    keys.map(|(node, key)| SoleKey { node: node.to_owned(), key: key.clone() }).collect()
+}
+
+fn phase(view: &View<'_>, step: &Step, unanswered: Vec<&str>) -> (Phase, String) {
     let state = view.state;
     let phase = match step {
         Step::Wait(Wait::Idle) => Phase::Idle,
@@ -66,6 +80,9 @@ fn phase(view: &View<'_>, step: &Step) -> (Phase, String) {
             "no agent has reported; run coffer keys agent next to each API server".to_owned()
         }
         _ if !behind.is_empty() => format!("waiting for {}", behind.join(", ")),
+        Step::Wait(Wait::Nodes) if !unanswered.is_empty() => {
+            format!("waiting for {} to confirm", unanswered.join(", "))
+        }
         Step::Wait(Wait::PruneDelay) => {
             format!("waiting for spec.pruneDelay before removing {}", names(&state.withdrawn))
         }

@@ -1,0 +1,169 @@
+//! The agent's decisions: what it reports, what it writes and what it advises. They perform no I/O.
+
+use super::proof::Metrics;
+use crate::rotation::layout::{KeyId, Plan, Rule, distinct};
+use crate::rotation::status::{Evidence, NodeStatus};
+
+/// A report lists this many keys of the file and its history: adopted ones, then the newest.
+const MOST_KNOWN_KEYS: usize = 200;
+
+/// A node's file without its secrets.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Layout {
+    /// The hash of its content.
+    pub hash: String,
+    /// The time of its last change, in Unix seconds.
+    pub changed_at: i64,
+    /// Its rules.
+    pub rules: Vec<Rule>,
+    /// The keys of the file and of its history.
+    pub known: Vec<KeyId>,
+}
+
+/// The result of a request for the server's metrics.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Scrape {
+    /// The server is down or overloaded.
+    Unreachable,
+    /// The server responded without its metrics.
+    Denied,
+    /// The server responded.
+    Read(Metrics),
+}
+
+/// The content of the EtcdEncryptionConfig on which an agent acts.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Orders {
+    /// The plan.
+    pub plan: Plan,
+    /// The names of the keys whose promotion the stored history records.
+    pub promoted: Vec<String>,
+    /// This node's stored report.
+    pub stored: NodeStatus,
+    /// The write keys of the other nodes.
+    pub other_writers: Vec<KeyId>,
+}
+
+impl NodeStatus {
+    /// Records the file as it was found, and the server's response to a request that followed `challenge`.
+    pub fn observe(&mut self, file: &Layout, scrape: Option<&Scrape>, challenge: &str) {
+        let evidence = self.evidence.get_or_insert_default();
+        if (&self.config_hash, evidence.changed_at) != (&file.hash, file.changed_at) {
+            evidence.disturbances += 1;
+        }
+        match scrape {
+            None => {}
+            Some(Scrape::Unreachable) => evidence.responds = false,
+            Some(Scrape::Denied) => {
+                (evidence.responds, evidence.served) = (false, None);
+                self.loaded_hash.clear();
+            }
+            Some(Scrape::Read(metrics)) => {
+                challenge.clone_into(&mut evidence.challenge);
+                self.read_metrics(file, metrics);
+            }
+        }
+        self.describe(file);
+    }
+
+    fn read_metrics(&mut self, file: &Layout, metrics: &Metrics) {
+        let evidence = self.evidence.get_or_insert_default();
+        let restarted = evidence.started_micros != metrics.started_micros;
+        let same_load = match &metrics.hash {
+            Some(hash) => *hash == self.loaded_hash,
+            None => !restarted && evidence.loaded_at == metrics.loaded_at,
+        };
+        if metrics.proves(&file.hash, file.changed_at) {
+            (self.loaded_hash, evidence.served) = (file.hash.clone(), Some(file.rules.clone()));
+        } else if !metrics.encrypts() {
+            (self.loaded_hash, evidence.served) = (String::new(), Some(Vec::new()));
+        } else if metrics.hash.as_ref() == Some(&self.config_hash) {
+            (self.loaded_hash, evidence.served) = (self.config_hash.clone(), Some(self.rules.clone()));
+        } else if !same_load {
+            (self.loaded_hash, evidence.served) = (metrics.hash.clone().unwrap_or_default(), None);
+        }
+        evidence.disturbances += u64::from(restarted);
+        (evidence.responds, evidence.publishes_hash) = (true, metrics.hash.is_some());
+        (evidence.started_micros, evidence.loaded_at) = (metrics.started_micros, metrics.loaded_at);
+        self.server.clone_from(&metrics.server);
+    }
+
+    /// Records the file after the agent has written it.
+    pub fn describe(&mut self, file: &Layout) {
+        (self.config_hash, self.rules) = (file.hash.clone(), file.rules.clone());
+        self.revision = self.writers().filter_map(KeyId::revision).max().unwrap_or(0);
+        self.highest_revision = file.known.iter().filter_map(KeyId::revision).max().unwrap_or(0);
+        let evidence = self.evidence.get_or_insert_default();
+        evidence.changed_at = file.changed_at;
+        evidence.known = distinct(file.known.iter().filter(|key| key.is_local()));
+        evidence.known.sort_by_key(|key| std::cmp::Reverse(key.revision().unwrap_or(u64::MAX)));
+        evidence.known.truncate(MOST_KNOWN_KEYS);
+    }
+
+    /// Records the generation that the file has, or `None` if it could not be written.
+    pub fn conclude(&mut self, generation: Option<u64>) {
+        self.loaded_generation = generation.filter(|_| self.loaded_hash == self.config_hash);
+    }
+
+    /// The rules that the observed file must have.
+    pub fn next_rules(&self, orders: &Orders) -> Vec<Rule> {
+        let mut plan = orders.plan.clone();
+        let audited = AuditedFile::check(self, orders);
+        plan.remove = audited.map(|file| file.removable(orders)).unwrap_or_default();
+        // A rollback replaces a key whose promotion is on record. A restored etcd has no such record.
+        let planned = plan.write.as_ref().and_then(KeyId::revision).unwrap_or(u64::MAX);
+        let is_ahead =
+            |key: &KeyId| Some(planned) < key.revision() && !orders.promoted.contains(&key.to_string());
+        if self.writers().any(is_ahead) {
+            plan.write = None;
+        }
+        plan.apply(&self.rules)
+    }
+
+    /// Whether the server is known to run without an encryption configuration.
+    pub(super) fn is_unconfigured(&self) -> bool {
+        self.served().is_some_and(<[Rule]>::is_empty)
+    }
+
+    /// What to do about a server that does not load `file`.
+    pub fn advice(&self, file: &str) -> String {
+        let is_saved = |key: &KeyId| !key.is_local() || self.knows(key);
+        match self.served() {
+            Some([]) => format!(
+                "the API server shows no encryption configuration, so it stores plaintext; start it with \
+                 --encryption-provider-config for {file}. Before 1.34, it shows one only after it has stored a Secret"
+            ),
+            Some(rules) if rules.iter().flat_map(|rule| &rule.keys).all(is_saved) => format!(
+                "the API server has not loaded {file}; restart it, or run it with \
+                 --encryption-provider-config-automatic-reload and the file's directory mounted"
+            ),
+            _ => format!(
+                "the API server runs with another configuration than {file}, and may hold the only copy of a key. \
+                 Keep it running until coffer audit, with --etcd-servers and this file as --config, decrypts every \
+                 value. Otherwise put the earlier file back, or save the objects through this server"
+            ),
+        }
+    }
+}
+
+/// Proof that the file and the server are those that the manager saw when it decided to prune.
+struct AuditedFile(());
+
+impl AuditedFile {
+    /// Reports and plans are written by compare-and-swap, so a stored report of the previous generation is the
+    /// one on which the plan was decided.
+    fn check(current: &NodeStatus, Orders { plan, stored, .. }: &Orders) -> Option<Self> {
+        let source = |evidence: &Evidence| (evidence.disturbances, evidence.started_micros);
+        (stored.loaded_generation? + 1 == plan.generation
+            && [&current.config_hash, &current.loaded_hash] == [&stored.config_hash; 2]
+            && source(stored.evidence.as_ref()?) == source(current.evidence.as_ref()?))
+        .then_some(Self(()))
+    }
+
+    fn removable(self, orders: &Orders) -> Vec<KeyId> {
+        orders.plan.remove.iter().filter(|key| !orders.other_writers.contains(key)).cloned().collect()
+    }
+}

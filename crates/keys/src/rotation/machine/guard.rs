@@ -1,0 +1,162 @@
+//! Runs the [`Machine`] against evidence that can be old, and against nodes and stores that others change.
+//!
+//! | Condition | Action |
+//! |---|---|
+//! | a server restarted, someone else changed a file, or a server's keys are in doubt | audit |
+//! | a rule of `repair.rs` applies | repair |
+//! | Secrets cannot be read | wait |
+//! | the machine promotes or prunes | first challenge the agents; see `challenge.rs` |
+
+use std::time::Duration;
+
+use super::challenge::{Challenge, Cleared};
+use super::cleanup::LONGEST_RETRY;
+use super::repair::{Survey, Usage};
+use super::{Concern, Counts, Machine, Members, Problem, Step, View};
+
+/// The machine of one manager process, with its knowledge of the servers. Losing it only repeats work.
+#[derive(Debug, Clone, Default)]
+pub struct Guard {
+    machine: Machine,
+    challenge: Challenge,
+    usage: Usage,
+    /// Each node's name, server process and count of disturbances.
+    sources: Vec<(String, Option<(i64, u64)>)>,
+    /// Whether some server may be writing values that another cannot read.
+    doubted: bool,
+    serial: u64,
+    /// The time at which `sources` or `doubted` last changed, or the state went back.
+    disturbed_at: Duration,
+    /// The start of the last audit since then, and of the last attempt.
+    audited_at: Option<Duration>,
+    attempted_at: Option<Duration>,
+}
+
+impl Guard {
+    /// Takes a new machine.
+    pub fn new(machine: Machine) -> Self {
+        Self { machine, ..Self::default() }
+    }
+
+    /// Decides the next action. `unlisted` is the reason for which `view` has no Secrets and bundles.
+    pub fn step(&mut self, view: &View<'_>, members: &Members, unlisted: Option<&Problem>) -> Cleared {
+        self.observe(view, members);
+        let step = self
+            .audit(view)
+            .or_else(|| self.repair(view, members, unlisted))
+            .unwrap_or_else(|| self.machine.step(view));
+        self.challenge.clear(step, view, members)
+    }
+
+    /// Records the result of the [`Step::Audit`] that `view` led to.
+    pub fn audited(&mut self, view: &View<'_>, counts: Counts, usage: Usage) {
+        self.machine.audited(view, counts);
+        (self.usage, self.audited_at) = (usage, Some(view.monotonic));
+    }
+
+    /// See [`Machine::migrated`].
+    pub fn migrated(&mut self, view: &View<'_>, result: Result<(), String>) {
+        self.machine.migrated(view, result);
+    }
+
+    /// The token that the agents must repeat, while a step waits for them.
+    pub fn challenge(&self) -> Option<&str> {
+        self.challenge.token()
+    }
+
+    /// The reason for which some server may be unable to read some value.
+    pub fn servers(&self, view: &View<'_>, members: &Members) -> Option<Concern> {
+        members.concern(view.now).or_else(|| self.survey(view, members).unreadable(true).map(Concern::Failed))
+    }
+
+    /// The reason for which the keys of the stored values are unknown or missing.
+    pub fn values(&self, view: &View<'_>, members: &Members) -> Option<Concern> {
+        let unknown = |reason, message| Some(Concern::Unknown(Problem::new(reason, message)));
+        if !self.machine.can_audit {
+            return unknown(
+                "NoStore",
+                "without --etcd-servers, the manager verifies no migration and prunes no key",
+            );
+        }
+        match self.survey(view, members).missing_key() {
+            Some(problem) => Some(Concern::Failed(problem)),
+            None if self.is_audit_outdated(view) => {
+                unknown("AuditPending", "the stored values have not been counted yet")
+            }
+            None => None,
+        }
+    }
+
+    pub(crate) fn machine(&self) -> &Machine {
+        &self.machine
+    }
+
+    pub(crate) fn unanswered<'a>(&self, members: &'a Members) -> Vec<&'a str> {
+        self.challenge.unanswered(members)
+    }
+
+    pub(crate) fn is_restored(&self, view: &View<'_>, members: &Members) -> bool {
+        self.survey(view, members).is_restored()
+    }
+
+    fn survey<'a>(&'a self, view: &'a View<'a>, members: &'a Members) -> Survey<'a> {
+        Survey { view, members, usage: &self.usage }
+    }
+
+    fn observe(&mut self, view: &View<'_>, members: &Members) {
+        let sources = members.reports.iter().map(|(name, report)| {
+            (name.clone(), report.evidence.as_ref().map(|of| (of.started_micros, of.disturbances)))
+        });
+        let sources: Vec<_> = sources.collect();
+        let doubted =
+            members.concern(view.now).is_some() || self.survey(view, members).unreadable(false).is_some();
+        self.machine.observe(view);
+        if sources != self.sources || doubted != self.doubted || view.state.serial < self.serial {
+            (self.disturbed_at, self.audited_at, self.attempted_at) = (view.monotonic, None, None);
+            self.machine.distrust(view);
+        }
+        (self.sources, self.doubted, self.serial) = (sources, doubted, view.state.serial);
+        if self.challenge.expire(view) {
+            self.machine.audit = None;
+        }
+    }
+
+    /// A write that was in flight during a disturbance can arrive until the prune delay has passed.
+    fn is_audit_outdated(&self, view: &View<'_>) -> bool {
+        let settled = self.disturbed_at + view.policy.prune_delay;
+        self.audited_at.is_none_or(|at| at < settled && settled <= view.monotonic)
+    }
+
+    fn audit(&mut self, view: &View<'_>) -> Option<Step> {
+        // While the doubt lasts, the pause doubles.
+        let repeat = |last: Duration| last + (last - self.disturbed_at).min(LONGEST_RETRY) <= view.monotonic;
+        let due = self.is_audit_outdated(view) || (self.doubted && self.audited_at.is_some_and(repeat));
+        // An audit that keeps failing must not keep the nodes from receiving keys.
+        let rested = self.attempted_at.is_none_or(|at| at + self.machine.retry <= view.monotonic)
+            || (self.attempted_at <= self.audited_at && self.is_audit_outdated(view));
+        (self.machine.can_audit && view.state.plan.generation != 0 && due && rested).then(|| {
+            self.attempted_at = Some(view.monotonic);
+            Step::Audit
+        })
+    }
+
+    fn repair(&self, view: &View<'_>, members: &Members, unlisted: Option<&Problem>) -> Option<Step> {
+        let survey = self.survey(view, members);
+        let planned = view.state.plan.generation != 0 && view.state.role == Some(view.role);
+        let spread = survey.spread_keys().filter(|_| view.state.plan.generation != 0);
+        match unlisted {
+            Some(problem) => {
+                spread.or_else(|| self.audit_again(view)).or_else(|| Some(problem.clone().into()))
+            }
+            None if planned => spread
+                .or_else(|| survey.rotate_after_restore(&self.machine))
+                .or_else(|| survey.drop_lost_key(&self.machine)),
+            None => None,
+        }
+    }
+
+    /// The value that breaks a list may be newer than the last audit.
+    fn audit_again(&self, view: &View<'_>) -> Option<Step> {
+        self.audited_at.filter(|at| *at + self.machine.retry <= view.monotonic).map(|_| Step::Audit)
+    }
+}

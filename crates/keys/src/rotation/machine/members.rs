@@ -1,0 +1,135 @@
+//! The API servers, and what their agents' reports establish about them.
+
+use coffer_config::encryption::reload::content_hash;
+use coffer_types::time::Timestamp;
+
+use super::{Node, Problem};
+use crate::rotation::layout::KeyId;
+use crate::rotation::status::{DeployState, NodeStatus, STALE_AFTER, is_recent};
+
+/// The API servers that must load a key before it may write.
+#[derive(Debug, Clone, Default)]
+pub struct Members {
+    pub(crate) reports: Vec<(String, NodeStatus)>,
+    /// The servers without an agent.
+    pub(crate) missing: Vec<String>,
+}
+
+/// A reason for which a condition is not healthy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Concern {
+    /// Something is wrong.
+    Failed(Problem),
+    /// Evidence is missing.
+    Unknown(Problem),
+}
+
+impl Members {
+    /// Combines the reports, the expected nodes without one, and the names of the live identity Leases.
+    pub fn new(reports: Vec<(String, NodeStatus)>, unreported: Vec<String>, leases: &[String]) -> Self {
+        let missing = if unreported.is_empty() { unaccounted(leases, &reports) } else { unreported };
+        Self { reports, missing }
+    }
+
+    /// The machine's view of the servers. A proof that two agents present counts for neither.
+    pub fn nodes(&self) -> Vec<Node> {
+        let reported = self.reports.iter().map(|(name, report)| Node {
+            name: name.clone(),
+            loaded: report.loaded_generation.filter(|_| self.twin(name, report).is_none()),
+            rules: report.rules.clone(),
+        });
+        reported
+            .chain(self.missing.iter().map(|name| Node { name: name.clone(), ..Node::default() }))
+            .collect()
+    }
+
+    /// The highest revision in any node's file or history.
+    pub fn highest_revision(&self) -> u64 {
+        self.reports.iter().map(|(_, report)| report.highest_revision).max().unwrap_or(0)
+    }
+
+    /// The names of the nodes whose report meets a condition.
+    pub(crate) fn named(&self, wanted: impl Fn(&NodeStatus) -> bool) -> Vec<&str> {
+        self.reports.iter().filter(|(_, report)| wanted(report)).map(|(name, _)| name.as_str()).collect()
+    }
+
+    pub(crate) fn silent(&self, now: Timestamp) -> Vec<&str> {
+        self.named(|report| !is_recent(report.observed_at, now, STALE_AFTER))
+    }
+
+    /// The keys that only one node has in its file or history, with that node.
+    pub(crate) fn sole_keys(&self) -> impl Iterator<Item = (&str, &KeyId)> {
+        let keys =
+            self.reports.iter().flat_map(|(name, report)| report.known().iter().map(|key| (&**name, key)));
+        keys.filter(|(_, key)| self.named(|report| report.knows(key)).len() == 1)
+    }
+
+    /// Another agent that reads the same server process.
+    fn twin(&self, name: &str, report: &NodeStatus) -> Option<&str> {
+        let process = report.process()?;
+        let mut others = self.reports.iter().filter(|(other, _)| other != name);
+        others.find(|(_, other)| other.process() == Some(process)).map(|(other, _)| other.as_str())
+    }
+
+    /// The agents that cannot answer a challenge.
+    pub(super) fn outdated(&self) -> Option<Problem> {
+        let names = self.named(|report| report.evidence.is_none()).join(", ");
+        let message = format!(
+            "upgrade coffer keys agent on {names}; its proofs do not expire, so no key is promoted or pruned"
+        );
+        (!names.is_empty()).then(|| Problem::new("AgentOutdated", message))
+    }
+
+    /// The reason for which the keys of some server are not known.
+    pub(super) fn concern(&self, now: Timestamp) -> Option<Concern> {
+        let failed = |reason, message: String| Some(Concern::Failed(Problem::new(reason, message)));
+        let unknown = |reason, message: String| Some(Concern::Unknown(Problem::new(reason, message)));
+        for (name, report) in &self.reports {
+            if let Some(other) = self.twin(name, report) {
+                let message = format!(
+                    "the agents of {name} and {other} read the same API server; give each its own --apiserver-url. \
+                     Upgrade Coffer servers that publish no process_start_time_seconds"
+                );
+                return failed("ServerShared", message);
+            }
+            let reason = match report.state {
+                DeployState::UpdateFailed if report.loaded_generation.is_none() => "UpdateFailed",
+                DeployState::RestartFailed if report.loaded_generation.is_none() => "RestartFailed",
+                _ => continue,
+            };
+            return failed(reason, format!("{name}: {}", report.message));
+        }
+        let mut absent = self.silent(now);
+        absent.extend(self.missing.iter().map(String::as_str));
+        if !absent.is_empty() {
+            return unknown("AgentMissing", format!("no agent reports for {}", absent.join(", ")));
+        }
+        if self.reports.is_empty() {
+            return unknown("AgentMissing", "no agent has reported".to_owned());
+        }
+        self.outdated().map(Concern::Unknown).or_else(|| {
+            let (name, report) =
+                self.reports.iter().find(|(_, report)| report.process().and(report.served()).is_none())?;
+            unknown(
+                "ServerUnproven",
+                format!("the keys of the API server on {name} are unknown: {}", report.message),
+            )
+        })
+    }
+}
+
+/// The running kube-apiservers whose metrics no agent has read.
+///
+/// Before 1.34 a server publishes its name only after a reload, so each such process accounts for one Lease.
+/// A server that publishes a hash but no name, as Coffer's does, holds no Lease.
+fn unaccounted(leases: &[String], reports: &[(String, NodeStatus)]) -> Vec<String> {
+    let unproven = leases.iter().filter(|name| {
+        let hash = content_hash(name.as_bytes());
+        reports.iter().all(|(_, report)| report.server != hash)
+    });
+    let nameless = reports.iter().filter(|(_, report)| {
+        report.server.is_empty() && report.evidence.as_ref().is_none_or(|evidence| !evidence.publishes_hash)
+    });
+    unproven.skip(nameless.count()).cloned().collect()
+}

@@ -8,7 +8,7 @@ use std::time::Duration;
 use coffer_sim::peers::until;
 use serde_json::{Value, json};
 
-use cluster::{Cluster, SECRETS, SYSTEM_SECRETS};
+use cluster::{Cluster, GROUP_PATH, SECRETS, SYSTEM_SECRETS};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
@@ -28,8 +28,9 @@ fn two_servers_read_each_others_writes_throughout_adoption_and_rotation() {
     assert!(cluster.keys("init --resources=*.* --group=g", 2).contains("cluster.alauda.io"));
     let misspelt = cluster.keys("init --resources=secrets,configmap,deployments,jobs.batch", 2);
     assert!(misspelt.contains(r#"no resource ["configmap", "deployments"]"#), "{misspelt}");
-    cluster.keys("init --prune-delay=2s --rate=1000 --nodes=n0,n1,", 0);
+    cluster.keys("init --keep=1 --prune-delay=2s --rate=1000 --nodes=n0,n1,", 0);
     assert_eq!(settle_under_load(&cluster), "key_1");
+    cluster.keys("init --keep=2", 0);
     assert!(cluster.keys("plan", 0).contains("[key_1, key_2]"));
 
     cluster.agents[1].kill();
@@ -71,6 +72,40 @@ fn settle_under_load(cluster: &Cluster) -> String {
         }
         settled.join().expect("a finished rotation")
     })
+}
+
+#[test]
+fn a_value_under_a_pruned_key_is_repaired_and_unsaved_keys_are_named() {
+    const STORED: &str = "/registry/secrets/kube-system/old";
+    let mut cluster = Cluster::start(1, false);
+    cluster.create(SYSTEM_SECRETS, "old");
+    let backup = cluster.etcd.value(STORED);
+    cluster.keys("init --resources=secrets --prune-delay=0s --rate=1000 --keep=1", 0);
+    assert_eq!(cluster.settle(), "key_1");
+
+    let warning = "only node n0 has aescbc/key1, key_1, which backups may need";
+    assert!(cluster.keys("status --wait", 0).contains(warning));
+    let history = std::fs::read_to_string(cluster.path("n0-history.bak")).expect("the history");
+    let saved =
+        history.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON")["checkValue"].take());
+    let annotations = json!({"coffer.dev/exported-keys": Value::from_iter(saved).to_string()});
+    let config = format!("{GROUP_PATH}/etcdencryptionconfigs/default");
+    cluster.send(0, "PATCH", &config, &json!({"metadata": {"annotations": annotations}})).expect("annotated");
+    assert!(!cluster.keys("status --wait", 0).contains("only node"));
+
+    // The manager starts while the key Secrets cannot be listed.
+    cluster.kill_managers();
+    cluster.etcd.put(STORED, &backup);
+    until("a failing list", || cluster.send(0, "GET", SYSTEM_SECRETS, &Value::Null).err());
+    cluster.managers.push(cluster.manager(""));
+    until("the repair", || cluster.etcd.value(STORED).starts_with(b"k8s:enc:aesgcm:v1:key_1:").then_some(()));
+    assert_eq!(cluster.settle(), "key_1");
+    assert_eq!(cluster.get(&format!("{SYSTEM_SECRETS}/old"))["data"]["value"], "b2xk");
+
+    // An unhealthy condition other than the audit's decides the exit code too.
+    cluster.delete(&format!("{SYSTEM_SECRETS}/etcd-encryption-key-1"));
+    assert!(cluster.keys("rollback --to=1 --wait", 1).contains("the Secret of key_1 is missing"));
+    cluster.keys("rotate --wait", 0);
 }
 
 /// Denies updates of one key Secret, and quotes the key in its message.

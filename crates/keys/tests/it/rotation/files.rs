@@ -1,6 +1,7 @@
 //! Adopting, writing and proving a node's file.
 
-use std::os::unix::fs::PermissionsExt as _;
+use std::fs::Permissions;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
 use coffer_keys::rotation::Error;
@@ -68,6 +69,7 @@ fn a_reader_sees_only_whole_files_whose_keys_are_in_the_history() {
     let history = directory.path().join("encryption-provider-history.bak");
     std::fs::write(directory.path().join("encryption-provider-coffer.tmp"), "left by a crash")
         .expect("written");
+    std::fs::set_permissions(&path, Permissions::from_mode(0o640)).expect("changed");
     add(&path, 1, &["secrets"]).expect("written");
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
@@ -90,7 +92,7 @@ fn a_reader_sees_only_whole_files_whose_keys_are_in_the_history() {
     assert_eq!((copies.len(), std::fs::read_to_string(&copies[0]).expect("read").as_str()), (12, FOREIGN));
     let modes = [&path, &history, &copies[0], &backups]
         .map(|path| path.metadata().expect("present").permissions().mode() & 0o777);
-    assert_eq!(modes, [0o600, 0o600, 0o600, 0o700]);
+    assert_eq!(modes, [0o640, 0o600, 0o600, 0o700]);
 }
 
 #[test]
@@ -102,6 +104,30 @@ fn the_file_stays_unless_the_new_one_is_valid_and_the_old_one_is_saved() {
         add(&path, 1, &["secrets"]).is_err_and(|error| error.to_string().contains("encryption-provider-bak"))
     );
     assert_eq!(std::fs::read_to_string(&path).expect("read"), FOREIGN);
+}
+
+#[test]
+fn the_file_keeps_its_owner_group_and_mode() {
+    for mode in [0o400, 0o600, 0o640] {
+        let (_directory, path) = node();
+        // Only root can choose any group. For others, the mode is the test.
+        let _ = chown(&path, None, Some(65534));
+        std::fs::set_permissions(&path, Permissions::from_mode(mode)).expect("changed");
+        let access = || path.metadata().map(|file| (file.uid(), file.gid(), file.mode())).expect("present");
+        let before = access();
+        add(&path, 1, &["secrets"]).and_then(NodeFile::pad).expect("written");
+        assert_eq!(access(), before);
+    }
+}
+
+#[test]
+fn a_copied_file_stays_as_it_is_and_starts_a_history() {
+    let (directory, path) = node();
+    let history = directory.path().join("encryption-provider-history.bak");
+    let padded = add(&path, 1, &["secrets"]).and_then(NodeFile::pad).expect("written");
+    std::fs::remove_file(&history).expect("removed");
+    assert_eq!(add(&path, 1, &["secrets"]).expect("unchanged").content, padded.content);
+    assert_eq!(KeyFile::default().add_history(&std::fs::read(&history).expect("read")).len(), 5);
 }
 
 #[test]

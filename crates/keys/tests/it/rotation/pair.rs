@@ -95,13 +95,19 @@ impl Pair {
         self.replicate(usize::MAX, true);
         let waits = [self.active.round()?, self.other.round()?];
         Ok(waits.iter().all(|wait| *wait == Some(Wait::Idle))
+            && self.active.unreadable().or(self.other.unreadable()).is_none()
             && self.active.store[..REPLICATED] == self.other.store[..REPLICATED]
             && self.active.state.plan.write == self.other.state.plan.write)
     }
 
     /// The liveness property.
     pub(super) fn converge(&mut self) -> Result<(), String> {
-        for _ in 0..400 {
+        for round in 1..=400 {
+            if round % 50 == 0 {
+                self.active.exported.extend(self.other.exported.clone());
+                self.other.exported.clone_from(&self.active.exported);
+                [&mut self.active, &mut self.other].into_iter().for_each(Site::follow_advice);
+            }
             if self.round()? {
                 return Ok(());
             }

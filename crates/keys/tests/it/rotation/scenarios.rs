@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coffer_keys::rotation::layout::KeyId;
-use coffer_keys::rotation::machine::{Approval, Machine, Request, Strategy, Wait};
+use coffer_keys::rotation::machine::{Approval, Guard, Machine, Request, Strategy, Wait};
 use coffer_keys::rotation::role::Role;
 
 use super::pair::Pair;
@@ -16,7 +16,7 @@ fn timed(seconds: u64) -> Approval {
 }
 
 /// Runs for ten minutes. Returns the last reason for waiting.
-fn run(site: &mut Site) -> String {
+pub(super) fn run(site: &mut Site) -> String {
     let waits: Vec<Wait> = (0..60).filter_map(|_| site.round().expect("safety")).collect();
     match waits.last().expect("a pause") {
         Wait::Blocked(problem) => problem.reason.to_owned(),
@@ -25,7 +25,7 @@ fn run(site: &mut Site) -> String {
 }
 
 #[track_caller]
-fn expect(site: &mut Site, request: Option<Request>, wait: &str, order: &str) {
+pub(super) fn expect(site: &mut Site, request: Option<Request>, wait: &str, order: &str) {
     request.into_iter().for_each(|request| site.request(request));
     assert_eq!((run(site).as_str(), site.order().as_str()), (wait, order));
 }
@@ -34,9 +34,9 @@ fn fresh() -> Site {
     Site::new("east", Role::Active, Strategy::Random)
 }
 
-fn installed(strategy: Strategy) -> Site {
+pub(super) fn installed(strategy: Strategy) -> Site {
     let mut site = Site::new("east", Role::Active, strategy);
-    expect(&mut site, Some(Request::Emergency), "Idle", "key_1");
+    expect(&mut site, Some(Request::Emergency), "Idle", "key_1 aescbc/key1");
     site
 }
 
@@ -51,15 +51,15 @@ fn a_frozen_node_prevents_promotion() {
     for strategy in [Strategy::Random, Strategy::Deterministic(timed(1))] {
         let mut site = installed(strategy);
         site.servers[1].frozen = true;
-        expect(&mut site, Some(Request::Rotate), "Nodes", "key_1 key_2");
+        expect(&mut site, Some(Request::Rotate), "Nodes", "key_1 key_2 aescbc/key1");
         site.servers[1].frozen = false;
-        expect(&mut site, None, "Idle", "key_2 key_1");
+        expect(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
     }
 }
 
 #[test]
 fn a_crash_after_any_step_ends_in_the_same_state() {
-    for steps in 0..45 {
+    for steps in 0..55 {
         let (mut single, mut pair) = (fresh(), Pair::new(timed(20)));
         for _ in 0..steps {
             single.round().and(pair.round()).expect("safety");
@@ -67,7 +67,7 @@ fn a_crash_after_any_step_ends_in_the_same_state() {
         [&mut single, &mut pair.active, &mut pair.other].into_iter().for_each(Site::crash_manager);
         pair.converge().expect("convergence");
         for site in [&mut single, &mut pair.active, &mut pair.other] {
-            expect(site, None, "Idle", "key_1");
+            expect(site, None, "Idle", "key_1 aescbc/key1");
             assert_eq!(site.secrets.len(), 1, "after {steps} steps");
         }
     }
@@ -95,16 +95,16 @@ fn the_ninth_rotation_prunes_the_oldest_key_only_if_it_is_unused() {
 fn a_failed_migration_blocks_all_but_emergency_rotations() {
     let mut site = installed(Strategy::Random);
     site.denied = Some(0);
-    expect(&mut site, Some(Request::Rotate), "MigrationFailed", "key_2 key_1");
+    expect(&mut site, Some(Request::Rotate), "MigrationFailed", "key_2 key_1 aescbc/key1");
     site.wall_offset = 30 * DAY;
-    expect(&mut site, Some(Request::Rotate), "MigrationFailed", "key_2 key_1");
-    expect(&mut site, Some(Request::Emergency), "MigrationFailed", "key_3 key_2 key_1");
+    expect(&mut site, Some(Request::Rotate), "MigrationFailed", "key_2 key_1 aescbc/key1");
+    expect(&mut site, Some(Request::Emergency), "MigrationFailed", "key_3 key_2 key_1 aescbc/key1");
 }
 
 #[test]
 fn only_timed_approval_outruns_a_slow_standby() {
     for (approval, order, outruns) in
-        [(timed(30), "key_2 key_1", true), (Approval::Ready, "key_1 key_2", false)]
+        [(timed(30), "key_2 key_1 aescbc/key1", true), (Approval::Ready, "key_1 key_2 aescbc/key1", false)]
     {
         let mut pair = paired(approval);
         (pair.held, pair.other.servers[0].frozen) = (0, true);
@@ -118,6 +118,7 @@ fn only_timed_approval_outruns_a_slow_standby() {
         pair.split();
         pair.join(true);
         pair.other.step();
+        pair.other.step();
         assert_eq!(pair.other.state.preparation_millis, None);
     }
 }
@@ -125,33 +126,33 @@ fn only_timed_approval_outruns_a_slow_standby() {
 #[test]
 fn ready_approval_rejects_a_key_with_another_check_value() {
     let mut site = installed(Strategy::Deterministic(Approval::Ready));
-    expect(&mut site, Some(Request::Rotate), "Approval", "key_1 key_2");
+    expect(&mut site, Some(Request::Rotate), "Approval", "key_1 key_2 aescbc/key1");
     let mut standby = site.keyring();
     standby.keys[1].check_value = "another root".into();
     site.peer = Some(standby);
-    expect(&mut site, None, "Approval", "key_1 key_2");
+    expect(&mut site, None, "Approval", "key_1 key_2 aescbc/key1");
     site.peer = Some(site.keyring());
-    expect(&mut site, None, "Idle", "key_2 key_1");
+    expect(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
 }
 
 #[test]
 fn a_clock_jump_does_not_change_the_approval_delay() {
     let mut site = installed(Strategy::Deterministic(timed(1400)));
-    expect(&mut site, Some(Request::Rotate), "Approval", "key_1 key_2");
+    expect(&mut site, Some(Request::Rotate), "Approval", "key_1 key_2 aescbc/key1");
     site.wall_offset = DAY;
-    expect(&mut site, None, "Approval", "key_1 key_2");
+    expect(&mut site, None, "Approval", "key_1 key_2 aescbc/key1");
     site.wall_offset = -DAY;
-    expect(&mut site, None, "Idle", "key_2 key_1");
+    expect(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
 }
 
 #[test]
 fn requests_join_replace_or_cancel_a_pending_rotation() {
     let mut site = installed(Strategy::Deterministic(Approval::Manual));
-    expect(&mut site, Some(Request::Rotate), "Approval", "key_1 key_2");
-    expect(&mut site, Some(Request::Rotate), "Approval", "key_1 key_2");
-    expect(&mut site.clone(), Some(Request::Emergency), "Idle", "key_3 key_2 key_1");
-    expect(&mut site.clone(), Some(Request::Rollback(1)), "Idle", "key_1 key_2");
-    expect(&mut site, Some(Request::Rollback(7)), "Approval", "key_1 key_2");
+    expect(&mut site, Some(Request::Rotate), "Approval", "key_1 key_2 aescbc/key1");
+    expect(&mut site, Some(Request::Rotate), "Approval", "key_1 key_2 aescbc/key1");
+    expect(&mut site.clone(), Some(Request::Emergency), "Idle", "key_3 key_2 key_1 aescbc/key1");
+    expect(&mut site.clone(), Some(Request::Rollback(1)), "Idle", "key_1 key_2 aescbc/key1");
+    expect(&mut site, Some(Request::Rollback(7)), "Approval", "key_1 key_2 aescbc/key1");
     assert_eq!(site.state.rejection.as_deref(), Some("key_7 is not loaded on every node"));
 }
 
@@ -159,9 +160,9 @@ fn requests_join_replace_or_cancel_a_pending_rotation() {
 fn weeks_of_pause_cause_one_rotation() {
     let mut site = installed(Strategy::Random);
     (site.policy.paused, site.wall_offset) = (true, 50 * DAY);
-    expect(&mut site, None, "Paused", "key_1");
+    expect(&mut site, None, "Paused", "key_1 aescbc/key1");
     site.policy.paused = false;
-    expect(&mut site, None, "Idle", "key_2 key_1");
+    expect(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
 }
 
 #[test]
@@ -169,12 +170,12 @@ fn two_actives_with_one_revision_keep_both_keys_after_joining() {
     let mut pair = paired(timed(0));
     pair.split();
     for site in [&mut pair.active, &mut pair.other] {
-        expect(site, Some(Request::Rotate), "Idle", "key_2 key_1");
+        expect(site, Some(Request::Rotate), "Idle", "key_2 key_1 aescbc/key1");
     }
     assert_ne!(pair.active.store[0].key, pair.other.store[0].key);
     pair.join(true);
     pair.converge().expect("convergence");
-    assert_eq!(pair.other.order(), "key_2 key_2 key_1");
+    assert_eq!(pair.other.order(), "key_2 key_2 key_1 aescbc/key1");
 }
 
 #[test]
@@ -183,11 +184,11 @@ fn a_former_standby_waits_for_the_replicator_and_holds_its_schedule() {
     pair.split();
     let site = &mut pair.other;
     (site.replicating, site.wall_offset) = (true, 10 * DAY);
-    expect(&mut site.clone(), Some(Request::Emergency), "RoleAmbiguous", "key_1");
+    expect(&mut site.clone(), Some(Request::Emergency), "RoleAmbiguous", "key_1 aescbc/key1");
     site.replicating = false;
-    expect(site, None, "Idle", "key_1");
+    expect(site, None, "Idle", "key_1 aescbc/key1");
     site.wall_offset += DAY;
-    expect(site, None, "Idle", "key_2 key_1");
+    expect(site, None, "Idle", "key_2 key_1 aescbc/key1");
 }
 
 #[test]
@@ -195,7 +196,10 @@ fn files_that_differ_or_use_a_kms_are_not_touched() {
     let kms = KeyId { prefix: "k8s:enc:kms:v2:vault:".into(), ..KeyId::default() };
     for (servers, reason) in [(1, "ConfigurationsDiffer"), (2, "KMSInUse")] {
         let mut site = fresh();
-        site.servers.iter_mut().take(servers).for_each(|server| server.file.1[0].keys.insert(0, kms.clone()));
+        site.servers
+            .iter_mut()
+            .take(servers)
+            .for_each(|server| server.file.rules[0].keys.insert(0, kms.clone()));
         assert_eq!((run(&mut site).as_str(), site.state.plan.generation), (reason, 0));
     }
 }
@@ -203,7 +207,8 @@ fn files_that_differ_or_use_a_kms_are_not_touched() {
 #[test]
 fn nothing_is_pruned_without_an_audit() {
     let mut site = fresh();
-    site.machine = Machine::new(false, Duration::ZERO);
+    site.guard = Guard::new(Machine::new(false, Duration::ZERO));
+    site.policy.keep = 1;
     expect(&mut site, None, "Idle", "key_1 aescbc/key1");
 }
 
@@ -211,6 +216,6 @@ fn nothing_is_pruned_without_an_audit() {
 fn turning_encryption_off_rewrites_every_object() {
     let mut site = installed(Strategy::Random);
     (site.policy.strategy, site.policy.lineage) = (Strategy::Plaintext, "identity".into());
-    expect(&mut site, None, "Idle", "identity key_1");
+    expect(&mut site, None, "Idle", "identity key_1 aescbc/key1");
     assert!(site.store.iter().all(|value| value.key.is_identity()));
 }

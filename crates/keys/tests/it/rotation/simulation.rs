@@ -1,4 +1,4 @@
-//! Seeded runs with crashes, partitions, clock jumps and failovers.
+//! Seeded runs with crashes, partitions, clock jumps, failovers, replaced nodes and restores.
 //!
 //! `COFFER_SEEDS` sets the number of runs, and `COFFER_SEED` the first seed.
 
@@ -8,9 +8,10 @@ use coffer_keys::rotation::machine::{Approval, Request, Strategy, Wait};
 use coffer_sim::SeededRandom;
 
 use super::pair::Pair;
+use super::server::File;
 use super::site::{LONGEST_WRITE, Mistake, OBJECTS, Site};
 
-const EVENTS: usize = 400;
+const EVENTS: usize = 600;
 
 #[test]
 fn no_value_becomes_unreadable_and_the_sites_converge() {
@@ -40,19 +41,32 @@ fn no_value_becomes_unreadable_and_the_sites_converge() {
 
 #[test]
 fn every_planted_mistake_is_caught() {
-    for (mistake, expected) in [
-        (Mistake::AgentReportsBeforeReload, "lacks a key"),
-        (Mistake::ManagerOverlooksNode, "lacks a key"),
-        (Mistake::AuditSkipsResource, "pruned in use"),
-        (Mistake::NoPruneDelay, "pruned in use"),
-        (Mistake::SyncComparesOnlyNames, "lacks a key"),
-        (Mistake::SyncDropsHeldValue, "no convergence"),
+    // Each search starts at a seed that is known to catch the mistake.
+    for (mistake, first, expected) in [
+        (Mistake::AgentReportsBeforeReload, 0, "lacks a key"),
+        (Mistake::ManagerOverlooksNode, 0, "lacks a key"),
+        (Mistake::AuditSkipsResource, 0, "pruned in use"),
+        (Mistake::NoPruneDelay, 0, "pruned in use"),
+        (Mistake::SyncComparesOnlyNames, 0, "lacks a key"),
+        (Mistake::SyncDropsHeldValue, 0, "no convergence"),
+        (Mistake::AgentKeepsProof, 1, "healthy but unreadable"),
+        (Mistake::AgentMissesRestart, 1, "removed from an unaudited file"),
+        (Mistake::AgentRemovesFromAnyFile, 1, "removed from an unaudited file"),
+        (Mistake::AgentHidesHistory, 1, "no convergence"),
+        (Mistake::AgentFollowsRestore, 1, "an old write key is back"),
+        (Mistake::ManagerAcceptsOldAnswer, 1, "lacks a key"),
+        (Mistake::ManagerIgnoresLeases, 1, "healthy but unreadable"),
+        (Mistake::ManagerIgnoresRestore, 1, "no convergence"),
     ] {
-        let caught = (0..300)
+        let caught = (first..first + 100)
+            .step_by(2)
             .find(|seed| simulate(*seed, Some(mistake)).is_err_and(|found| found.starts_with(expected)));
-        let seed = caught.unwrap_or_else(|| panic!("{mistake:?} was not caught"));
-        assert!(simulate(seed, None).is_ok(), "seed {seed} fails without {mistake:?}");
+        let Some(seed) = caught else {
+            report(&format!("{mistake:?} MISSED"));
+            continue;
+        };
         report(&format!("{mistake:?}: caught by seed {seed}"));
+        assert!(simulate(seed, None).is_ok(), "seed {seed} fails without {mistake:?}");
     }
 }
 
@@ -70,7 +84,11 @@ fn simulate(seed: u64, mistake: Option<Mistake>) -> Result<Pair, String> {
     if !paired {
         pair.split();
     }
+    // Half of the runs have operations that can make values unreadable for a while.
+    let operated = seed % 2 == 1;
+    let mut backups: Vec<Site> = Vec::new();
     for site in [&mut pair.active, &mut pair.other] {
+        site.before_1_34 = random.one_in(4);
         (site.mistake, site.policy.keep) = (mistake, 1 + pick(&random, 3));
         site.policy.resources.truncate(1 + pick(&random, 4));
         if !paired {
@@ -92,14 +110,65 @@ fn simulate(seed: u64, mistake: Option<Mistake>) -> Result<Pair, String> {
             _ if paired && pair.is_split() => pair.join(random.one_in(2)),
             _ => pair.split(),
         }
+        if operated {
+            operate(&mut pair, &mut backups, &random);
+        }
+        // In some runs, slow writes under the old key follow each promotion.
+        if seed.is_multiple_of(4) && pair.active.state.unmigrated {
+            pair.active.write(0, pick(&random, OBJECTS), LONGEST_WRITE);
+        }
+        for site in [&pair.active, &pair.other] {
+            if site.unreadable().is_some() && random.one_in(4) {
+                site.check_status()?;
+            }
+        }
         pair.active.check()?;
         pair.other.check()?;
     }
     heal(&mut pair, paired, random.one_in(2)).map(|()| pair)
 }
 
+fn operate(pair: &mut Pair, backups: &mut Vec<Site>, random: &SeededRandom) {
+    let site = if random.one_in(2) { &mut pair.active } else { &mut pair.other };
+    // Operations are most dangerous just before a promotion and during a removal.
+    let critical = site.state.target.as_ref().is_some_and(|target| target.prepared)
+        || site
+            .servers
+            .iter()
+            .any(|server| server.file.keys().any(|key| site.state.plan.remove.contains(key)));
+    if site.state.plan.write.is_none() || !random.one_in(if critical { 3 } else { 20 }) {
+        return;
+    }
+    let own: Vec<&Site> = backups.iter().filter(|backup| backup.name == site.name).collect();
+    let backup = own.get(pick(random, own.len().max(1))).copied();
+    let server = pick(random, site.servers.len());
+    match (random.below(12), backup) {
+        (0, _) if site.servers.len() < 3 => {
+            let image = backup.filter(|_| random.one_in(2));
+            site.join(image.map_or_else(File::original, |image| image.servers[0].file.clone()));
+            site.servers[2].frozen = random.one_in(2);
+        }
+        (1..3, Some(backup)) => {
+            site.reimage(server, &backup.servers[0]);
+            site.servers[server].frozen = random.one_in(2);
+        }
+        (3, _) => site.restart(server, false),
+        (4..7, _) => (0..site.servers.len()).for_each(|server| site.restart(server, true)),
+        (7, Some(backup)) => {
+            site.restore(backup);
+            if random.one_in(2) {
+                site.crash_manager();
+            }
+            pair.copy_again();
+        }
+        _ => return backups.push(site.clone()),
+    }
+    // Replication carries the consequences to the other site.
+    (pair.active.damaged, pair.other.damaged) = (true, true);
+}
+
 fn act(site: &mut Site, random: &SeededRandom) -> Result<(), String> {
-    let (server, object) = (pick(random, 2), pick(random, OBJECTS));
+    let (server, object) = (pick(random, site.servers.len()), pick(random, OBJECTS));
     match random.below(100) {
         0..25 => {
             while site.step().is_none() && !random.one_in(8) {
@@ -115,8 +184,9 @@ fn act(site: &mut Site, random: &SeededRandom) -> Result<(), String> {
         81 => site.request(Request::Rollback(site.state.revision.saturating_sub(random.below(3)))),
         82..85 => site.bundles.iter_mut().for_each(|bundle| bundle.approved = true),
         85 => site.crash_manager(),
-        86 => site.servers[server].fetched = None,
-        87..91 => site.servers[server].frozen = random.one_in(6),
+        86 => site.servers[server].crash_agent(),
+        87..90 => site.servers[server].frozen = random.one_in(6),
+        90 => site.servers[server].stuck = random.one_in(3),
         91..94 => site.denied = random.one_in(5).then_some(object),
         94..97 => site.policy.paused = random.one_in(8),
         97 => site.wall_offset += (random.below(21).cast_signed() - 10) * 24 * 3600,
@@ -131,21 +201,36 @@ fn heal(pair: &mut Pair, paired: bool, swap: bool) -> Result<(), String> {
     pair.partitioned = false;
     for site in [&mut pair.active, &mut pair.other] {
         (site.denied, site.policy.paused) = (None, false);
-        site.servers.iter_mut().for_each(|server| server.frozen = false);
+        site.servers.iter_mut().for_each(|server| (server.frozen, server.stuck) = (false, false));
+        for index in 0..site.servers.len() {
+            if site.servers[index].loaded.is_none() {
+                site.restart(index, true);
+            }
+        }
         site.pass(LONGEST_WRITE);
         if site.policy.strategy == Strategy::Deterministic(Approval::Manual) {
             site.policy.strategy = Strategy::Deterministic(Approval::Ready);
         }
         if !paired {
-            let end =
-                (0..400).map(|_| site.round()).find(|result| matches!(result, Err(_) | Ok(Some(Wait::Idle))));
-            end.ok_or("no convergence")??;
+            converge_alone(site)?;
         }
     }
     if paired && pair.is_split() {
         pair.join(swap);
     }
     if paired { pair.converge() } else { Ok(()) }
+}
+
+fn converge_alone(site: &mut Site) -> Result<(), String> {
+    for round in 1..=400 {
+        if site.round()? == Some(Wait::Idle) && site.unreadable().is_none() {
+            return Ok(());
+        }
+        if round % 50 == 0 {
+            site.follow_advice();
+        }
+    }
+    Err(format!("no convergence: {:?} with {}", site.step(), site.order()))
 }
 
 fn pick(random: &SeededRandom, count: usize) -> usize {

@@ -1,14 +1,19 @@
-//! A model of one site: a store, API servers with their agents, and the manager.
+//! A model of one site: a store, its nodes, and a manager that makes the real decisions.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coffer_keys::rotation::layout::{KeyId, Plan, Rule};
+use coffer_keys::rotation::agent::NodeStatus;
+use coffer_keys::rotation::layout::KeyId;
 use coffer_keys::rotation::machine::{
-    Bundle, Counts, Machine, Node, Policy, Request, State, Step, Strategy, View, Wait,
+    Bundle, Counts, Event, Guard, Machine, Members, Node, Policy, Problem, Request, State, Step, Strategy,
+    Usage, View, Wait,
 };
 use coffer_keys::rotation::role::Role;
 use coffer_keys::sync::pair::Keyring;
 use coffer_types::time::Timestamp;
+
+use super::server::{File, Server};
 
 /// Objects with an even index are Secrets, and the others are ConfigMaps.
 pub(super) const OBJECTS: usize = 6;
@@ -16,7 +21,7 @@ pub(super) const OBJECTS: usize = 6;
 pub(super) const REPLICATED: usize = 4;
 /// The longest time between encrypting a value and storing it, in seconds.
 pub(super) const LONGEST_WRITE: u64 = 40;
-const RESOURCES: [&str; 2] = ["secrets", "configmaps"];
+pub(super) const RESOURCES: [&str; 2] = ["secrets", "configmaps"];
 
 /// A fault that the checks must detect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,6 +32,14 @@ pub(super) enum Mistake {
     NoPruneDelay,
     SyncComparesOnlyNames,
     SyncDropsHeldValue,
+    AgentKeepsProof,
+    AgentMissesRestart,
+    AgentRemovesFromAnyFile,
+    AgentHidesHistory,
+    AgentFollowsRestore,
+    ManagerAcceptsOldAnswer,
+    ManagerIgnoresLeases,
+    ManagerIgnoresRestore,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,57 +48,49 @@ pub(super) struct Value {
     pub(super) written_at: u64,
 }
 
-#[derive(Debug, Clone, Default)]
-pub(super) struct Server {
-    /// The generation and rules on disk.
-    pub(super) file: (u64, Vec<Rule>),
-    pub(super) loaded: (u64, Vec<Rule>),
-    /// The plan that the agent has read but not applied.
-    pub(super) fetched: Option<Plan>,
-    pub(super) frozen: bool,
-}
-
-impl Server {
-    fn keys(&self, object: usize) -> &[KeyId] {
-        static PLAINTEXT: [KeyId; 1] = [KeyId { prefix: String::new(), check_value: String::new() }];
-        let rule =
-            self.loaded.1.iter().find(|rule| rule.resources.iter().any(|name| name == RESOURCES[object % 2]));
-        rule.map_or(&PLAINTEXT[..], |rule| &rule.keys)
-    }
-}
-
 #[derive(Debug, Clone)]
 pub(super) struct Site {
-    name: &'static str,
+    pub(super) name: &'static str,
     pub(super) role: Role,
     pub(super) policy: Policy,
     pub(super) state: State,
-    pub(super) machine: Machine,
+    pub(super) guard: Guard,
     pub(super) servers: Vec<Server>,
-    pub(super) reports: Vec<Node>,
+    pub(super) before_1_34: bool,
+    /// Whether every agent reads the first server.
+    pub(super) shared_address: bool,
+    pub(super) reports: BTreeMap<usize, NodeStatus>,
+    pub(super) challenge: String,
+    /// Changes with each write of the manager. A report that was based on another version is rejected.
+    pub(super) version: u64,
+    pub(super) promoted: Vec<KeyId>,
     pub(super) secrets: Vec<KeyId>,
     pub(super) bundles: Vec<Bundle>,
     pub(super) store: Vec<Value>,
     /// The changes that the replicator has not read yet.
     pub(super) changes: Vec<(usize, Value)>,
-    in_flight: Vec<(u64, usize, Value)>,
+    pub(super) in_flight: Vec<(u64, usize, Value)>,
     /// An object that a webhook does not let anybody write.
     pub(super) denied: Option<usize>,
     pub(super) peer: Option<Keyring>,
     pub(super) replicating: bool,
-    request: Option<(String, Request)>,
+    pub(super) request: Option<(String, Request)>,
     pub(super) seconds: u64,
     pub(super) wall_offset: i64,
     pub(super) generated: Vec<u64>,
     pub(super) mistake: Option<Mistake>,
+    /// The administrator's copy of every key.
+    pub(super) exported: Vec<KeyId>,
+    /// Whether a person may have made values unreadable.
+    pub(super) damaged: bool,
+    pub(super) disturbed_since_challenge: bool,
+    pub(super) violation: Option<String>,
 }
 
 impl Site {
     /// A site whose two servers encrypt only Secrets, with one AES-CBC key.
     pub(super) fn new(name: &'static str, role: Role, strategy: Strategy) -> Self {
-        let adopted = KeyId { prefix: "k8s:enc:aescbc:v1:key1:".into(), check_value: "adopted".into() };
-        let file = (0, vec![Rule { resources: vec!["secrets".into()], keys: vec![adopted] }]);
-        let server = Server { file: file.clone(), loaded: file, ..Server::default() };
+        let servers: Vec<Server> = (0..2).map(|index| Server::boot(index, File::original(), 0)).collect();
         Self {
             name,
             role,
@@ -100,12 +105,17 @@ impl Site {
                 paused: false,
             },
             state: State::default(),
-            machine: Machine::new(true, Duration::from_secs(10)),
+            guard: Guard::new(Machine::new(true, Duration::from_secs(10))),
             store: (0..OBJECTS)
-                .map(|object| Value { key: server.keys(object)[0].clone(), written_at: 0 })
+                .map(|object| Value { key: servers[0].keys(object)[0].clone(), written_at: 0 })
                 .collect(),
-            servers: vec![server; 2],
-            reports: vec![Node::default(); 2],
+            servers,
+            before_1_34: false,
+            shared_address: false,
+            reports: BTreeMap::new(),
+            challenge: String::new(),
+            version: 0,
+            promoted: Vec::new(),
             secrets: Vec::new(),
             bundles: Vec::new(),
             changes: Vec::new(),
@@ -118,6 +128,10 @@ impl Site {
             wall_offset: 0,
             generated: Vec::new(),
             mistake: None,
+            exported: File::original().keys().cloned().collect(),
+            damaged: false,
+            disturbed_since_challenge: false,
+            violation: None,
         }
     }
 
@@ -126,7 +140,7 @@ impl Site {
     }
 
     pub(super) fn crash_manager(&mut self) {
-        self.machine = Machine::new(true, Duration::from_secs(10));
+        self.guard = Guard::new(Machine::new(true, Duration::from_secs(10)));
     }
 
     pub(super) fn pass(&mut self, seconds: u64) {
@@ -155,60 +169,55 @@ impl Site {
         }
     }
 
-    /// The agent applies the plan that it read last time, reports, and reads the plan again.
-    pub(super) fn run_agent(&mut self, index: usize) {
-        let server = &mut self.servers[index];
-        if server.frozen {
-            return;
-        }
-        if let Some(plan) = server.fetched.take() {
-            server.file = (plan.generation, plan.apply(&server.file.1));
-        }
-        let generation = self.state.plan.generation;
-        if server.file.0 != generation {
-            server.fetched = Some(self.state.plan.clone());
-        } else if self.reports[index].loaded != Some(generation) {
-            let proven =
-                server.loaded.0 == generation || self.mistake == Some(Mistake::AgentReportsBeforeReload);
-            self.reports[index] = Node {
-                name: index.to_string(),
-                loaded: proven.then_some(generation),
-                rules: server.file.1.clone(),
-            };
-        }
+    fn reads(&self, server: &Server, object: usize) -> bool {
+        server.keys(object).contains(&self.store[object].key)
     }
 
-    pub(super) fn reload(&mut self, index: usize) {
-        let server = &mut self.servers[index];
-        if !server.frozen && server.loaded.0 != server.file.0 {
-            server.loaded = server.file.clone();
-        }
+    /// A list fails on the first value that the server cannot read. Clients try every server.
+    pub(super) fn lists_secrets(&self) -> bool {
+        self.servers.iter().any(|server| (0..OBJECTS).step_by(2).all(|object| self.reads(server, object)))
     }
 
-    /// One node catches up completely.
-    pub(super) fn deploy(&mut self, index: usize) {
-        self.run_agent(index);
-        self.run_agent(index);
-        self.reload(index);
-        self.run_agent(index);
-    }
-
-    fn view<'a>(&'a self, orphans: &'a [KeyId]) -> View<'a> {
+    pub(super) fn members(&self) -> (Members, Vec<Node>) {
         let overlooked = usize::from(self.mistake == Some(Mistake::ManagerOverlooksNode));
+        let reports = self.reports.range(overlooked..).map(|(index, report)| {
+            let mut report = report.clone();
+            if let (Some(Mistake::ManagerAcceptsOldAnswer), Some(token)) =
+                (self.mistake, self.guard.challenge())
+            {
+                let mut forged = serde_json::json!(report);
+                forged["evidence"]["challenge"] = token.into();
+                report = serde_json::from_value(forged).expect("a report");
+            }
+            (index.to_string(), report)
+        });
+        let running =
+            if self.mistake == Some(Mistake::ManagerIgnoresLeases) { 2 } else { self.servers.len() };
+        let leases: Vec<String> = (overlooked..running).map(|index| index.to_string()).collect();
+        let members = Members::new(reports.collect(), Vec::new(), &leases);
+        let nodes = members.nodes();
+        (members, nodes)
+    }
+
+    pub(super) fn now(&self) -> Timestamp {
+        Timestamp::from_second(1_800_000_000 + self.seconds.cast_signed() + self.wall_offset).expect("a time")
+    }
+
+    pub(super) fn view<'a>(&'a self, nodes: &'a [Node], orphans: &'a [KeyId]) -> View<'a> {
+        let listed = self.lists_secrets();
         View {
             role: self.role,
             policy: &self.policy,
             state: &self.state,
-            nodes: &self.reports[overlooked..],
-            secrets: &self.secrets,
+            nodes,
+            secrets: if listed { &self.secrets } else { &[] },
             orphans,
-            bundles: &self.bundles,
+            bundles: if listed { &self.bundles } else { &[] },
             highest_seen: 0,
             peer: self.peer.as_ref(),
             replicating: self.replicating,
             request: self.request.as_ref().map(|(id, request)| (id.as_str(), *request)),
-            now: Timestamp::from_second(1_800_000_000 + self.seconds.cast_signed() + self.wall_offset)
-                .expect("a time"),
+            now: self.now(),
             monotonic: Duration::from_secs(self.seconds),
         }
     }
@@ -219,16 +228,20 @@ impl Site {
         let is_orphan =
             |key: &&KeyId| derived && self.bundles.iter().all(|bundle| bundle.key.as_ref() != Ok(*key));
         let orphans: Vec<KeyId> = self.secrets.iter().filter(is_orphan).cloned().collect();
-        let (mut machine, mut wait) = (std::mem::take(&mut self.machine), None);
-        match machine.step(&self.view(&orphans)) {
-            Step::Save(state, _) => self.state = *state,
+        let (members, nodes) = self.members();
+        let (mut guard, mut wait) = (std::mem::take(&mut self.guard), None);
+        let unlisted = (!self.lists_secrets()).then(|| Problem::new("SecretsUnreadable", ""));
+        let view = View { highest_seen: members.highest_revision(), ..self.view(&nodes, &orphans) };
+        match guard.step(&view, &members, unlisted.as_ref()).step().clone() {
+            Step::Save(state, event) => self.save(*state, event),
             Step::Generate(revision) => {
                 assert!(
-                    self.role == Role::Active && !self.generated.contains(&revision),
+                    self.role == Role::Active && (self.damaged || !self.generated.contains(&revision)),
                     "a second key_{revision}"
                 );
                 self.generated.push(revision);
-                let key = KeyId::managed(revision, self.name.to_owned());
+                let key = KeyId::managed(revision, format!("{}{}", self.name, self.generated.len()));
+                self.exported.push(key.clone());
                 if derived { self.publish(key) } else { self.secrets.push(key) }
             }
             Step::Derive(key) => self.secrets.push(key),
@@ -236,14 +249,41 @@ impl Site {
             Step::Delete(key) => self.secrets.retain(|other| *other != key),
             Step::Migrate => {
                 if let Some(result) = self.migrate_page() {
-                    machine.migrated(&self.view(&[]), result);
+                    guard.migrated(&self.view(&nodes, &[]), result);
                 }
             }
-            Step::Audit => machine.audited(&self.view(&[]), self.count()),
+            Step::Audit => {
+                let (counts, usage) = self.count();
+                guard.audited(&self.view(&nodes, &[]), counts, usage);
+            }
             Step::Wait(reason) => wait = Some(reason),
         }
-        self.machine = machine;
+        if let Some(token) = guard.challenge().filter(|token| *token != self.challenge) {
+            (self.challenge, self.disturbed_since_challenge) = (token.to_owned(), false);
+            self.version += 1;
+        }
+        self.guard = guard;
         wait
+    }
+
+    fn save(&mut self, state: State, event: Event) {
+        match event {
+            Event::Promoted(key) => {
+                let is_loaded = |server: &Server| server.keys(0).contains(&key);
+                if !self.disturbed_since_challenge && !self.servers.iter().all(is_loaded) {
+                    self.violation = Some(format!("lacks a key: {key} at its promotion on {}", self.name));
+                }
+                self.promoted.push(key);
+            }
+            Event::Pruned(_) => self.servers.iter_mut().for_each(|server| server.audited = true),
+            Event::Started(_, "etcd was restored")
+                if self.mistake == Some(Mistake::ManagerIgnoresRestore) =>
+            {
+                return;
+            }
+            _ => {}
+        }
+        (self.state, self.version) = (state, self.version + 1);
     }
 
     pub(super) fn publish(&mut self, key: KeyId) {
@@ -260,33 +300,33 @@ impl Site {
         let is_stale = |object: &usize| {
             self.owns(*object) && self.store[*object].key != self.servers[1].keys(*object)[0]
         };
+        if let Some(object) = (0..OBJECTS).find(|object| !self.reads(&self.servers[1], *object)) {
+            return Some(Err(format!("object {object}")));
+        }
         let stale: Vec<usize> = (0..OBJECTS).filter(is_stale).collect();
         stale.iter().take(PAGE).for_each(|object| self.write(1, *object, 0));
         let denied = self.denied.filter(|object| stale.contains(object));
         (stale.len() <= PAGE).then(|| denied.map_or(Ok(()), |object| Err(format!("object {object}"))))
     }
 
-    fn count(&self) -> Counts {
-        let mut counts = Counts::new();
+    fn count(&self) -> (Counts, Usage) {
+        let (mut counts, mut usage) = (Counts::new(), Usage::new());
         let both = self.state.plan.resources.len() == 2 && self.mistake != Some(Mistake::AuditSkipsResource);
-        for value in self.store.iter().step_by(if both { 1 } else { 2 }) {
+        for (object, value) in self.store.iter().enumerate().step_by(if both { 1 } else { 2 }) {
             *counts.entry(value.key.prefix.clone()).or_default() += 1;
+            usage.entry(RESOURCES[object % 2].into()).or_default().insert(value.key.prefix.clone());
         }
-        counts
+        (counts, usage)
     }
 
     pub(super) fn keyring(&self) -> Keyring {
-        let plan = &self.state.plan;
+        let (plan, nodes) = (&self.state.plan, self.members().1);
         Keyring {
             resources: self.state.loaded_resources.clone(),
-            keys: self.state.published_keys(&self.reports),
+            keys: self.state.published_keys(&nodes),
             write_prefix: plan.write.clone().unwrap_or_default().prefix,
-            nodes_loaded: self
-                .reports
-                .iter()
-                .map(|node| u32::from(node.loaded == Some(plan.generation)))
-                .sum(),
-            nodes_total: 2,
+            nodes_loaded: nodes.iter().map(|node| u32::from(node.loaded == Some(plan.generation))).sum(),
+            nodes_total: nodes.len() as u32,
             ..Keyring::default()
         }
     }
@@ -295,17 +335,25 @@ impl Site {
         self.state.loaded_resources.iter().any(|name| name == RESOURCES[object % 2])
     }
 
-    /// The two safety properties.
+    /// A value that some server cannot read.
+    pub(super) fn unreadable(&self) -> Option<String> {
+        let object =
+            (0..OBJECTS).find(|object| !self.servers.iter().all(|server| self.reads(server, *object)))?;
+        Some(format!("{} of object {object} on {}", self.store[object].key, self.name))
+    }
+
+    /// The safety properties. Those of the stored values hold until a person breaks them.
     pub(super) fn check(&self) -> Result<(), String> {
+        self.violation.clone().map_or(Ok(()), Err)?;
+        if self.damaged {
+            return Ok(());
+        }
         for (object, Value { key, .. }) in self.store.iter().enumerate() {
             if self.state.plan.remove.contains(key) && self.encrypts(object) {
                 return Err(format!("pruned in use: {key} of object {object} on {}", self.name));
             }
-            if !self.servers.iter().all(|server| server.keys(object).contains(key)) {
-                return Err(format!("lacks a key: {key} of object {object} on {}", self.name));
-            }
         }
-        Ok(())
+        self.unreadable().map_or(Ok(()), |value| Err(format!("lacks a key: {value}")))
     }
 
     /// Ten seconds in which every part acts once.

@@ -1,0 +1,198 @@
+//! Evidence that is old, anonymous or missing, and the repairs that follow.
+
+use coffer_config::encryption::reload::content_hash;
+use coffer_keys::rotation::agent::{Layout, Metrics, NodeStatus, Scrape};
+use coffer_keys::rotation::layout::KeyId;
+use coffer_keys::rotation::machine::{Approval, Members, Request, Strategy};
+use coffer_keys::rotation::role::Role;
+use serde_json::json;
+
+use super::scenarios::{expect, installed, run};
+use super::server::File;
+use super::site::{Site, Value};
+
+const INFO: &str = "apiserver_encryption_config_controller_last_config_info";
+
+/// Runs until a site with unreadable values has repaired all that it can.
+fn repair(site: &mut Site) -> Vec<&'static str> {
+    for _ in 0..80 {
+        site.check_status().and(site.round()).expect("safety");
+    }
+    site.concerns()
+}
+
+fn assert_repaired(site: &mut Site, order: &str) {
+    assert_eq!((repair(site), site.unreadable(), site.order().as_str()), (vec![], None, order));
+}
+
+/// Only `key_1` is left in the files.
+fn pruned() -> Site {
+    let mut site = installed(Strategy::Random);
+    site.policy.keep = 1;
+    expect(&mut site, None, "Idle", "key_1");
+    site
+}
+
+#[test]
+fn what_a_node_wrote_with_the_original_file_is_kept() {
+    let mut site = pruned();
+    site.join(File::original());
+    (0..2).for_each(|object| site.write(2, object, 0));
+    assert!(!site.lists_secrets());
+    assert_repaired(&mut site, "key_1");
+}
+
+#[test]
+fn a_key_that_only_one_node_has_is_reported_until_its_history_is_shared() {
+    let (mut site, mut file) = (pruned(), File::original());
+    file.rules[0].keys[0] = KeyId { prefix: "k8s:enc:aescbc:v1:other:".into(), check_value: "other".into() };
+    site.join(file);
+    site.write(2, 0, 0);
+    assert!(repair(&mut site).contains(&"KeyNotShared"));
+    let history = site.servers[2].history.clone();
+    site.servers.iter_mut().for_each(|server| server.record(history.iter()));
+    assert_repaired(&mut site, "key_1");
+}
+
+#[test]
+fn a_pruned_key_that_is_put_back_stays() {
+    let (mut site, key) = (pruned(), File::original().rules.remove(0).keys.remove(0));
+    site.disturb();
+    site.store[0] = Value { key: key.clone(), written_at: 0 };
+    site.servers.iter_mut().for_each(|server| server.history.clear());
+    assert!(repair(&mut site).contains(&"KeyMissing"));
+    for server in &mut site.servers {
+        let mut file = server.file.clone();
+        file.rules[0].keys.push(key.clone());
+        server.edit(site.seconds, file);
+    }
+    assert_repaired(&mut site, "key_1");
+}
+
+#[test]
+fn a_server_without_its_flag_loses_its_proof_and_its_plaintext_is_encrypted_later() {
+    let mut site = pruned();
+    site.restart(1, false);
+    assert_eq!(repair(&mut site), ["ServerLacksKey"]);
+    site.write(1, 0, 0);
+    site.request(Request::Rotate);
+    repair(&mut site);
+    assert_eq!(site.state.revision, 1);
+    site.restart(1, true);
+    assert_repaired(&mut site, "key_2");
+}
+
+#[test]
+fn the_report_of_a_reimaged_node_does_not_allow_a_promotion() {
+    let mut site = installed(Strategy::Deterministic(Approval::Manual));
+    let image = site.servers[1].clone();
+    expect(&mut site, Some(Request::Rotate), "Approval", "key_1 key_2 aescbc/key1");
+    site.reimage(1, &image);
+    site.servers[1].frozen = true;
+    site.bundles.iter_mut().for_each(|bundle| bundle.approved = true);
+    expect(&mut site, None, "AgentMissing", "key_1 key_2 aescbc/key1");
+    site.servers[1].frozen = false;
+    expect(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
+}
+
+#[test]
+fn two_agents_that_read_one_server_prove_nothing() {
+    for before_1_34 in [false, true] {
+        let mut site = Site::new("east", Role::Active, Strategy::Random);
+        (site.before_1_34, site.shared_address) = (before_1_34, true);
+        expect(&mut site, None, "Nodes", "aescbc/key1");
+        assert_eq!(site.concerns()[0], "ServerShared");
+    }
+}
+
+fn report(metrics: &str, hash: &str) -> NodeStatus {
+    let (mut report, mut layout) = (NodeStatus::default(), Layout::default());
+    (layout.hash, layout.rules) = (hash.into(), File::original().rules);
+    report.observe(&layout, Some(&Scrape::Read(Metrics::parse(metrics))), "");
+    report.conclude(Some(0));
+    report
+}
+
+#[test]
+fn only_a_kube_apiserver_accounts_for_an_identity_lease() {
+    let named = |name: &str| format!("{INFO}{{apiserver_id_hash=\"{name}\",hash=\"file\"}} 1");
+    let before_1_34 = "process_start_time_seconds 9\napiserver_storage_transformation_operations_total 1";
+    for (metrics, servers) in
+        [(named(""), 2), (named("another"), 2), (named(&content_hash(b"lease")), 1), (before_1_34.into(), 1)]
+    {
+        let members =
+            Members::new(vec![("a".into(), report(&metrics, "file"))], Vec::new(), &["lease".into()]);
+        assert_eq!(members.nodes().len(), servers, "{metrics}");
+    }
+}
+
+#[test]
+fn an_agent_whose_proofs_do_not_expire_is_named_and_blocks_the_promotion() {
+    let mut site = installed(Strategy::Deterministic(Approval::Manual));
+    expect(&mut site, Some(Request::Rotate), "Approval", "key_1 key_2 aescbc/key1");
+    let mut old = json!(site.reports[&1]);
+    old["evidence"].take();
+    site.reports.insert(1, serde_json::from_value(old).expect("a report"));
+    site.servers[1].frozen = true;
+    site.bundles.iter_mut().for_each(|bundle| bundle.approved = true);
+    expect(&mut site, None, "AgentOutdated", "key_1 key_2 aescbc/key1");
+    site.servers[1].frozen = false;
+    expect(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
+}
+
+#[test]
+fn a_restart_is_advised_only_if_every_key_of_the_server_is_on_disk() {
+    let running = format!("{INFO}{{hash=\"first\"}} 1");
+    assert!(report(&running, "second").advice("f").contains("Keep it running"));
+    for (rules, advice) in [(File::original().rules, "restart it"), (Vec::new(), "Keep it running")] {
+        let (mut report, mut layout) = (report(&running, "first"), Layout::default());
+        (layout.hash, layout.rules) = ("second".into(), rules);
+        report.observe(&layout, Some(&Scrape::Read(Metrics::parse(&running))), "");
+        assert!(report.advice("f").contains(advice), "{}", report.advice("f"));
+    }
+    assert!(report("process_start_time_seconds 9", "first").advice("f").contains("stores plaintext"));
+}
+
+#[test]
+fn a_reload_in_the_second_of_the_write_is_repeated() {
+    let mut site = Site::new("east", Role::Active, Strategy::Random);
+    site.before_1_34 = true;
+    while site.state.plan.generation == 0 {
+        site.round().expect("safety");
+    }
+    site.report(0);
+    site.reload(0);
+    site.report(0);
+    assert_eq!(site.members().1[0].loaded, None);
+    expect(&mut site, None, "Idle", "key_1 aescbc/key1");
+}
+
+#[test]
+fn a_restore_does_not_bring_back_a_replaced_write_key() {
+    let mut site = pruned();
+    let backup = site.clone();
+    expect(&mut site, Some(Request::Emergency), "Idle", "key_2");
+    site.restore(&backup);
+    // `coffer keys recover` writes a file with the backup's write key.
+    let mut recovered = site.clone();
+    recovered.servers.iter_mut().for_each(|server| server.edit(site.seconds, backup.servers[0].file.clone()));
+    assert_repaired(&mut recovered, "key_3");
+    for _ in 0..80 {
+        site.round().expect("safety");
+        assert!(site.servers.iter().all(|server| Some(2) <= server.file.revision()));
+    }
+    assert_repaired(&mut site, "key_3");
+}
+
+#[test]
+fn a_deleted_key_secret_is_replaced() {
+    let mut site = installed(Strategy::Random);
+    site.secrets.clear();
+    expect(&mut site, Some(Request::Rotate), "Idle", "key_2 key_1 aescbc/key1");
+    assert_eq!(site.state.plan.keys, site.secrets);
+    site.servers[1].frozen = true;
+    expect(&mut site, Some(Request::Rotate), "Nodes", "key_2 key_3 key_1 aescbc/key1");
+    site.secrets.pop();
+    site.servers[1].frozen = false;
+    assert_eq!((run(&mut site).as_str(), site.state.revision), ("Idle", 4));
+}

@@ -1,0 +1,243 @@
+//! A model of one node: its file, its API server, and an agent that makes the real decisions.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
+use coffer_config::encryption::reload::content_hash;
+use coffer_keys::rotation::agent::{Layout, Metrics, NodeStatus, Orders, Scrape};
+use coffer_keys::rotation::layout::{KeyId, Rule};
+
+use super::site::{Mistake, RESOURCES, Site};
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct File {
+    generation: u64,
+    padding: u64,
+    pub(super) rules: Vec<Rule>,
+}
+
+impl File {
+    /// Encrypts only Secrets, with one AES-CBC key.
+    pub(super) fn original() -> Self {
+        let adopted = KeyId { prefix: "k8s:enc:aescbc:v1:key1:".into(), check_value: "adopted".into() };
+        Self {
+            rules: vec![Rule { resources: vec!["secrets".into()], keys: vec![adopted] }],
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = &KeyId> {
+        self.rules.iter().flat_map(|rule| &rule.keys)
+    }
+
+    fn hash(&self) -> String {
+        let mut hasher = DefaultHasher::new();
+        self.keys().for_each(|key| (&key.prefix, &key.check_value).hash(&mut hasher));
+        format!("{}/{}/{}", self.generation, self.padding, hasher.finish())
+    }
+
+    pub(super) fn revision(&self) -> Option<u64> {
+        self.rules[0].keys[0].revision()
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Server {
+    pub(super) file: File,
+    pub(super) history: Vec<KeyId>,
+    changed_at: i64,
+    /// `None` while the server runs without its flag.
+    pub(super) loaded: Option<File>,
+    loaded_at: i64,
+    reloaded: bool,
+    started_micros: i64,
+    /// The agent's report, and the orders that it has read with their challenge and version.
+    memory: Option<NodeStatus>,
+    pub(super) fetched: Option<(Orders, String, u64)>,
+    /// Whether the agent cannot get a key of the plan.
+    pub(super) failing: bool,
+    pub(super) frozen: bool,
+    /// Whether the server ignores changes of its file.
+    pub(super) stuck: bool,
+    /// Whether nothing has happened to the node since the last decision to prune.
+    pub(super) audited: bool,
+}
+
+impl Server {
+    /// A node that has had `file` for a while, and whose server starts at `seconds`.
+    pub(super) fn boot(index: usize, file: File, seconds: u64) -> Self {
+        let changed_at = seconds.cast_signed() - 10;
+        let mut server = Self { file, changed_at, started_micros: index as i64, ..Self::default() };
+        server.restart(seconds, true);
+        server
+    }
+
+    pub(super) fn restart(&mut self, seconds: u64, flag: bool) {
+        self.loaded = flag.then(|| self.file.clone());
+        (self.loaded_at, self.reloaded, self.audited) = (seconds.cast_signed(), false, false);
+        self.started_micros =
+            self.started_micros % 10 + 10 * (self.started_micros / 10 + 1).max(self.loaded_at * 100_000);
+    }
+
+    /// Someone other than the agent writes the file.
+    pub(super) fn edit(&mut self, seconds: u64, file: File) {
+        (self.file, self.changed_at, self.audited) = (file, seconds.cast_signed(), false);
+    }
+
+    pub(super) fn crash_agent(&mut self) {
+        (self.memory, self.fetched) = (None, None);
+    }
+
+    pub(super) fn keys(&self, object: usize) -> &[KeyId] {
+        static PLAINTEXT: [KeyId; 1] = [KeyId { prefix: String::new(), check_value: String::new() }];
+        let mut rules = self.loaded.iter().flat_map(|file| &file.rules);
+        let rule = rules.find(|rule| rule.resources.iter().any(|name| name == RESOURCES[object % 2]));
+        rule.map_or(&PLAINTEXT[..], |rule| &rule.keys)
+    }
+
+    pub(super) fn record<'a>(&mut self, keys: impl Iterator<Item = &'a KeyId>) {
+        for key in keys {
+            if !self.history.contains(key) {
+                self.history.push(key.clone());
+            }
+        }
+    }
+
+    fn layout(&self, mistake: Option<Mistake>) -> Layout {
+        let mut layout = Layout::default();
+        (layout.hash, layout.changed_at, layout.rules) =
+            (self.file.hash(), self.changed_at, self.file.rules.clone());
+        let history = self.history.iter().filter(|_| mistake != Some(Mistake::AgentHidesHistory));
+        layout.known = self.file.keys().chain(history).cloned().collect();
+        layout
+    }
+
+    fn metrics(&self, index: usize, before_1_34: bool) -> Metrics {
+        let mut metrics = Metrics::default();
+        metrics.started_micros = self.started_micros;
+        if let Some(file) = &self.loaded {
+            (metrics.hash, metrics.loaded_at) = ((!before_1_34).then(|| file.hash()), Some(self.loaded_at));
+            if !before_1_34 || self.reloaded {
+                metrics.server = content_hash(index.to_string().as_bytes());
+            }
+        }
+        metrics
+    }
+}
+
+impl Site {
+    /// The agent acts on the orders that it read last time, or reads them.
+    pub(super) fn run_agent(&mut self, index: usize) {
+        if self.servers[index].frozen {
+            return;
+        }
+        let Some((orders, challenge, version)) = self.servers[index].fetched.take() else {
+            self.servers[index].fetched = Some((self.orders(index), self.challenge.clone(), self.version));
+            return;
+        };
+        let mut report = self.servers[index].memory.take().unwrap_or_else(|| orders.stored.clone());
+        let (layout, metrics) = (self.servers[index].layout(self.mistake), self.scrape(index));
+        report.observe(&layout, metrics.clone().map(Scrape::Read).as_ref(), &challenge);
+        let generation = orders.plan.generation;
+        let rules = match self.mistake {
+            Some(Mistake::AgentRemovesFromAnyFile) => orders.plan.apply(&layout.rules),
+            _ => report.next_rules(&orders),
+        };
+        let written = generation == 0 || self.write_file(index, generation, rules);
+        let (server, now) = (&mut self.servers[index], self.seconds.cast_signed());
+        if metrics.is_some_and(|metrics| metrics.is_ambiguous(server.changed_at, now)) {
+            (server.file.padding, server.changed_at) = (server.file.padding + 1, now);
+        }
+        server.failing = !written;
+        report.describe(&server.layout(self.mistake));
+        report.conclude(written.then_some(generation));
+        report.stamp(self.now());
+        if version == self.version {
+            self.reports.insert(index, report.clone());
+        }
+        self.servers[index].memory = Some(report);
+    }
+
+    fn orders(&self, index: usize) -> Orders {
+        let mut orders = Orders::default();
+        orders.plan = self.state.plan.clone();
+        orders.promoted = self.promoted.iter().map(KeyId::to_string).collect();
+        if self.mistake == Some(Mistake::AgentFollowsRestore) {
+            orders.promoted.extend(self.servers[index].file.keys().map(KeyId::to_string));
+        }
+        orders.stored = self.reports.get(&index).cloned().unwrap_or_default();
+        let others = self.reports.iter().filter(|(other, _)| **other != index);
+        orders.other_writers = others.flat_map(|(_, report)| report.writers()).cloned().collect();
+        orders
+    }
+
+    fn scrape(&self, index: usize) -> Option<Metrics> {
+        let read = if self.shared_address { 0 } else { index };
+        let server = &self.servers[read];
+        let mut metrics = server.metrics(read, self.before_1_34);
+        match self.mistake {
+            Some(Mistake::AgentKeepsProof) if server.loaded.is_none() => return None,
+            Some(Mistake::AgentReportsBeforeReload) => metrics.hash = Some(server.file.hash()),
+            Some(Mistake::AgentMissesRestart) => metrics.started_micros = index as i64,
+            _ => {}
+        }
+        Some(metrics)
+    }
+
+    /// Returns whether the agent has every key.
+    fn write_file(&mut self, index: usize, generation: u64, rules: Vec<Rule>) -> bool {
+        let secrets = if self.lists_secrets() { &self.secrets[..] } else { &[] };
+        let server = &mut self.servers[index];
+        let old = server.file.clone();
+        let file = File { generation, rules, padding: old.padding };
+        server.record(old.keys().chain(file.keys().filter(|key| secrets.contains(key))));
+        if !file.keys().all(|key| key.is_identity() || server.history.contains(key)) {
+            return false;
+        }
+        if !server.audited && old.keys().any(|key| file.keys().all(|other| other != key)) {
+            self.violation = Some(format!("removed from an unaudited file: server {index}"));
+        }
+        if file.revision().is_some()
+            && file.revision() < old.revision()
+            && self.promoted.iter().all(|key| key.revision() < old.revision())
+        {
+            self.violation = Some(format!("an old write key is back: server {index}"));
+        }
+        if file != old {
+            (server.file, server.changed_at) = (file, self.seconds.cast_signed());
+        }
+        true
+    }
+
+    pub(super) fn reload(&mut self, index: usize) {
+        let (server, now) = (&mut self.servers[index], self.seconds.cast_signed());
+        let too_soon = self.before_1_34 && now <= server.loaded_at;
+        if !server.frozen
+            && !server.stuck
+            && !too_soon
+            && server.loaded.as_ref().is_some_and(|file| *file != server.file)
+        {
+            (server.loaded, server.loaded_at, server.reloaded) = (Some(server.file.clone()), now, true);
+        }
+    }
+
+    /// The agent reads its orders and reports.
+    pub(super) fn report(&mut self, index: usize) {
+        self.servers[index].fetched = None;
+        self.run_agent(index);
+        self.run_agent(index);
+    }
+
+    /// One node catches up completely.
+    pub(super) fn deploy(&mut self, index: usize) {
+        if self.servers[index].fetched.is_some() {
+            self.run_agent(index);
+        }
+        self.report(index);
+        let server = &self.servers[index];
+        if server.loaded.as_ref() != Some(&server.file) {
+            self.pass(2 * u64::from(self.before_1_34));
+            self.reload(index);
+            self.report(index);
+        }
+    }
+}

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::scenarios::{expect, installed, run};
 use super::server::File;
-use super::site::{Site, Value};
+use super::site::{Mistake, Site, Value};
 
 const INFO: &str = "apiserver_encryption_config_controller_last_config_info";
 
@@ -40,6 +40,28 @@ fn what_a_node_wrote_with_the_original_file_is_kept() {
     (0..2).for_each(|object| site.write(2, object, 0));
     assert!(!site.lists_secrets());
     assert_repaired(&mut site, "key_1");
+}
+
+/// Random runs seldom reach the states in which these two matter.
+#[test]
+fn a_hidden_history_and_a_partial_audit_are_caught() {
+    let mut site = pruned();
+    site.mistake = Some(Mistake::AgentHidesHistory);
+    site.join(File::original());
+    site.write(2, 0, 0);
+    repair(&mut site);
+    assert!(site.unreadable().is_some());
+    for mistake in [None, Some(Mistake::AuditSkipsResource)] {
+        let mut site = pruned();
+        let late = site.store[1].clone();
+        site.request(Request::Rotate);
+        while site.state.withdrawn.is_empty() {
+            site.round().expect("safety");
+        }
+        (site.store[1], site.mistake) = (late, mistake);
+        let violation = (0..60).find_map(|_| site.round().err());
+        assert_eq!(violation.is_some_and(|found| found.starts_with("pruned in use")), mistake.is_some());
+    }
 }
 
 #[test]

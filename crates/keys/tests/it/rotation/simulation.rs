@@ -43,28 +43,23 @@ fn no_value_becomes_unreadable_and_the_sites_converge() {
 fn every_planted_mistake_is_caught() {
     // Each search starts at a seed that is known to catch the mistake.
     for (mistake, first, expected) in [
-        (Mistake::AgentReportsBeforeReload, 0, "lacks a key"),
-        (Mistake::ManagerOverlooksNode, 0, "lacks a key"),
-        (Mistake::AuditSkipsResource, 0, "pruned in use"),
-        (Mistake::NoPruneDelay, 0, "pruned in use"),
-        (Mistake::SyncComparesOnlyNames, 0, "lacks a key"),
+        (Mistake::AgentReportsBeforeReload, 14, "lacks a key"),
+        (Mistake::ManagerOverlooksNode, 2, "lacks a key"),
+        (Mistake::NoPruneDelay, 2, "pruned in use"),
+        (Mistake::SyncComparesOnlyNames, 2, "lacks a key"),
         (Mistake::SyncDropsHeldValue, 0, "no convergence"),
         (Mistake::AgentKeepsProof, 1, "healthy but unreadable"),
-        (Mistake::AgentMissesRestart, 1, "removed from an unaudited file"),
-        (Mistake::AgentRemovesFromAnyFile, 1, "removed from an unaudited file"),
-        (Mistake::AgentHidesHistory, 1, "no convergence"),
+        (Mistake::AgentMissesRestart, 79, "removed from an unaudited file"),
+        (Mistake::AgentRemovesFromAnyFile, 79, "removed from an unaudited file"),
         (Mistake::AgentFollowsRestore, 1, "an old write key is back"),
-        (Mistake::ManagerAcceptsOldAnswer, 1, "lacks a key"),
+        (Mistake::ManagerAcceptsOldAnswer, 7, "lacks a key"),
         (Mistake::ManagerIgnoresLeases, 1, "healthy but unreadable"),
-        (Mistake::ManagerIgnoresRestore, 1, "no convergence"),
+        (Mistake::ManagerIgnoresRestore, 39, "no convergence"),
     ] {
-        let caught = (first..first + 100)
+        let caught = (first..first + 600)
             .step_by(2)
             .find(|seed| simulate(*seed, Some(mistake)).is_err_and(|found| found.starts_with(expected)));
-        let Some(seed) = caught else {
-            report(&format!("{mistake:?} MISSED"));
-            continue;
-        };
+        let seed = caught.unwrap_or_else(|| panic!("{mistake:?} was not caught"));
         report(&format!("{mistake:?}: caught by seed {seed}"));
         assert!(simulate(seed, None).is_ok(), "seed {seed} fails without {mistake:?}");
     }

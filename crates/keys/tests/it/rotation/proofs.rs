@@ -195,6 +195,8 @@ fn a_restore_does_not_bring_back_a_replaced_write_key() {
     let backup = site.clone();
     expect(&mut site, Some(Request::Emergency), "Idle", "key_2");
     site.restore(&backup);
+    let mut mistaken = Site { mistake: Some(Mistake::AgentFollowsRestore), ..site.clone() };
+    assert!(mistaken.round().is_err_and(|found| found.starts_with("an old write key is back")));
     // `coffer keys recover` writes a file with the backup's write key.
     let mut recovered = site.clone();
     recovered.servers.iter_mut().for_each(|server| server.edit(site.seconds, backup.servers[0].file.clone()));

@@ -51,7 +51,6 @@ fn every_planted_mistake_is_caught() {
         (Mistake::AgentKeepsProof, 1, "healthy but unreadable"),
         (Mistake::AgentMissesRestart, 79, "removed from an unaudited file"),
         (Mistake::AgentRemovesFromAnyFile, 79, "removed from an unaudited file"),
-        (Mistake::AgentFollowsRestore, 1, "an old write key is back"),
         (Mistake::ManagerAcceptsOldAnswer, 7, "lacks a key"),
         (Mistake::ManagerIgnoresLeases, 1, "healthy but unreadable"),
         (Mistake::ManagerIgnoresRestore, 39, "no convergence"),

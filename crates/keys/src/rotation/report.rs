@@ -13,7 +13,7 @@ use super::spec::format_millis;
 use super::status::{Condition, DeployState, HistoryEntry, NodeStatus, STALE_AFTER, is_recent};
 
 /// A JSON array of the check values of the keys that `coffer keys export` has saved.
-const EXPORTED: &str = "coffer.dev/exported-keys";
+pub(super) const EXPORTED: &str = "coffer.dev/exported-keys";
 /// A warning names this many keys.
 const NAMED_KEYS: usize = 5;
 

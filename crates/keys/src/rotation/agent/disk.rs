@@ -159,7 +159,7 @@ pub fn read_bounded(path: &Path) -> io::Result<SecretBytes> {
 }
 
 /// `encryption-provider-<suffix>` for `encryption-provider.conf`.
-fn sibling(path: &Path, suffix: &str) -> PathBuf {
+pub(crate) fn sibling(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.file_stem().unwrap_or_default().to_owned();
     name.push(format!("-{suffix}"));
     path.with_file_name(name)

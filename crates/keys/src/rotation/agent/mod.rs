@@ -18,6 +18,7 @@ use coffer_types::time::Clock;
 use serde_json::json;
 
 pub use decide::{Layout, Orders, Scrape};
+pub(super) use disk::sibling;
 pub use disk::{NodeFile, create_private, read_bounded};
 pub use proof::{Metrics, Proof};
 

@@ -140,6 +140,39 @@ fn a_plain_export_survives_reencoding_but_no_damage() {
     }
 }
 
+#[test]
+fn an_export_that_could_not_be_read_is_not_written() {
+    let (directory, path) = node();
+    let (out, mut collection) = (directory.path().join("keys.json"), of_node(&path));
+    collection.add_root(vec![5; 31].into());
+    assert!(collection.write(&out, &Protection::Plain, NOW).is_err() && !out.exists());
+}
+
+#[test]
+fn no_error_quotes_a_secret_that_was_given_in_the_wrong_place() {
+    let (directory, path) = node();
+    let [export, private, root, history] =
+        ["export", "identity", "root", "enc-history.bak"].map(|name| directory.path().join(name));
+    of_node(&path).write(&export, &Protection::Plain, NOW).expect("written");
+    let key = age::pq::Identity::generate().to_string();
+    std::fs::write(&private, key.expose_secret()).expect("written");
+    std::fs::write(&root, STANDARD.encode([1; 32])).expect("written");
+    let pasted = PathBuf::from(key.expose_secret());
+    for file in [&path, &export, &private, &root, &history, &pasted] {
+        let (mut collection, mut identities) = (Collection::default(), Identities::default());
+        let results = [
+            collection.add_config(file),
+            collection.add_history(file),
+            collection.add_export(file, &identities),
+            identities.add_file(file),
+        ];
+        let shown = format!("{results:?} {:?}", collection.damage());
+        for secret in ["AQEB", "AgIC", "CQkJ", &key.expose_secret()[20..40]] {
+            assert!(!shown.contains(secret), "{shown}");
+        }
+    }
+}
+
 fn rules(text: &str) -> Json {
     json!(KeyFile::parse("file", config(text).as_bytes()).expect("valid").rules)
 }
@@ -182,6 +215,14 @@ async fn a_replaced_node_names_the_pruned_keys_until_an_earlier_export_is_merged
     fake.page(CONFIG)["status"]["deployStatus"]["cp-4"] =
         json!({"evidence": {"known": rules("secrets: aescbc/pruned/7")[0]["keys"]}});
     assert_eq!(missing(&mut collection, &fake).await, ["aescbc/key1 on cp-3", "aescbc/pruned on cp-4"]);
+}
+
+#[tokio::test]
+async fn a_key_that_only_a_running_server_has_is_missing() {
+    let mut fake = cluster();
+    fake.page(CONFIG)["status"]["deployStatus"]["cp-2"]["evidence"] =
+        json!({"served": rules("secrets: aescbc/overwritten/7 identity")});
+    assert_eq!(missing(&mut of_node(&node().1), &fake).await, ["aescbc/overwritten on cp-2"]);
 }
 
 #[tokio::test]

@@ -206,3 +206,41 @@ fn resources_that_share_a_kms_plugin_share_a_rule() {
     assert_eq!(layout(&result), "secrets,configmaps: kms/vault aescbc/key1 identity");
     assert_eq!((result.decrypted["aescbc/key1"], result.undecryptable["kms/vault"]), (1, 1));
 }
+
+#[test]
+fn a_history_entry_with_a_wrong_check_value_is_still_tried() {
+    let (directory, mut collection) = (tempfile::tempdir().expect("a directory"), Collection::default());
+    let path = directory.path().join("history");
+    let secret = STANDARD.encode([1; 32]);
+    let entry = json!({"type": "aescbc", "keyName": "key1", "secretBase64": secret, "checkValue": "edited"});
+    std::fs::write(&path, entry.to_string()).expect("written");
+    collection.add_history(&path).expect("a history");
+    assert_eq!((collection.keys().len(), collection.damage().len()), (0, 1));
+    let result = recovered_with(&written(A, "secrets", 1), collection.into_sources("/registry".to_owned()));
+    assert_eq!(result.decrypted["aescbc/key1"], 1);
+}
+
+#[test]
+fn a_wildcard_from_the_backup_leaves_the_seed_bundles_in_plaintext() {
+    let plaintext = |plural: &str, mut object: Json| {
+        (object["apiVersion"], object["kind"]) = (json!("cluster.alauda.io/v1alpha1"), json!("Object"));
+        let (key, plain) =
+            (format!("/registry/cluster.alauda.io/{plural}/a"), object.to_string().into_bytes());
+        Record { resource: "", key, stored: plain.clone(), plain }
+    };
+    let mut records = written("secrets: aesgcm/key_1/2", "secrets", 1);
+    records.extend([
+        plaintext("etcdkeyseedbundles", json!({"spec": {"revision": 1}})),
+        plaintext("etcdencryptionconfigs", json!({"status": {"rotation": {"loadedResources": ["*.*"]}}})),
+    ]);
+    let mut sources = Sources { roots: Vec::new(), keys: KeyFile::default(), prefix: "/registry".to_owned() };
+    sources.keys.add_revision(1, &STANDARD.encode([2; 32]).into());
+    let result = recovered_with(&records, sources);
+    let server = server(result.content.expose());
+    let encrypts = |group, plural| {
+        server.transformer_for(group, plural).to_storage(b"{}", b"key").expect("stored") != b"{}"
+    };
+    assert!(encrypts("", "pods"));
+    assert!(!encrypts("cluster.alauda.io", "etcdkeyseedbundles"));
+    assert!(!encrypts("cluster.alauda.io", "etcdencryptionconfigs"));
+}

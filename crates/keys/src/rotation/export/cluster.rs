@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coffer_crypto::check_value::root_check_value;
 use coffer_runtime::api::{Api, ApiError, SECRETS};
 use coffer_types::SecretBytes;
-use serde::{Deserialize as _, Serialize};
+use serde::Serialize;
 use serde_json::{Value as Json, json};
 
 use super::{Collection, Written};
@@ -13,8 +13,8 @@ use crate::rotation::Error;
 use crate::rotation::kinds::{self, BUNDLES, CONFIG_NAME, CONFIGS, Config, ROOT_SECRET, annotation, text};
 use crate::rotation::layout::KeyId;
 use crate::rotation::material::{KeySecret, Seed, derive_bundle, read_root};
+use crate::rotation::report::EXPORTED;
 
-const EXPORTED_KEYS: &str = "coffer.dev/exported-keys";
 /// Each report of an agent can make an update of the annotation conflict.
 const ATTEMPTS: usize = 20;
 
@@ -90,10 +90,10 @@ impl Collection {
     fn missing(&self, config: Option<&Config>, underived: &[Json]) -> Vec<Missing> {
         let reports = config.map(Config::nodes).unwrap_or_default();
         let mut holders: BTreeMap<&KeyId, BTreeSet<&String>> = BTreeMap::new();
-        let histories: Vec<_> =
-            reports.iter().map(|(node, _)| config.map(|config| history(config, node))).collect();
-        for ((node, report), history) in reports.iter().zip(&histories) {
-            for key in report.rules.iter().flat_map(|rule| &rule.keys).chain(history.iter().flatten()) {
+        for (node, report) in &reports {
+            // After its file was overwritten, a server may be the last holder of a key.
+            let rules = report.rules.iter().chain(report.served().unwrap_or_default());
+            for key in rules.flat_map(|rule| &rule.keys).chain(report.known()) {
                 holders.entry(key).or_default().insert(node);
             }
         }
@@ -149,11 +149,6 @@ impl Coverage {
     }
 }
 
-/// The keys of a node's history. Older agents do not report them.
-fn history(config: &Config, node: &str) -> Vec<KeyId> {
-    Vec::deserialize(&config.object["status"]["deployStatus"][node]["evidence"]["known"]).unwrap_or_default()
-}
-
 /// The roots of earlier dimensions. They have no label, so each must prove itself on a bundle.
 async fn roots_of(api: &Api, bundles: &[Json]) -> Result<Vec<SecretBytes>, ApiError> {
     let mut roots = Vec::new();
@@ -183,12 +178,12 @@ pub async fn record(api: &Api, written: &Written) -> Result<bool, Error> {
 
 async fn try_record(api: &Api, written: &Written) -> Result<(), Error> {
     let config = Config::get(api).await?;
-    let before: BTreeSet<String> = match annotation(&config.object, EXPORTED_KEYS) {
+    let before: BTreeSet<String> = match annotation(&config.object, EXPORTED) {
         "" => BTreeSet::new(),
         listed => serde_json::from_str(listed).map_err(|_| {
             Error::Rejected(format!(
-                "{EXPORTED_KEYS} is not a JSON array of strings; remove it with: \
-                 kubectl annotate eec {CONFIG_NAME} {EXPORTED_KEYS}-"
+                "{EXPORTED} is not a JSON array of strings; remove it with: \
+                 kubectl annotate eec {CONFIG_NAME} {EXPORTED}-"
             ))
         })?,
     };
@@ -197,7 +192,7 @@ async fn try_record(api: &Api, written: &Written) -> Result<(), Error> {
         return Ok(());
     }
     let version = &config.object["metadata"]["resourceVersion"];
-    let annotations = json!({EXPORTED_KEYS: json!(after).to_string()});
+    let annotations = json!({EXPORTED: json!(after).to_string()});
     let body = json!({"metadata": {"resourceVersion": version, "annotations": annotations}});
     Ok(kinds::patch(api, &CONFIGS, CONFIG_NAME, "", &body).await?)
 }

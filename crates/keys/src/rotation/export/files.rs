@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 
 use super::{Collection, Identities};
 use crate::rotation::Error;
-use crate::rotation::agent::read_bounded;
+use crate::rotation::agent::{read_bounded, sibling};
 use crate::rotation::file::KeyFile;
 
 /// The limit of [`read_bounded`].
@@ -76,14 +76,19 @@ impl Collection {
     /// Returns the number of keys in a history.
     fn add_entries(&mut self, path: &Path) -> Result<usize, Error> {
         let text = utf8(read(path)?);
-        let mut added = 0;
+        let mut found = 0;
         for (index, entry) in entries(text.expose()).into_iter().enumerate() {
-            match entry.and_then(|entry| self.keys.add_entry(&entry)) {
-                Some(_) => added += 1,
-                None => self.damage.push(format!("entry {} of {} is damaged", index + 1, path.display())),
+            let mut entry = entry.unwrap_or_default();
+            if self.keys.add_entry(&entry).is_some() {
+                found += 1;
+                continue;
+            }
+            self.damage.push(format!("entry {} of {} is damaged", index + 1, path.display()));
+            if entry.as_object_mut().and_then(|fields| fields.remove("checkValue")).is_some() {
+                found += usize::from(self.doubtful.add_entry(&entry).is_some());
             }
         }
-        Ok(added)
+        Ok(found)
     }
 }
 
@@ -130,13 +135,12 @@ pub(super) fn utf8(content: SecretBytes) -> SecretBytes {
     characters.map(|character| character.unwrap_or(char::REPLACEMENT_CHARACTER)).collect::<String>().into()
 }
 
-/// The agent's `encryption-provider-<suffix>` for `encryption-provider.conf`.
-fn sibling(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = path.file_stem().unwrap_or_default().to_owned();
-    name.push(format!("-{suffix}"));
-    path.with_file_name(name)
-}
-
 fn unreadable(path: &Path, cause: &dyn std::fmt::Display) -> Error {
-    Error::Rejected(format!("cannot read {}: {cause}", path.display()))
+    let name = path.display().to_string();
+    Error::Rejected(match name.contains("AGE-SECRET-KEY-") {
+        true => {
+            "an age private key was given in place of a file; specify the file that contains it".to_owned()
+        }
+        false => format!("cannot read {name}: {cause}"),
+    })
 }

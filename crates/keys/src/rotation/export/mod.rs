@@ -23,6 +23,8 @@ use super::recover::Sources;
 #[derive(Debug, Default)]
 pub struct Collection {
     keys: KeyFile,
+    /// Keys that contradict their check values. Only a backup can show which of the two is damaged.
+    doubtful: KeyFile,
     roots: Vec<SecretBytes>,
     damage: Vec<String>,
 }
@@ -77,7 +79,8 @@ impl Collection {
     }
 
     /// The input of a recovery of a backup whose etcd keys start with `prefix`.
-    pub fn into_sources(self, prefix: String) -> Sources {
+    pub fn into_sources(mut self, prefix: String) -> Sources {
+        self.keys.merge(self.doubtful);
         Sources { roots: self.roots, keys: self.keys, prefix }
     }
 
@@ -87,7 +90,11 @@ impl Collection {
         if check_values.is_empty() && self.roots.is_empty() {
             return Err(Error::rejected("found no key to export"));
         }
-        let content = protection.apply(self.encode(now))?;
+        let plain = self.encode(now);
+        Self::default()
+            .decode(plain.expose())
+            .map_err(|cause| Error::Rejected(format!("the export would be unreadable: {cause}")))?;
+        let content = protection.apply(plain)?;
         if files::LARGEST_FILE < content.len() {
             return Err(Error::rejected("the export would be larger than 16 MiB"));
         }

@@ -8,6 +8,7 @@ use coffer_types::random::{Random, uuid};
 use super::Inventory;
 use super::trial::Usage;
 use crate::rotation::file::KeyFile;
+use crate::rotation::kinds::PLAINTEXT_RESOURCES;
 use crate::rotation::layout::{KeyId, Rule, covers, distinct, revision_of};
 use crate::rotation::{Error, generate};
 
@@ -46,9 +47,14 @@ impl Evidence<'_> {
     fn resources(&self) -> Vec<String> {
         let in_files = self.keys.layouts().flatten().flat_map(|rule| &rule.resources);
         let names = self.inventory.state.loaded_resources.iter().chain(self.usage.keys()).chain(in_files);
-        let names: Vec<String> = names
+        let mut names: Vec<String> = names
             .map(|name| if name.starts_with('*') { name } else { name.trim_end_matches('.') }.to_owned())
             .collect();
+        // The state records a wildcard without its exemptions, and a root cannot read an encrypted bundle.
+        let covered = |kind: &&str| names.iter().any(|name| covers(name, kind));
+        if !self.inventory.bundles.is_empty() && PLAINTEXT_RESOURCES.iter().any(covered) {
+            names.extend(PLAINTEXT_RESOURCES.map(str::to_owned));
+        }
         let mut names = distinct(names.iter());
         names.sort_by_key(|name| (name.matches('*').count(), name != "secrets"));
         names

@@ -25,6 +25,11 @@ const MARKER: &str = "/api/v1/namespaces/kube-public/configmaps/etcd-sync";
 const REPORT: &str = "/api/v1/namespaces/kube-public/configmaps/etcd-encryption-standby-status";
 const FENCE: &str = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings/coffer-standby";
 
+fn report() -> Json {
+    let evidence = json!({"observedAt": NOW, "responds": true, "startedMicros": 1, "served": []});
+    json!({"state": "Success", "observedAt": NOW, "loadedGeneration": 1, "evidence": evidence})
+}
+
 fn active() -> FakeApi {
     let container = json!({
         "command": [
@@ -38,7 +43,7 @@ fn active() -> FakeApi {
         "spec": {"keyStrategy": "deterministic", "deterministic": {"replicationGroupID": "g", "activationPolicy": "ready-approval"}},
         "status": {
             "observedAt": NOW, "rotation": {"role": "Active", "plan": {"generation": 1}},
-            "deployStatus": {"10.0.0.1": {"state": "Success", "observedAt": NOW, "loadedGeneration": 1}},
+            "deployStatus": {"10.0.0.1": report()},
             "conditions": [{"type": "Audited", "status": "True"}, {"type": "Reconciled", "status": "True"}],
         },
     });
@@ -115,7 +120,7 @@ async fn each_fault_of_one_cluster_fails_its_own_check() {
     let live = json!({"spec": {"renewTime": NOW}});
     check(&[], "").await;
     for (change, expected) in [
-        (("/version", "gitVersion", json!("v1.25.3")), "Version Failed"),
+        (("/version", "gitVersion", json!("v1.29.9")), "Version Failed"),
         (("/version", "gitVersion", json!("v1.33.0")), "Version Warning"),
         (("/version", "gitVersion", json!("")), "Version Unknown"),
         ((REVIEWS, "status/allowed", json!(false)), "Access Failed"),
@@ -149,6 +154,52 @@ async fn each_fault_of_one_cluster_fails_its_own_check() {
         ),
     ] {
         check(&[change], expected).await;
+    }
+}
+
+#[tokio::test]
+async fn an_agent_passes_only_with_a_proof_that_the_manager_accepts() {
+    for (path, value, expected) in [
+        ("status/deployStatus/10.0.0.1/evidence", Json::Null, "Agents Failed"),
+        ("status/deployStatus/10.0.0.1/evidence/observedAt", json!(EARLIER), "Agents Failed"),
+        ("status/deployStatus/10.0.0.1/evidence/responds", json!(false), "Agents Unknown"),
+        ("status/deployStatus/10.0.0.1/evidence/served", Json::Null, "Agents Unknown"),
+        // An agent that has loaded its file repeats a failure of the condition Derived.
+        ("status/deployStatus/10.0.0.1/state", json!("UpdateFailed"), ""),
+    ] {
+        check(&[(CONFIG, path, value)], expected).await;
+    }
+    let shared = (CONFIG, "status/deployStatus/cp-2", report());
+    check(&[shared], "Encryption Unknown, Reload Unknown, Mount Unknown, Agents Failed").await;
+}
+
+#[tokio::test]
+async fn a_pending_audit_needs_only_patience() {
+    let pending = json!({"type": "Audited", "status": "Unknown", "reason": "AuditPending"});
+    let diagnosis = evaluate(&site(&changed(active(), &[(CONFIG, "status/conditions/0", pending)])).await);
+    assert_eq!(concerns(&diagnosis), "Audit Unknown");
+    assert!(diagnosis.checks.iter().flat_map(|check| &check.fix).all(|fix| fix.starts_with("try again")));
+}
+
+#[tokio::test]
+async fn a_provider_manages_only_a_control_plane_that_has_no_node() {
+    let version = |text: &str| ("/version", "gitVersion", json!(text));
+    let label =
+        |name: &str| ("/api/v1/nodes?limit=1", "items", json!([{"metadata": {"labels": {name: "1"}}}]));
+    for (sign, name) in [
+        (version("v1.37.0-eks-4096722"), "Amazon EKS"),
+        (version("v1.37.0-gke.1000"), "Google GKE"),
+        (version("v1.35.7-aliyun.1"), "Alibaba ACK"),
+        (version("v1.36.5+IKS"), "IBM Cloud"),
+        (label("kubernetes.azure.com/cluster"), "Azure AKS"),
+        (label("doks.digitalocean.com/node-id"), "DigitalOcean"),
+        (label("lke.linode.com/pool-id"), "Akamai LKE"),
+    ] {
+        check(std::slice::from_ref(&sign), "").await;
+        let changes = [sign, (NODES, "items", json!([]))];
+        check(&changes, "Distribution Failed").await;
+        let warning = distribution_warning(&changed(active(), &changes).api(), &clock()).await;
+        assert!(warning.is_some_and(|warning| warning.starts_with(name)), "{name}");
     }
 }
 
@@ -197,8 +248,6 @@ async fn distributions_that_own_the_file_are_named() {
         ),
         (vec![(NODES, "items/0/status/nodeInfo/osImage", json!("Talos (v1.13.7)"))], "Talos", "Failed"),
         (vec![("/apis", "groups", json!([{"name": "config.openshift.io"}]))], "OpenShift", "Failed"),
-        (vec![version("v1.37.0-eks-4096722")], "Amazon EKS", "Failed"),
-        (vec![version("v1.37.0-gke.1000")], "Google GKE", "Failed"),
     ] {
         check(&changes, &format!("Distribution {outcome}")).await;
         let warning = distribution_warning(&changed(active(), &changes).api(), &clock()).await;

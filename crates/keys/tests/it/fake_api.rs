@@ -14,7 +14,7 @@ pub(crate) const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
 
 #[derive(Clone, Default)]
 pub(crate) struct FakeApi {
-    /// By path. A number is the status of an error, a string is plain text, and no entry is a 404.
+    /// By path, with or without a query. A number is the status of an error, a string is plain text, and no entry is a 404.
     pub(crate) pages: BTreeMap<String, Json>,
     /// The statuses of the next patches, the last one first.
     pub(crate) patch_errors: Arc<Mutex<Vec<u16>>>,
@@ -38,7 +38,8 @@ impl FakeApi {
 
     async fn respond(&self, request: http::Request<Body>) -> http::Response<Body> {
         let (head, body) = request.into_parts();
-        let mut page = self.pages.get(head.uri.path()).filter(|page| !page.is_null()).cloned();
+        let page = self.pages.get(&head.uri.to_string()).or(self.pages.get(head.uri.path()));
+        let mut page = page.filter(|page| !page.is_null()).cloned();
         if head.method != "GET" {
             let body = serde_json::from_slice(&body.collect_bytes().await.expect("a body")).expect("JSON");
             self.sent.lock().push((head.uri.path().to_owned(), body));

@@ -73,10 +73,13 @@ fn self_hosted(platform: &Platform) -> Option<Concern> {
 }
 
 fn managed(platform: &Platform) -> Option<Concern> {
+    // Providers use the same versions for clusters whose control-plane nodes belong to the customer.
+    if !platform.control_plane.as_ref().is_ok_and(Vec::is_empty) {
+        return None;
+    }
     let version = platform.version.as_deref().unwrap_or_default();
-    let hidden = platform.control_plane.as_ref().is_ok_and(Vec::is_empty);
     let labelled = |label: &str| {
-        hidden && platform.any_node.as_ref().is_ok_and(|node| node["metadata"]["labels"][label].is_string())
+        platform.any_node.as_ref().is_ok_and(|node| node["metadata"]["labels"][label].is_string())
     };
     let by_version = MANAGED_VERSIONS.iter().find(|(part, _)| version.contains(part));
     let (_, name) = by_version.or_else(|| MANAGED_LABELS.iter().find(|(label, _)| labelled(label)))?;

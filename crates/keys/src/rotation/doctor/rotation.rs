@@ -4,7 +4,7 @@ use serde_json::Value as Json;
 
 use super::{Concern, Finding, Site, Subject, failed, known, unknown, warning};
 use crate::rotation::kinds::{Config, text};
-use crate::rotation::status::{Condition, DeployState, STALE_AFTER, is_recent};
+use crate::rotation::status::{Condition, DeployState, NodeStatus, STALE_AFTER, is_recent};
 
 const AUDITED: &str = "Audited";
 const INIT: &str = "set it up with: coffer keys init";
@@ -96,20 +96,50 @@ fn agents(site: &Site) -> Finding {
             START_AGENTS,
         ));
     }
-    let broken = |state| matches!(state, DeployState::UpdateFailed | DeployState::RestartFailed);
-    if let Some((name, report)) = reports.iter().find(|(_, report)| broken(report.state)) {
-        return Err(failed(format!("{name}: {}", report.message), "fix this on the node; its agent retries"));
+    let findings = reports.iter().filter_map(|(name, report)| agent(name, report, &reports).err());
+    let names: Vec<&str> = reports.iter().map(|(name, _)| name.as_str()).collect();
+    let worst = findings.min_by_key(|concern| std::cmp::Reverse(concern.outcome));
+    worst.map_or_else(|| Ok(format!("the file is loaded on {}", names.join(", "))), Err)
+}
+
+/// Judges one report as the manager does before it promotes or prunes a key.
+fn agent(name: &str, report: &NodeStatus, all: &[(String, NodeStatus)]) -> Result<(), Concern> {
+    let shares = |other: &NodeStatus| report.process().is_some() && other.process() == report.process();
+    if let Some((twin, _)) = all.iter().find(|(twin, other)| twin != name && shares(other)) {
+        return Err(failed(
+            format!("the agents of {name} and {twin} read the same API server"),
+            "give each agent its own --apiserver-url",
+        ));
     }
-    match reports.iter().find(|(_, report)| report.state != DeployState::Success) {
-        Some((name, _)) => Err(unknown(
-            format!("the server of {name} has not loaded its file yet"),
-            "follow it with: coffer keys status --wait",
-        )),
-        None => {
-            let names: Vec<&str> = reports.iter().map(|(name, _)| name.as_str()).collect();
-            Ok(format!("the file is loaded on {}", names.join(", ")))
+    match report.state {
+        // With a loaded file, the agent only repeats the condition Derived.
+        DeployState::UpdateFailed if report.loaded_generation.is_some() => {}
+        DeployState::UpdateFailed | DeployState::RestartFailed => {
+            return Err(failed(
+                format!("{name}: {}", report.message),
+                "fix this on the node; its agent retries",
+            ));
         }
+        DeployState::Processing | DeployState::Updated => {
+            return Err(unknown(
+                format!("the server of {name} has not loaded its file yet"),
+                "follow it with: coffer keys status --wait",
+            ));
+        }
+        DeployState::Success => {}
     }
+    if report.evidence.is_none() {
+        return Err(failed(
+            format!("the agent of {name} is outdated, so no key is promoted or pruned"),
+            "upgrade coffer keys agent on that node",
+        ));
+    }
+    report.process().and(report.served()).map(drop).ok_or_else(|| {
+        unknown(
+            format!("the keys of the API server on {name} are unknown: {}", report.message),
+            "check that the server is running, and that its agent can read its metrics",
+        )
+    })
 }
 
 /// A Node's name, then its addresses.
@@ -161,7 +191,10 @@ fn conditions(site: &Site) -> Vec<Finding> {
 fn unhealthy(condition: &Condition) -> Option<Concern> {
     let Condition { kind, status, reason, message, .. } = condition;
     let message = format!("{kind} is {status} ({reason}): {message}");
-    let fix = format!("follow the message, or look up {reason} under Problems in docs/keys.md");
+    let fix = match reason.as_str() {
+        "AuditPending" => "try again after the manager's next audit".to_owned(),
+        _ => format!("follow the message, or look up {reason} under Problems in docs/keys.md"),
+    };
     match status.as_str() {
         "True" => None,
         "False" => Some(failed(message, fix)),

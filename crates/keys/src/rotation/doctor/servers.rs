@@ -15,8 +15,8 @@ const RELOAD_HOOK: &str = "poststarthook/start-encryption-provider-config-automa
 const CONFIG_INFO: &str = "apiserver_encryption_config_controller_last_config_info";
 const LAST_RELOAD: &str = "apiserver_encryption_config_controller_automatic_reload_last_timestamp_seconds";
 const TRANSFORMATIONS: &str = "apiserver_storage_transformation_operations_total";
-/// The first minor version that reloads the file.
-const RELOADS_SINCE: u32 = 26;
+/// The oldest minor version that rotation supports.
+const SUPPORTED_SINCE: u32 = 30;
 /// The first minor version that publishes the hash of its file.
 const HASH_SINCE: u32 = 34;
 
@@ -26,9 +26,9 @@ pub(super) fn version(site: &Site) -> Finding {
         None => {
             Err(unknown(format!("cannot parse the version {version:?}"), "check it with: kubectl version"))
         }
-        Some(..RELOADS_SINCE) => Err(failed(
-            format!("{version} cannot reload its encryption file"),
-            format!("upgrade to Kubernetes 1.{RELOADS_SINCE} or later"),
+        Some(..SUPPORTED_SINCE) => Err(failed(
+            format!("key rotation does not support {version}"),
+            format!("upgrade to Kubernetes 1.{SUPPORTED_SINCE} or later"),
         )),
         Some(..HASH_SINCE) => Err(warning(
             format!(

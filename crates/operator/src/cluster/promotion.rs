@@ -2,13 +2,13 @@
 
 use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey, Preconditions, Resource};
 use coffer_runtime::events::Severity;
-use serde_json::Value as Json;
 
 use super::child::Child;
 use super::succession::living_parents;
 use super::{CLUSTER_EXTERNAL_SECRET, CLUSTER_PUSH_SECRET, Kind};
 use crate::object::Meta;
 use crate::shared::Shared;
+use crate::wire;
 
 /// Attempts to remove the finalizer while the garbage collector edits the same list.
 const ATTEMPTS: usize = 3;
@@ -32,7 +32,7 @@ pub(crate) async fn make_way(
     };
     let api = &shared.api;
     let read = async || {
-        let object: Json = api.get(resource, key).await?.unwrap_or_default();
+        let object = shared.look_up(resource, key).await?.map(wire::Object::into_json).unwrap_or_default();
         Ok::<_, ApiError>(Meta::of(&object).filter(|meta| meta.uid == uid).map(|meta| (meta, object)))
     };
     let Some((meta, object)) = read().await? else { return Ok(true) };
@@ -66,7 +66,8 @@ async fn waiting_parent(shared: &Shared, kind: &Kind, key: &ObjectKey) -> Result
     if parents.is_empty() {
         return Ok(None);
     }
-    let namespace: Option<Json> = shared.api.get(&NAMESPACES, &ObjectKey::new("", &key.namespace)).await?;
+    let namespace =
+        shared.look_up(&NAMESPACES, &ObjectKey::new("", &key.namespace)).await?.map(wire::Object::into_json);
     let Some(namespace) = namespace.as_ref().and_then(Meta::of).filter(|it| !it.is_deleting()) else {
         return Ok(None);
     };

@@ -725,6 +725,9 @@ async fn promote(family: &mut Family, generator: &str, operator_runs: bool) -> J
     family.restart().await;
     family.test.world.pass_collecting(seconds(600)).await;
     assert_ne!(family.state()[0], before[0]);
+    let mut requests = api.take();
+    requests.retain(|seen| seen.client == "operator");
+    crate::role::check(&requests).unwrap();
     before
 }
 

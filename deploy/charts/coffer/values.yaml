@@ -345,8 +345,8 @@ sync:
   etcdPrefix: /registry
   # Not replicated. The namespaces of this release are always added; add those of the Active's release if they differ.
   localNamespaces: [default]
-  # The admission policy that keeps Jobs from running on the Standby. Without it, they are not replicated.
-  fence: true
+  # Leaves out the admission policy that keeps Jobs from running on the Standby. Without it, they are not replicated.
+  skipFence: false
   # The ID of a `coffer sync plan` whose overwrites and deletions you accept. An ID works once.
   approve: ""
   # A Secret whose key `kubeconfig` selects the Active.

@@ -39,7 +39,8 @@ data:
 
 {{- /* Without a cluster, Helm knows no kinds at all. */}}
 {{- $kinds := .Capabilities.APIVersions }}
-{{- if and $v.fence (or ($kinds.Has "admissionregistration.k8s.io/v1/ValidatingAdmissionPolicy") (not ($kinds.Has "v1/ConfigMap"))) }}
+{{- $presumed := and (not ($kinds.Has "v1/ConfigMap")) (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) }}
+{{- if and (not $v.skipFence) (or $presumed ($kinds.Has "admissionregistration.k8s.io/v1/ValidatingAdmissionPolicy")) }}
 {{- range .Files.Get "files/sync-fence.yaml" | required "files/sync-fence.yaml is missing" | splitList "\n---\n" }}
 {{- $object := fromYaml . }}
 {{- $live := lookup $object.apiVersion $object.kind "" $object.metadata.name }}

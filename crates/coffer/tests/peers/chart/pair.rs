@@ -63,6 +63,20 @@ fn a_standby_gets_the_fence_and_a_scoped_operator_may_read_the_marker() {
 }
 
 #[test]
+fn the_fence_is_left_out_only_on_request_or_without_its_api() {
+    // With `--reuse-values`, a value that the previous chart lacked is null.
+    for (flag, expected) in [
+        ("--set=sync.skipFence=null", true),
+        ("--set=sync.skipFence=true", false),
+        ("--kube-version=1.29.0", false),
+        ("--api-versions=v1/ConfigMap", false),
+    ] {
+        let objects = render(&format!("{SYNC} {flag}"));
+        assert_eq!(objects.iter().any(|it| it["kind"] == "ValidatingAdmissionPolicy"), expected, "{flag}");
+    }
+}
+
+#[test]
 fn the_operator_and_restarts_idle_on_a_standby() {
     let (etcd, directory) = (Etcd::start(), tempfile::tempdir().expect("a directory"));
     let pki = Pki::create(&directory.path().join("pki"));

@@ -6,6 +6,17 @@ use super::super::diff::{Diff, Entry};
 use super::super::owners::Lineage;
 use super::super::{Error, Link, Rules};
 
+/// The other kinds that people create and the first release copied.
+const OTHER_KINDS: &[&str] = &[
+    "devicetaintrules/",
+    "groupsnapshot.storage.k8s.io/volumegroupsnapshotcontents/",
+    "groupsnapshot.storage.k8s.io/volumegroupsnapshots/",
+    "persistentvolumeclaims/",
+    "resourceclaims/",
+    "snapshot.storage.k8s.io/volumesnapshotcontents/",
+    "snapshot.storage.k8s.io/volumesnapshots/",
+];
+
 /// The objects that are left out only to protect the Active.
 #[derive(Default)]
 struct Count {
@@ -25,7 +36,8 @@ pub(in crate::sync) async fn left_out(link: &Link, rules: &Rules) -> Result<Vec<
         (jobs.source > 0).then(|| {
             format!(
                 "Jobs and CronJobs that are not replicated, because the Standby has no fence: {}. \
-                 Apply deploy/sync/fence.yaml there; if you have, restart its API servers.",
+                 Apply deploy/sync/fence.yaml there. If you have, repeat this check with the permission to create \
+                 ConfigMaps in kube-public, and if that changes nothing, restart its API servers.",
                 jobs.source
             )
         }),
@@ -57,7 +69,16 @@ pub(in crate::sync) async fn left_out(link: &Link, rules: &Rules) -> Result<Vec<
             )
         }),
     ];
-    Ok(messages.into_iter().flatten().collect())
+    let mut messages: Vec<String> = messages.into_iter().flatten().collect();
+    for path in OTHER_KINDS {
+        let (root, keys) = (&link.root, count(link, rules, &[path]).await?.source);
+        messages.extend((keys > 0).then(|| {
+            format!(
+                "Keys below {root}{path} that are not replicated, because no sync prefix names them: {keys}."
+            )
+        }));
+    }
+    Ok(messages)
 }
 
 async fn count(link: &Link, rules: &Rules, paths: &[&str]) -> Result<Count, Error> {
@@ -73,7 +94,11 @@ async fn count(link: &Link, rules: &Rules, paths: &[&str]) -> Result<Count, Erro
                         usize::from(matches!(entry, Entry::Missed(_)) && rules.lacks_claim(item));
                     continue;
                 }
-                count.source += usize::from(!matches!(entry, Entry::Surplus(_)));
+                count.source += usize::from(match entry {
+                    Entry::Missed(_) => rules.lacks_claim(item) || !rules.left_to_controllers(&entry),
+                    Entry::Surplus(_) => false,
+                    Entry::Both { .. } => true,
+                });
                 count.target += usize::from(!matches!(entry, Entry::Missed(_)));
                 count.copies += usize::from(
                     matches!(&entry, Entry::Both { source, target } if uid(source) == uid(target)),

@@ -10,7 +10,9 @@ use super::{BUNDLES, Rules, SYSTEM_NAMESPACES};
 const SPEC: Field = Field("spec", 2);
 const STATUS: Field = Field("status", 3);
 const REPLICAS: Field = Field("replicas", 1);
-const COMPLETION_TIME: Field = Field("completionTime", 3);
+const CONDITIONS: Field = Field("conditions", 1);
+const CONDITION_TYPE: Field = Field("type", 1);
+const CONDITION_STATUS: Field = Field("status", 2);
 const REVISION: Field = Field("revision", 3);
 const RULES: Field = Field("rules", 2);
 const AGGREGATION_RULE: Field = Field("aggregationRule", 3);
@@ -149,9 +151,8 @@ fn is_equivalent<'a>(path: &str, mut source: Object<'a>, mut target: Object<'a>)
             metadata.uid.clear();
         }
         let status = if has_status || matches!(body, Body::Json(_)) { body.remove(STATUS) } else { None };
-        // A Job whose completion did not arrive would run again.
-        let is_complete =
-            resource == "jobs" && status.is_some_and(|status| status.count(COMPLETION_TIME) > 0);
+        // A Job whose end did not arrive would run again.
+        let is_finished = resource == "jobs" && status.is_some_and(|status| is_finished(&status));
         match resource {
             "clusterroles" if body.count(AGGREGATION_RULE) > 0 => drop(body.remove(RULES)),
             "controllerrevisions" if is_generated => drop(body.remove(REVISION)),
@@ -161,11 +162,19 @@ fn is_equivalent<'a>(path: &str, mut source: Object<'a>, mut target: Object<'a>)
             "controllers" | "deployments" | "replicasets" | "statefulsets" if is_scaled => {
                 let mut spec = body.remove(SPEC);
                 spec.as_mut().map(|spec| spec.remove(REPLICAS));
-                return (is_complete, spec);
+                return (is_finished, spec);
             }
             _ => {}
         }
-        (is_complete, None)
+        (is_finished, None)
     });
     source == target && source_rest == target_rest
+}
+
+/// Whether the status of a Job says that it has succeeded or failed.
+fn is_finished(status: &Body<'_>) -> bool {
+    status.messages(CONDITIONS).iter().any(|condition| {
+        matches!(condition.string(CONDITION_TYPE), Some("Complete" | "Failed"))
+            && condition.string(CONDITION_STATUS) == Some("True")
+    })
 }

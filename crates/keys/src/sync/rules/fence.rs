@@ -9,8 +9,10 @@ use super::{Defaults, Rules};
 
 const PROBE: &str = "coffer-standby-probe";
 const DENIAL: &str = "ValidatingAdmissionPolicy 'coffer-standby'";
-/// An API server that has just started denies everything with this message.
-const STARTING: &str = "not yet ready to handle request";
+/// An API server that has just started denies everything with one of these messages, whether or not it is a Standby.
+const STARTING: [&str; 2] = ["not yet ready to handle request", "not yet synced to use for admission"];
+/// Dry runs that something else must deny before the fence counts as absent, because that starts a full copy.
+const ATTEMPTS: usize = 3;
 
 impl Rules {
     /// The fence's ValidatingAdmissionPolicy and binding, in YAML.
@@ -25,17 +27,20 @@ impl Rules {
     pub async fn is_fenced(api: &Api) -> Result<bool, ApiError> {
         let path = CONFIG_MAPS.path(pair::NAMESPACE, "", "") + "?dryRun=All";
         let probe = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": PROBE}});
-        let request = http::Request::post(path)
-            .header(http::header::CONTENT_TYPE, "application/json")
-            .body(probe.to_string().into_bytes())
-            .map_err(|error| ApiError::unreachable(error.to_string()))?;
-        match api.request::<IgnoredAny>(request).await {
-            Ok(_) => Ok(false),
-            Err(error) if error.message.contains(DENIAL) => Ok(true),
-            Err(error) if error.message.contains(STARTING) => Err(error),
-            Err(error) if matches!(error.code, 400 | 403..=405 | 409 | 422) => Ok(false),
-            Err(error) => Err(error),
+        for _ in 0..ATTEMPTS {
+            let request = http::Request::post(&path)
+                .header(http::header::CONTENT_TYPE, "application/json")
+                .body(probe.to_string().into_bytes())
+                .map_err(|error| ApiError::unreachable(error.to_string()))?;
+            match api.request::<IgnoredAny>(request).await {
+                Ok(_) => break,
+                Err(error) if STARTING.iter().any(|text| error.message.contains(text)) => return Err(error),
+                Err(error) if error.message.contains(DENIAL) => return Ok(true),
+                Err(error) if matches!(error.code, 400 | 403..=405 | 409 | 422) => {}
+                Err(error) => return Err(error),
+            }
         }
+        Ok(false)
     }
 
     /// Copies Jobs and CronJobs if `api` enforces the fence.

@@ -109,6 +109,20 @@ impl<'a> Body<'a> {
         }
     }
 
+    /// The messages in a repeated field.
+    pub(super) fn messages(&self, Field(name, number): Field) -> Vec<Self> {
+        match self {
+            Self::Protobuf(all) => {
+                let values = all.iter().filter(|field| field.0 == number);
+                values.filter_map(|field| fields(field.1)).map(Self::Protobuf).collect()
+            }
+            Self::Json(all) => {
+                let values = all.get(name).and_then(Json::as_array).into_iter().flatten();
+                values.filter_map(Json::as_object).cloned().map(Self::Json).collect()
+            }
+        }
+    }
+
     pub(super) fn string(&self, Field(name, number): Field) -> Option<&str> {
         match self {
             Self::Protobuf(fields) => str::from_utf8(fields.iter().rfind(|field| field.0 == number)?.1).ok(),

@@ -104,9 +104,13 @@ async fn a_token_secret_may_differ_in_its_ca_and_a_job_not_in_its_completion() {
     let pair = Pair::new().await;
     let rules = pair.rules.clone().with("test", SYNC, "/registry/jobs/").expect("valid");
     pair.target.put("jobs/shop/a", json!({"metadata": {}, "status": {}}).to_string()).await;
-    for (status, expected) in
-        [(json!({"active": 1}), true), (json!({"completionTime": "2026-01-01T00:00:00Z"}), false)]
-    {
+    let condition = |kind: &str, status: &str| json!({"conditions": [{"type": "Suspended", "status": "False"}, {"type": kind, "status": status}]});
+    for (status, expected) in [
+        (json!({"active": 1}), true),
+        (condition("Failed", "False"), true),
+        (condition("Complete", "True"), false),
+        (condition("Failed", "True"), false),
+    ] {
         pair.source.put("jobs/shop/a", json!({"metadata": {}, "status": status}).to_string()).await;
         let found = coffer_keys::sync::check(&pair.link(), &rules, Duration::ZERO).await.expect("compared");
         assert_eq!(found.consistent, expected, "{status}");

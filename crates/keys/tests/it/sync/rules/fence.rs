@@ -10,17 +10,25 @@ use super::*;
 
 const DENIED: &str = "configmaps \"coffer-standby-probe\" is forbidden: ValidatingAdmissionPolicy 'coffer-standby' \
     with binding 'coffer-standby' denied request: the fence is in effect";
+const NOT_SYNCED: &str = "ValidatingAdmissionPolicy 'coffer-standby' with binding 'coffer-standby' denied request: \
+    failed to configure binding: paramKind kind `/v1, Kind=ConfigMap` not yet synced to use for admission";
 
-/// An API server without rule ConfigMaps, which responds to the dry run with `code` and `message`.
 fn api(code: u16, message: &'static str) -> Api {
-    let respond = move |request: http::Request<kube::client::Body>| async move {
+    api_in_turn(vec![(code, message)])
+}
+
+/// An API server without rule ConfigMaps, which responds to dry runs with each code and message in turn.
+fn api_in_turn(responses: Vec<(u16, &'static str)>) -> Api {
+    let mut responses = responses.into_iter().cycle();
+    let respond = move |request: http::Request<kube::client::Body>| {
         let is_probe = request.method() == http::Method::POST;
         assert!(!is_probe || request.uri().query() == Some("dryRun=All"));
-        let code = if is_probe { code } else { 200 };
+        let (code, message) = if is_probe { responses.next().expect("a response") } else { (200, "") };
         let body =
             json!({"items": [], "status": "Failure", "code": code, "reason": "Test", "message": message});
         let body = kube::client::Body::from(body.to_string().into_bytes());
-        Ok::<_, Infallible>(http::Response::builder().status(code).body(body).expect("a response"))
+        let response = http::Response::builder().status(code).body(body).expect("a response");
+        std::future::ready(Ok::<_, Infallible>(response))
     };
     Api::new(kube::Client::new(tower::service_fn(respond), "default"))
 }
@@ -32,6 +40,7 @@ async fn only_the_fences_own_denial_lets_jobs_be_copied() {
         (201, "", Some(false)),
         (403, "configmaps is forbidden: User \"reader\" cannot create resource", Some(false)),
         (403, "configmaps \"coffer-standby-probe\" is forbidden: not yet ready to handle request", None),
+        (422, NOT_SYNCED, None),
         (503, "etcd is down", None),
     ] {
         let rules = load_rules(&api(code, message), Rules::builtin(ROOT)).await.ok();
@@ -78,4 +87,34 @@ async fn a_check_names_what_is_left_out_and_what_earlier_copies_do() {
         text.contains("Only keys with a sync rule are replicated, because of /registry/roles/ at test/"),
         "{text}"
     );
+}
+
+#[tokio::test]
+async fn one_denial_by_something_else_does_not_change_the_rules() {
+    let fenced = load_rules(&api(403, DENIED), Rules::builtin(ROOT)).await.expect("loaded");
+    for other in [(403, "User cannot create resource"), (400, "admission webhook denied the request")] {
+        let api = api_in_turn(vec![other, (403, DENIED)]);
+        assert_eq!(load_rules(&api, Rules::builtin(ROOT)).await.expect("loaded"), fenced);
+    }
+}
+
+#[tokio::test]
+async fn a_check_names_each_kind_of_a_persons_objects_that_the_first_release_copied() {
+    let pair = Pair::new().await;
+    let kinds = [
+        "devicetaintrules/",
+        "persistentvolumeclaims/",
+        "resourceclaims/",
+        "snapshot.storage.k8s.io/volumesnapshots/",
+    ];
+    for kind in kinds {
+        pair.source.put(&format!("{kind}shop/a"), json!({"metadata": {}}).to_string()).await;
+    }
+    let generated = json!({"metadata": {"ownerReferences": [{"apiVersion": "v1", "kind": "Pod"}]}});
+    pair.source.put("resourceclaims/shop/generated", generated.to_string()).await;
+    let found = coffer_keys::sync::check(&pair.link(), &pair.rules, Duration::ZERO).await.expect("compared");
+    let expected = kinds.map(|kind| {
+        format!("Keys below {ROOT}{kind} that are not replicated, because no sync prefix names them: 1.")
+    });
+    assert_eq!(found.left_out, expected);
 }

@@ -21,8 +21,6 @@ const MAX_LISTED: usize = 1000;
 /// How long a running replicator gets to reach the revision at which the check began.
 const CATCH_UP: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(50);
-/// The interval between comparisons while waiting for consistency.
-const RETRY: Duration = Duration::from_millis(500);
 
 /// The keys with one kind of difference.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -76,25 +74,6 @@ pub struct Differences {
     pub problem: Option<Problem>,
 }
 
-/// Compares the stores, repeating for up to `wait` until they are consistent.
-///
-/// The target is compared with the source at the target's checkpoint, so concurrent writes are no difference.
-///
-/// # Errors
-/// A store cannot be read, or the source is empty or a Standby.
-pub async fn check(link: &Link, rules: &Rules, wait: Duration) -> Result<Differences, Error> {
-    require_data(link).await?;
-    require_active(link).await?;
-    let deadline = link.clock.monotonic().saturating_add(wait);
-    loop {
-        let differences = compare(link, rules).await?;
-        if differences.consistent || link.clock.monotonic() >= deadline {
-            return Ok(differences);
-        }
-        link.clock.sleep(RETRY).await;
-    }
-}
-
 /// The revisions of the source and the target to compare.
 async fn revisions(link: &Link) -> Result<(Revision, Revision), Error> {
     let (began, deadline) = (link.source_revision(0).await?, link.clock.monotonic() + CATCH_UP);
@@ -112,7 +91,10 @@ async fn revisions(link: &Link) -> Result<(Revision, Revision), Error> {
     }
 }
 
-async fn compare(link: &Link, rules: &Rules) -> Result<Differences, Error> {
+/// Compares the stores once.
+pub(super) async fn check(link: &Link, rules: &Rules) -> Result<Differences, Error> {
+    require_data(link).await?;
+    require_active(link).await?;
     let (source_revision, target_revision) = revisions(link).await?;
     let gate = Gate::read(link).await?;
     let mut found = Differences {
@@ -213,7 +195,7 @@ impl fmt::Display for Differences {
         } else if self.different.count + self.surplus.count > 0 {
             writeln!(
                 out,
-                "Restarting `coffer sync run` overwrites different keys and, with --prune, deletes surplus keys.\n\
+                "`coffer sync plan` shows how to overwrite different keys and, with --prune, delete surplus keys.\n\
                  To keep the Standby's version of a key, add the key to ignore-equal.txt."
             )?;
         }

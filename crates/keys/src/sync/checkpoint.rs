@@ -34,6 +34,8 @@ pub(super) struct Checkpoint {
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Record {
     pub(super) witnesses: Witnesses,
+    /// The source's revision of the last full copy. Later changes were written in their order.
+    pub(super) copied: Revision,
     /// During a full copy: the states from which it started.
     pub(super) marks: Vec<Mark>,
     /// During a full copy: surplus keys up to this revision of the target are approved for deletion.

@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::checkpoint::{require_active, require_data};
 use super::footing::Footing;
 use super::pair::{Problem, Reason};
-use super::survey::Survey;
+use super::survey::{Approved, Survey};
 use super::{Error, Link, Options, Rules, printable};
 
 /// The keys of each kind that the text lists. The data lists all.
@@ -125,7 +125,7 @@ pub async fn plan(link: &Link, rules: &Rules, options: &Options) -> Result<Plan,
     require_data(link).await?;
     require_active(link).await?;
     let footing = Footing::read(link, rules, options.drop_inherited_rules).await?;
-    Ok(Survey::run(link, footing, options).await?.plan())
+    Ok(Survey::run(link, footing, options, Approved::default()).await?.plan())
 }
 
 impl Plan {

@@ -17,7 +17,7 @@ use super::history::History;
 use super::metrics::Metrics;
 use super::pair::{Problem, Reason};
 use super::report::refusal;
-use super::survey::{Permit, Survey};
+use super::survey::{Approved, Permit, Survey};
 use super::withheld::Withheld;
 use super::writer::Writer;
 use super::{Differences, Error, Link, PlanId, Rules, Side, check, copy, follow};
@@ -83,6 +83,8 @@ pub(super) struct Progress {
     surveyed: Option<(Permit, Arc<Rules>)>,
     /// Whether a checkpoint that does not apply may still be discarded.
     accepting: bool,
+    /// The approval of a copy that is not complete yet.
+    approved: Approved,
     /// The rules of the last full copy, without and with the inherited ones.
     copied: Option<(Arc<Rules>, Rules)>,
 }
@@ -158,21 +160,26 @@ impl Replicator {
         checkpoint::require_active(&self.link).await?;
         // A rejected start must not displace a replicator that works.
         let (rules, accepting) = (self.rules(), self.options.accept_new_source);
-        let permit = self.survey(&rules, accepting).await?;
+        let permit = self.survey(&rules, accepting, Approved::default()).await?;
         self.claim().await?;
-        Ok(Progress { surveyed: Some((permit, rules)), accepting, copied: None })
+        Ok(Progress {
+            surveyed: Some((permit, rules)),
+            accepting,
+            approved: Approved::default(),
+            copied: None,
+        })
     }
 
     async fn claim(&self) -> Result<Revision, Error> {
         checkpoint::claim(&self.link, &self.options.identity).await
     }
 
-    async fn survey(&self, rules: &Rules, accepting: bool) -> Result<Permit, Error> {
+    async fn survey(&self, rules: &Rules, accepting: bool, earlier: Approved) -> Result<Permit, Error> {
         let footing = Footing::read(&self.link, rules, self.options.drop_inherited_rules).await?;
         if let Some(cause) = footing.rejected.clone().filter(|_| !accepting) {
             return Err(Error::NewSource(cause));
         }
-        Survey::run(&self.link, footing, &self.options).await?.permit(self.options.approve.as_ref())
+        Survey::run(&self.link, footing, &self.options, earlier).await?.permit(self.options.approve.as_ref())
     }
 
     pub(super) async fn run_from(&self, start: Progress) -> Error {
@@ -249,19 +256,27 @@ impl Replicator {
         // The previous leader may have gone on writing until the claim.
         let permit = match surveyed {
             Some((permit, given)) if given == *rules && permit.footing().stored_at == stored_at => permit,
-            _ => self.survey(rules, progress.accepting).await?,
+            _ => self.survey(rules, progress.accepting, progress.approved.clone()).await?,
         };
         *self.refused.lock() = None;
         let footing = permit.footing();
         announce(footing);
         let writer = Writer::new(self, &footing.rules, claim, 0).await?;
-        progress.copied = None;
+        (progress.copied, progress.approved) = (None, permit.approval());
         let checkpoint = copy::begin(&writer, &permit).await?;
         progress.accepting = false;
         let checkpoint = copy::run(&writer, &permit, checkpoint).await?;
         progress.copied = Some((rules.clone(), footing.rules.clone()));
+        progress.approved = Approved::default();
         self.metrics.full_copies.increment(&[]);
-        follow::run(&writer, checkpoint).await
+        let warn = async {
+            match check::left_out(link, &footing.rules).await {
+                Ok(messages) => messages.iter().for_each(|message| tracing::warn!("{message}")),
+                Err(error) => tracing::warn!("cannot count what is not replicated: {error}"),
+            }
+            Ok(())
+        };
+        futures::try_join!(follow::run(&writer, checkpoint), warn).map(|(never, ())| never)
     }
 
     pub(super) fn set_held(&self, problem: Option<Problem>) {

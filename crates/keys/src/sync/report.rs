@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::check::{self, Differences};
 use super::footing::Footing;
 use super::pair::{Problem, Reason};
-use super::survey::Survey;
+use super::survey::{Approved, Survey};
 use super::withheld::{oversized_problem, volume_problem};
 use super::{Error, Link, Options, Rules, volumes};
 
@@ -23,7 +23,7 @@ pub async fn check(link: &Link, rules: &Rules, wait: Duration) -> Result<Differe
     let deadline = link.clock.monotonic().saturating_add(wait);
     loop {
         let footing = Footing::read(link, rules, false).await?;
-        let mut found = check::check(link, &footing.rules, Duration::ZERO).await?;
+        let mut found = check::check(link, &footing.rules).await?;
         if let Some(cause) = footing.rejected.clone() {
             (found.consistent, found.problem) = (false, refusal(&Error::NewSource(cause)));
         }
@@ -52,7 +52,7 @@ pub(super) fn refusal(error: &Error) -> Option<Problem> {
 async fn explain(link: &Link, footing: Footing, found: &Differences) -> Result<Option<Problem>, Error> {
     let record = footing.established.as_ref().and_then(|pair| pair.checkpoint.record.as_ref());
     let oversized = record.and_then(|record| oversized_problem(record.oversized.iter().cloned()));
-    let plan = Survey::run(link, footing, &Options::new(String::new())).await?.plan();
+    let plan = Survey::run(link, footing, &Options::new(String::new()), Approved::default()).await?.plan();
     if plan.stops {
         return Ok(Some(plan.problem()));
     }

@@ -1,6 +1,7 @@
 //! The survey before a full copy. It writes nothing, and it is the only source of a [`Permit`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use coffer_config::encryption::reload::content_hash;
@@ -11,8 +12,10 @@ use super::diff::{Diff, Entry};
 use super::footing::Footing;
 use super::gate::Gate;
 use super::history::{History, Witnesses, is_readable};
+use super::owners::Lineage;
 use super::plan::{Harm, Plan, PlanId};
 use super::rules::{BUNDLES, Scope};
+use super::volumes::is_volume;
 use super::{Error, Link, Options, Rules, printable};
 
 /// Each compaction that interrupts a copy adds a mark. Without its mark, a value needs approval.
@@ -26,11 +29,16 @@ enum Verdict {
     Unproven(Harm),
 }
 
+/// The keys of an approved plan. A process keeps them, so that a compaction does not void the approval.
+pub(super) type Approved = Arc<BTreeMap<Bytes, Harm>>;
+
 /// Decides on each key from what the checkpoint proves.
 struct Judge {
     footing: Footing,
     gate: Gate,
     prune: bool,
+    /// The approval of an interrupted copy.
+    earlier: Approved,
 }
 
 /// What a full copy at one revision of the source would destroy.
@@ -45,15 +53,20 @@ pub(super) struct Survey {
 /// The proof that a full copy may start, and of what it may overwrite or delete.
 pub(super) struct Permit {
     judge: Judge,
-    approved: BTreeMap<Bytes, Harm>,
+    approved: Approved,
     /// The incomplete checkpoint with which the copy starts.
     checkpoint: Checkpoint,
 }
 
 impl Survey {
-    pub(super) async fn run(link: &Link, footing: Footing, options: &Options) -> Result<Self, Error> {
+    pub(super) async fn run(
+        link: &Link,
+        footing: Footing,
+        options: &Options,
+        earlier: Approved,
+    ) -> Result<Self, Error> {
         let stored = footing.established.as_ref().map(|pair| (pair.checkpoint.revision, pair.history));
-        let mut judge = Judge { footing, gate: Gate::read(link).await?, prune: options.prune };
+        let mut judge = Judge { footing, gate: Gate::read(link).await?, prune: options.prune, earlier };
         // A copy at the checkpoint's revision misses no deletion.
         if let Some((revision, History::Readable)) = stored {
             return Self::at(link, judge, revision).await;
@@ -77,20 +90,35 @@ impl Survey {
         let resumed = footing.established.as_ref().filter(|pair| pair.checkpoint.revision == revision);
         let record = resumed.and_then(|pair| pair.checkpoint.record.as_ref());
         let mut witnesses = record.map(|record| record.witnesses.clone()).unwrap_or_default();
-        let mut endangered = BTreeMap::new();
+        let (mut endangered, mut suspects, mut intact) = (BTreeMap::new(), Vec::new(), 0);
         for span in footing.rules.stages().concat() {
             let mut diff = Diff::new(span, revision, footing.target_revision).of_target_keys();
             while let Some(entries) = diff.next(link, &footing.rules).await? {
                 for entry in entries {
-                    if let Entry::Both { source, .. } = &entry {
+                    if let Entry::Both { source, target } = &entry {
                         witnesses.add_item(source);
+                        if source.value == target.value && judge.was_watched(link, source) {
+                            intact = target.mod_revision.max(intact);
+                        }
                     }
                     if let Verdict::Unproven(harm) = judge.verdict(link, &entry) {
                         // A clone would keep the whole page in memory.
-                        endangered.insert(Bytes::copy_from_slice(entry.key()), harm);
+                        let key = Bytes::copy_from_slice(entry.key());
+                        if let (Harm::RollBack, Entry::Both { target, .. }) = (harm, &entry)
+                            && is_ordered(link, &key)
+                        {
+                            suspects.push((key.clone(), target.mod_revision));
+                        }
+                        endangered.insert(key, harm);
                     }
                 }
             }
+        }
+        // A restore loses the newest changes. What the target had before a change that survives is an edit.
+        let edits = suspects.into_iter().filter(|(_, written)| *written < intact);
+        endangered.extend(edits.map(|(key, _)| (key, Harm::Revert)));
+        if endangered.is_empty() && !footing.marked && footing.established.is_none() {
+            endangered.extend(local_use(link, footing, revision).await?.map(|key| (key, Harm::Demote)));
         }
         // The number of earlier approvals makes an ID worthless once it has been used.
         let mut listed = format!("{} {:?} {:?}", footing.carried.approvals, footing.source, footing.target);
@@ -122,6 +150,7 @@ impl Survey {
         }
         let footing = &self.judge.footing;
         let mut record = Record { witnesses: std::mem::take(&mut self.witnesses), ..footing.carried.clone() };
+        record.copied = self.revision;
         if let Some(pair) = &footing.established {
             record.marks = pair.checkpoint.marks().filter(|mark| mark.source < self.revision).collect();
             if let Some(stored) = &pair.checkpoint.record {
@@ -148,13 +177,59 @@ impl Survey {
             record: Some(record),
             stored_at: 0,
         };
-        Ok(Permit { judge: self.judge, approved: self.endangered, checkpoint })
+        Ok(Permit { judge: self.judge, approved: Arc::new(self.endangered), checkpoint })
     }
+}
+
+/// Whether the watch keeps the order of the key's changes. Bundles overtake others, and volumes wait.
+fn is_ordered(link: &Link, key: &[u8]) -> bool {
+    !key.starts_with(&link.key(BUNDLES)) && !is_volume(link, key)
+}
+
+/// A key that only the target has in a local namespace, if the source has nothing to copy. That suggests a swap.
+async fn local_use(link: &Link, footing: &Footing, revision: Revision) -> Result<Option<Bytes>, Error> {
+    let rules = &footing.rules;
+    let is_own = |item: &KeyValue| !rules.left_to_controllers(&Entry::Surplus(item.clone()));
+    let revisions = (revision, footing.target_revision);
+    if find(link, rules, revisions, |entry| matches!(entry, Entry::Missed(item) if is_own(item)))
+        .await?
+        .is_some()
+    {
+        return Ok(None);
+    }
+    let shared = Rules::new(&link.root, rules.local_namespaces().iter().map(String::as_str));
+    let is_local =
+        |entry: &Entry| matches!(entry, Entry::Surplus(item) if !shared.copies(&item.key) && is_own(item));
+    find(link, &Rules::new(&link.root, std::iter::empty()), revisions, is_local).await
+}
+
+async fn find(
+    link: &Link,
+    rules: &Rules,
+    (source, target): (Revision, Revision),
+    wanted: impl Fn(&Entry) -> bool,
+) -> Result<Option<Bytes>, Error> {
+    for span in rules.stages().concat() {
+        let mut diff = Diff::new(span, source, target);
+        while let Some(entries) = diff.next(link, rules).await? {
+            if let Some(entry) = entries.into_iter().find(&wanted) {
+                return Ok(Some(Bytes::copy_from_slice(entry.key())));
+            }
+        }
+    }
+    Ok(None)
 }
 
 impl Permit {
     pub(super) fn footing(&self) -> &Footing {
         &self.judge.footing
+    }
+
+    /// What a later survey needs if this copy is interrupted.
+    pub(super) fn approval(&self) -> Approved {
+        let is_new =
+            self.footing().carried.approvals < self.checkpoint.record.as_ref().map_or(0, |it| it.approvals);
+        if is_new { self.approved.clone() } else { self.judge.earlier.clone() }
     }
 
     pub(super) fn checkpoint(&self) -> Checkpoint {
@@ -188,6 +263,15 @@ impl Permit {
 
 impl Judge {
     fn verdict(&self, link: &Link, entry: &Entry) -> Verdict {
+        let is_listed =
+            |harm: Harm| self.earlier.get(entry.key()).is_some_and(|it| it.action() == harm.action());
+        match self.evidence(link, entry) {
+            Verdict::Unproven(harm) if is_listed(harm) && self.was_approved(entry) => Verdict::Harmless,
+            verdict => verdict,
+        }
+    }
+
+    fn evidence(&self, link: &Link, entry: &Entry) -> Verdict {
         let rules = &self.footing.rules;
         match entry {
             Entry::Missed(_) => Verdict::Harmless,
@@ -214,9 +298,28 @@ impl Judge {
         pair.scope.as_ref().is_none_or(|scope| scope.copies(key)).then_some((&pair.checkpoint, pair.history))
     }
 
+    /// Whether the watch, and not a full copy, has replicated this change.
+    fn was_watched(&self, link: &Link, source: &KeyValue) -> bool {
+        let Some((Checkpoint { record: Some(record), revision, .. }, History::Unknown)) =
+            self.tracking(&source.key)
+        else {
+            return false;
+        };
+        record.copied < source.mod_revision
+            && source.mod_revision <= *revision
+            && is_ordered(link, &source.key)
+    }
+
     fn overwrite(&self, link: &Link, source: &KeyValue, target: &KeyValue) -> Verdict {
         let Some((checkpoint, history)) = self.tracking(&target.key) else {
-            return Verdict::Unproven(Harm::Overwrite);
+            // Jobs come and go with the fence. An earlier copy of one casts no doubt on the rules.
+            let is_job = ["cronjobs/", "jobs/"].iter().any(|path| target.key.starts_with(&link.key(path)));
+            let uid =
+                |item: &KeyValue| Lineage::of(&item.value).map(|it| it.uid).filter(|uid| !uid.is_empty());
+            let is_copy = is_job
+                && self.footing.established.is_some()
+                && uid(target).is_some_and(|it| Some(it) == uid(source));
+            return Verdict::Unproven(if is_copy { Harm::Revert } else { Harm::Overwrite });
         };
         // Bundles overtake held values, and therefore the checkpoint.
         let written = if target.key.starts_with(&link.key(BUNDLES)) { 0 } else { target.mod_revision };

@@ -174,6 +174,10 @@ impl Volumes<'_> {
 
     fn withhold(&self, change: &Change, volume: Option<&Volume>) {
         let claim = volume.and_then(Volume::claim).map(|claim| claim_key(self.0.link, claim));
+        // The claim will not come, so this is an omission that the rules explain.
+        if claim.as_ref().is_some_and(|key| !self.0.rules.copies(key)) {
+            return;
+        }
         let change = change.detached();
         self.0.replicator.withheld.lock().volumes.insert(change.key.clone(), Waiting { change, claim });
     }

@@ -56,6 +56,18 @@ fn a_swapped_first_start_writes_nothing_to_production() {
 }
 
 #[test]
+fn a_swap_is_refused_when_production_uses_only_local_namespaces() {
+    let sites = Sites::new();
+    sites.source.put("secrets/default/db", "one");
+    let refusal = sites.reversed().refusal();
+    assert!(refusal.contains("\n  /registry/secrets/default/db\n"), "{refusal}");
+    assert!(!sites.plan().needs_approval());
+    sites.source.put(DB, "one");
+    sites.target.put("secrets/cert-manager/ca", "the Standby's own");
+    assert!(!sites.plan().needs_approval());
+}
+
+#[test]
 fn equal_sites_cannot_be_swapped_and_an_old_direction_cannot_resume() {
     let sites = Sites::new();
     sites.source.put(DB, "one");
@@ -152,6 +164,30 @@ fn an_edit_on_the_standby_is_kept_and_does_not_stop_replication() {
 }
 
 #[test]
+fn an_earlier_edit_does_not_look_like_a_restore_after_an_outage_of_a_busy_source() {
+    const COLD: &str = "secrets/shop/cold";
+    for restored in [false, true] {
+        let sites = paired();
+        let renew = |value| (0..4).for_each(|lease| sites.source.put(&format!("roles/shop/{lease}"), value));
+        let mut process = sites.synced();
+        sites.target.put(DB, "encrypted again");
+        sites.source.put(COLD, "one");
+        process.settle();
+        let backup = sites.source.snapshot();
+        sites.source.put(COLD, "two");
+        renew("1");
+        process.settle();
+        drop(process);
+        if restored {
+            sites.source.restore(backup, true);
+        }
+        renew("2");
+        sites.source.compact_all();
+        assert_eq!(sites.plan().stops, restored, "{}", sites.plan());
+    }
+}
+
+#[test]
 fn an_approval_holds_on_a_busy_source_and_through_a_kill_at_any_request() {
     for steps in 0.. {
         let mut back = fail_over(&paired());
@@ -171,6 +207,59 @@ fn an_approval_holds_on_a_busy_source_and_through_a_kill_at_any_request() {
             break;
         }
     }
+}
+
+#[test]
+fn an_id_survives_compactions_and_further_changes_of_the_listed_keys() {
+    let mut back = fail_over(&paired());
+    back.source.put(DB, "two");
+    back.approve();
+    back.source.put(DB, "three");
+    back.source.put("secrets/shop/new", "x");
+    [&back.source, &back.target].iter().for_each(|store| store.compact_all());
+    back.synced();
+    assert!(has(&back.target, DB, "three") && back.check().consistent);
+}
+
+#[test]
+fn an_approved_copy_outlasts_a_compaction_that_hides_all_witnesses() {
+    let hot = ["a", "b", "c", "d"].map(|name| format!("roles/shop/{name}"));
+    let mut back = fail_over(&paired());
+    back.source.put(DB, "two");
+    back.target.put(OWN, "never replicated");
+    back.target.put("secrets/shop/edited", "old");
+    back.source.put("secrets/shop/edited", "new");
+    hot.iter().for_each(|path| back.source.put(path, "1"));
+    back.approve();
+    let mut process = back.start();
+    while back.target.value(&hot[3]).is_none() {
+        process.step().expect("approved");
+    }
+    back.target.put("secrets/shop/edited", "after the approval");
+    hot.iter().for_each(|path| back.source.put(path, "2"));
+    back.source.compact_all();
+    process.settle();
+    assert_eq!(process.problem(), "");
+    assert!(has(&back.target, DB, "two") && back.target.value(OWN).is_none());
+    assert!(has(&back.target, "secrets/shop/edited", "after the approval"));
+}
+
+#[test]
+fn earlier_copies_of_jobs_do_not_stop_replication_when_jobs_are_copied_again() {
+    const JOB: &str = "jobs/shop/report";
+    let job = |uid, state| json!({"metadata": {"uid": uid}, "spec": {"state": state}}).to_string();
+    let mut sites = paired();
+    sites.source.put(JOB, job("1", "new"));
+    sites.target.put(JOB, job("2", "own"));
+    sites.synced();
+    sites.rule("sync-prefix-file.txt", "/registry/jobs/");
+    assert!(sites.refusal().contains(JOB));
+    sites.target.put(JOB, job("1", "old"));
+    sites.source.put(DB, "two");
+    sites.synced();
+    assert!(has(&sites.target, DB, "two") && has(&sites.target, JOB, &job("1", "old")));
+    let report = sites.check().to_string();
+    assert!(report.contains(JOB) && report.contains("`coffer sync plan`"), "{report}");
 }
 
 #[test]

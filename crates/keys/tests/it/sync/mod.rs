@@ -3,6 +3,7 @@
 mod direction;
 mod faulty;
 mod keys;
+mod log;
 mod memory;
 mod replication;
 mod rules;

@@ -74,8 +74,7 @@ fn a_volume_is_withheld_and_reported_unless_its_claim_stays() {
     let protobuf = "k8s\0\x12\x11\x12\x0f\x22\x0d\x12\x04shop\x1a\x02db\x22\x01c";
     let bound = volume("shop", "Bound");
     for (volume, path, claim, arrives) in [
-        (&*volume("default", "Bound"), "persistentvolumeclaims/default/db", object("c"), false),
-        (&bound, CLAIM, object("another"), false),
+        (&*bound, CLAIM, object("another"), false),
         (&bound, CLAIM, TERMINATING.to_owned(), false),
         (&bound, CLAIM, owned_claim("v1", "Pod"), false),
         (&bound, CLAIM, "k8s:enc:aesgcm:v1:key_1:".to_owned(), false),
@@ -91,6 +90,16 @@ fn a_volume_is_withheld_and_reported_unless_its_claim_stays() {
         assert_eq!(problem.starts_with("ClaimMissing: withholding /registry/persistentvolumes/pv"), !arrives);
         assert!(sites.check().to_string().contains(&problem));
     }
+}
+
+#[test]
+fn a_volume_whose_claim_is_local_is_left_out_without_a_lasting_problem() {
+    let sites = with_volumes();
+    sites.source.put(VOLUME, volume("default", "Bound"));
+    sites.source.put("persistentvolumeclaims/default/db", object("c"));
+    assert_eq!(sites.synced().problem(), "");
+    assert_eq!(sites.target.value(VOLUME), None);
+    assert!(sites.check().to_string().contains("because their claims are not: 1."));
 }
 
 #[test]

@@ -4,7 +4,6 @@
 //! watch. Keys keep their names, because ciphertext is bound to them. The source is only read.
 
 mod batch;
-#[allow(unreachable_pub, reason = "`report::check` wraps its `check`")]
 mod check;
 mod checkpoint;
 mod cluster;

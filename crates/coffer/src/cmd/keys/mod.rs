@@ -9,7 +9,7 @@ mod init;
 mod key_files;
 mod migrate;
 mod recover;
-mod root;
+pub(super) mod root;
 pub(super) mod serve;
 
 use rustix::process::{DumpableBehavior, Resource, Rlimit, set_dumpable_behavior, setrlimit};

@@ -95,7 +95,7 @@ async fn installed(
 }
 
 /// Reads a root. A Secret volume has mode 0644, so a wide mode only causes a warning.
-pub(super) fn read_file(file: &Path) -> Result<SecretBytes, Failure> {
+pub(in crate::cmd) fn read_file(file: &Path) -> Result<SecretBytes, Failure> {
     let shown = file.display();
     let root = read_bounded(file).map_err(|error| {
         Failure::unreachable(format!("cannot read {shown}: {error}"))

@@ -13,6 +13,8 @@ const ACTING: &[(&[&str], &[&str])] = &[
     (&["sync", "run"], &["kubeconfig", "context", "verbose"]),
     (&["sync", "check"], &["kubeconfig", "context", "output", "verbose"]),
     (&["sync", "plan"], &["kubeconfig", "context", "output", "verbose"]),
+    (&["sync", "pair"], &["kubeconfig", "context", "output", "verbose"]),
+    (&["sync", "failover"], &["kubeconfig", "context", "output", "verbose"]),
     (&["sync", "explain"], &["kubeconfig", "context", "output", "verbose"]),
     (&["up"], &["verbose"]),
     (&["apiserver"], &["verbose"]),

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use coffer_keys::sync::{LOCAL_NAMESPACES, PlanId};
 
@@ -20,6 +21,75 @@ pub(crate) enum SyncCommand {
     Check(Box<Check>),
     /// Show whether a key is replicated and which rule decides, or list the rules
     Explain(Explain),
+    /// Make the cluster of --kubeconfig the Standby of another, or fail back; safe to repeat
+    Pair(Box<Pair>),
+    /// Promote the Standby, which --kubeconfig selects; safe to repeat
+    Failover(Box<Failover>),
+}
+
+/// `coffer sync pair`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Pair {
+    #[command(flatten)]
+    pub(crate) shared: ProcedureFlags,
+
+    /// File with the root; if it does not exist, it receives the sites' root or a new one
+    #[arg(long, value_name = "FILE")]
+    pub(crate) root_file: PathBuf,
+
+    /// Replication group of a new pair; defaults to the UID of the Active's kube-system
+    #[arg(long, value_name = "GROUP")]
+    pub(crate) group: Option<String>,
+
+    /// Agents of an Active that does not derive keys yet; defaults to the control-plane Nodes
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) source_nodes: Vec<String>,
+
+    /// The same for the Standby
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) target_nodes: Vec<String>,
+
+    /// Confirm that this cluster becomes the Standby although it is in use; the refusal names it
+    #[arg(long, value_name = "CLUSTER")]
+    pub(crate) demote: Option<String>,
+}
+
+/// `coffer sync failover`.
+#[derive(Debug, Clone, Args)]
+#[command(
+    mut_arg("source_etcd_servers", |flag| flag.required(false).required_unless_present("active_lost")),
+    mut_arg("target_etcd_servers", |flag| flag.required(false).required_unless_present("active_lost"))
+)]
+pub(crate) struct Failover {
+    #[command(flatten)]
+    pub(crate) shared: ProcedureFlags,
+
+    /// Promote without the Active, and lose the changes that were not replicated
+    #[arg(long)]
+    pub(crate) active_lost: bool,
+
+    /// Treat the Active as lost even if it responds
+    #[arg(long, requires = "active_lost")]
+    pub(crate) force: bool,
+}
+
+/// The flags that `pair` and `failover` share.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ProcedureFlags {
+    /// Kubeconfig of the Active
+    #[arg(long, value_name = "FILE")]
+    pub(crate) source_kubeconfig: PathBuf,
+
+    #[command(flatten)]
+    pub(crate) link: LinkFlags,
+
+    /// Stop after this time, with exit code 124; repeat the command to continue
+    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = go_duration)]
+    pub(crate) timeout: Duration,
+
+    /// List the remaining steps and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }
 
 /// `coffer sync run`.

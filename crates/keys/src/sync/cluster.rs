@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::checkpoint::cluster_id;
 use super::pair::{self, MarkerStatus, StandbyReport};
+use super::promotion::Promotion;
 use super::{Error, Link, Replicator, Rules, Side, load_rules};
 
 const MANAGER: &str = "coffer-sync";
@@ -38,6 +39,8 @@ impl Standby<'_> {
         let replicator = self.replicator;
         let base = replicator.rules();
         verify_target(&replicator.link, &self.api).await?;
+        // A replicator that is restarted must not take the Lease of an Active.
+        self.require_unpromoted().await?;
         replicator.set_rules(load_rules(&self.api, Rules::clone(&base)).await?);
         let (lease_duration, renew_deadline, retry_period) = DEFAULT_TIMES;
         let (lease, identity) =
@@ -60,11 +63,12 @@ impl Standby<'_> {
 
     async fn lead(&self) -> Result<Infallible, Error> {
         tracing::info!("Acquired leader lease");
+        self.require_unpromoted().await?;
         let start = self.replicator.prepare().await?;
         self.mark().await?;
         tokio::select! {
             error = self.replicator.run_from(start) => Err(error),
-            never = self.keep_marker() => match never {},
+            error = self.keep_marker() => Err(error),
             never = self.keep_report() => match never {},
         }
     }
@@ -79,15 +83,23 @@ impl Standby<'_> {
         }
     }
 
-    async fn keep_marker(&self) -> Infallible {
+    async fn keep_marker(&self) -> Error {
         let mut warning = Warning::default();
         loop {
             self.replicator.pause().await;
-            warning.update("cannot update the marker", self.mark().await);
+            match self.mark().await {
+                Err(Error::Promoted) => return Error::Promoted,
+                result => warning.update("cannot update the marker", result),
+            }
         }
     }
 
+    async fn require_unpromoted(&self) -> Result<(), Error> {
+        Promotion::read(&self.api).await?.map_or(Ok(()), |_| Err(Error::Promoted))
+    }
+
     async fn mark(&self) -> Result<(), Error> {
+        self.require_unpromoted().await?;
         let observed = self.replicator.observed.lock().clone();
         let status = observed.gate.map(|gate| MarkerStatus {
             source: gate.active.clone(),
@@ -139,7 +151,7 @@ pub async fn verify_target(link: &Link, api: &Api) -> Result<(), Error> {
     verify(link, api, Side::Target, "--kubeconfig and --target-etcd-servers").await
 }
 
-async fn verify(link: &Link, api: &Api, side: Side, flags: &str) -> Result<(), Error> {
+pub(super) async fn verify(link: &Link, api: &Api, side: Side, flags: &str) -> Result<(), Error> {
     let namespace: Json = api.get(&NAMESPACES, &ObjectKey::new("", "kube-system")).await?.unwrap_or_default();
     let stored = link.get(side, link.key(super::rules::IDENTITY)).await?;
     // The revision is known even if namespaces are encrypted.

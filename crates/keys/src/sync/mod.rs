@@ -18,6 +18,8 @@ mod monitor;
 mod owners;
 pub mod pair;
 mod plan;
+pub mod procedure;
+mod promotion;
 mod replicator;
 mod report;
 mod rule_maps;
@@ -89,6 +91,9 @@ pub enum Error {
     /// Another replicator has taken over.
     #[error("another replicator has taken over the target")]
     Displaced,
+    /// `coffer sync failover` has promoted the target.
+    #[error("the target was promoted; to make it a Standby again, run `coffer sync pair`")]
+    Promoted,
 }
 
 #[derive(Clone, Copy)]

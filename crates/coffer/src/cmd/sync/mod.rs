@@ -1,15 +1,19 @@
 //! `coffer sync`: replicates etcd to a Standby, compares the sites and explains rules.
 
+mod procedure;
 mod setup;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use coffer_keys::sync::{self, Monitor, Options, Replicator, Rules, Standby};
 use coffer_runtime::api::Api;
+use coffer_runtime::clock::SystemClock;
 use coffer_runtime::metrics::Registry;
 use coffer_runtime::random::SystemRandom;
 use coffer_runtime::serve::serve;
 use coffer_types::random::uuid;
+use coffer_types::time::Clock;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
@@ -21,6 +25,9 @@ use crate::print::{columns, document};
 use crate::signals::{self, Signals};
 use crate::{client, put, say};
 
+/// The pause before `sync check --wait` tries an unreachable site again.
+const RETRY: Duration = Duration::from_secs(1);
+
 pub(crate) async fn run(global: &Global, command: &SyncCommand) -> Result<Exit, Failure> {
     super::keys::forbid_core_dumps()?;
     match command {
@@ -28,6 +35,8 @@ pub(crate) async fn run(global: &Global, command: &SyncCommand) -> Result<Exit, 
         SyncCommand::Plan(flags) => plan(global, flags).await,
         SyncCommand::Check(flags) => check(global, flags).await,
         SyncCommand::Explain(flags) => explain(global, flags).await,
+        SyncCommand::Pair(flags) => Box::pin(procedure::pair(global, flags)).await,
+        SyncCommand::Failover(flags) => Box::pin(procedure::failover(global, flags)).await,
     }
 }
 
@@ -106,8 +115,26 @@ async fn plan(global: &Global, flags: &Plan) -> Result<Exit, Failure> {
 }
 
 async fn check(global: &Global, flags: &Check) -> Result<Exit, Failure> {
-    let (link, rules) = setup::sites(global, &flags.link).await?;
-    let found = sync::check(&link, &rules, flags.wait).await?;
+    let clock = SystemClock::new();
+    let deadline = clock.monotonic().saturating_add(flags.wait);
+    let left = || deadline.saturating_sub(clock.monotonic());
+    let compare = async || {
+        let (link, rules) = setup::sites(global, &flags.link).await?;
+        Ok::<_, Failure>(sync::check(&link, &rules, left()).await?)
+    };
+    let mut reported = String::new();
+    let found = loop {
+        match compare().await {
+            Err(failure) if failure.exit == Exit::Unreachable && !left().is_zero() => {
+                if reported != failure.message {
+                    say(&format!("coffer: {}; retrying", failure.message));
+                    reported = failure.message;
+                }
+                clock.sleep(RETRY.min(left())).await;
+            }
+            result => break result?,
+        }
+    };
     put(&match global.output {
         Output::Table => found.to_string(),
         Output::Name => lines(found.findings().iter().flat_map(|(_, finding)| &finding.keys)),

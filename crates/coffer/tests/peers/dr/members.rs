@@ -1,10 +1,8 @@
 //! Replication from an etcd of three members with TLS.
 
-use coffer_sim::peers::{Etcd, Process, run, until};
+use coffer_sim::peers::{Etcd, Process, run};
 
 use crate::quiet;
-
-const UNREACHABLE: i32 = 3;
 
 #[test]
 fn replication_continues_while_any_member_of_the_source_is_down() {
@@ -21,9 +19,7 @@ fn replication_continues_while_any_member_of_the_source_is_down() {
     source.put(&key(0), b"0");
     let mut replicator = Process::start("sync", sync("run").arg("-v"), target.directory());
     let assert_consistent = || {
-        // On a busy machine, a connection can time out.
-        let check = || Some(run(sync("check").arg("--wait=2m"))).filter(|output| output.code != UNREACHABLE);
-        let output = until("a comparison", check);
+        let output = run(sync("check").arg("--wait=2m"));
         assert_eq!(output.code, 0, "{}{}{}", output.stdout, output.stderr, replicator.log());
     };
     assert_consistent();

@@ -2,6 +2,7 @@
 
 mod clients;
 mod members;
+mod procedures;
 mod replicator;
 mod runbook;
 mod site;
@@ -64,11 +65,11 @@ fn assert_short_delay_is_reported(book: &mut Runbook) {
 }
 
 fn fail_over(book: &mut Runbook, workloads: Option<&Workloads>) {
-    book.follow("Fail over");
     if let Some(workloads) = workloads {
         workloads.assert_standby_is_harmless(book);
     }
-    book.follow("Promote the Standby");
+    book.follow("Fail over");
+    procedures::assert_failover_is_final(book);
     let (code, output) = book.run("coffer sync run $SITES");
     assert!(code == 1 && output.contains("the target was promoted"), "{output}");
     book.swap_roles();
@@ -99,15 +100,16 @@ fn the_runbooks_keep_all_secrets_readable_on_both_sites() {
     fill(book);
     let workloads = is_upstream().then(|| Workloads::start(book));
     let workloads = workloads.as_ref();
-    book.follow("Install");
-    let root = book.active.secret(ROOT, "root-key");
+    procedures::assert_mistakes_and_dry_runs_change_nothing(book);
     book.follow("Pair");
+    let root = book.active.secret(ROOT, "root-key");
     let readers = [&book.active, &book.standby].map(|site| Client::start(site, Work::List));
     // Each rotation of kube-apiserver takes minutes.
     let mut writes = rotate_under_load(book, if long && !is_upstream() { 3 } else { 1 });
     assert_equal_sites(book);
     eprintln!("both sites use key {}", book.active.revision());
     assert_short_delay_is_reported(book);
+    procedures::assert_pair_is_stable(book);
 
     fail_over(book, workloads);
     book.ok("kubectl --kubeconfig $STANDBY -nshop create secret generic never-replicated");
@@ -152,10 +154,15 @@ fn a_missing_bundle_and_a_different_group_or_root_are_reported_before_ciphertext
     const KUBECTL: &str = "kubectl --kubeconfig $STANDBY -nkube-system";
     let book = &mut Runbook::start();
     fill(book);
-    book.follow("Install");
+    let by_hand = section("Pair by hand");
+    let (install, pair) =
+        by_hand.split_at(by_hand.iter().position(|line| line.contains("$STANDBY")).expect("a line"));
+    for line in install {
+        book.ok(line);
+    }
     let rule = "ignore-prefix-file.txt=/registry/etcdkeyseedbundles.cluster.alauda.io/";
     book.ok(&format!("{KUBECTL} create configmap etcd-sync-ignore-text --from-literal={rule}"));
-    for line in section("Pair").iter().filter(|line| !line.starts_with("coffer sync check")) {
+    for line in pair.iter().filter(|line| !line.starts_with("coffer sync check")) {
         if line.starts_with("coffer keys root create") {
             let (code, output) = book.run(&line.replace("root.key", "absent.key"));
             assert!(code == 1 && output.contains("a Standby must not generate a root"), "{output}");
@@ -196,7 +203,7 @@ fn a_missing_bundle_and_a_different_group_or_root_are_reported_before_ciphertext
 /// Both sites are Active and encrypt everything with a `key_3` of their own. Then one becomes the Standby.
 fn join_two_actives(book: &mut Runbook) {
     const WAIT: &str = "kubectl --kubeconfig $STANDBY wait eec/default --timeout=10m --for";
-    book.follow("Promote the Standby");
+    book.ok(&format!("{} --force", section("If the Active is lost")[0]));
     book.swap_roles();
     let readers = [&book.active, &book.standby].map(|site| Client::start(site, Work::List));
     book.ok("coffer keys rotate --kubeconfig $STANDBY --emergency");

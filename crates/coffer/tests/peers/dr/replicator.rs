@@ -116,7 +116,10 @@ fn replication_over_tls_survives_a_source_crash_and_compaction() {
     let mut replicator = start(&[]);
     assert_eq!(check("2m").code, 0, "{}", replicator.log());
     source.kill();
+    let mut waiting = Process::start("check", anonymous("check").args(identity).arg("--wait=5m"), home);
+    until("a retry", || waiting.log().contains("; retrying").then_some(()));
     source.restart();
+    assert_eq!(waiting.wait(), 0, "{}", waiting.log());
     source.put("/registry/roles/shop/b", b"1");
     assert_eq!(check("2m").code, 0, "{}", replicator.log());
 

@@ -126,7 +126,7 @@ impl Runbook {
         self.lines.push(line.to_owned());
         let mut process = Process::start(&name, &mut command, self.home.path());
         if !line.ends_with('&') {
-            return (self.supervise(&mut process), process.log());
+            return (self.supervise(line, &mut process), process.log());
         }
         if line.starts_with("coffer sync run") {
             self.replicator = Some(process);
@@ -136,12 +136,26 @@ impl Runbook {
         (0, String::new())
     }
 
-    /// Waits for a process, and meanwhile restarts managers whose role has changed.
-    fn supervise(&mut self, process: &mut Process) -> i32 {
-        let started = Instant::now();
+    /// Waits for a process, and meanwhile restarts managers whose role has changed,
+    /// and starts the services that it asks for.
+    fn supervise(&mut self, line: &str, process: &mut Process) -> i32 {
+        let (started, mut obeyed) = (Instant::now(), 0);
+        // A failover stops the replicator.
+        let mut stopping = self.replicator.take_if(|_| line.starts_with("coffer sync failover"));
         loop {
             if let Some(code) = process.ended() {
+                if let Some(mut replicator) = stopping.take() {
+                    self.replicator = replicator.ended().is_none().then_some(replicator);
+                }
                 return code;
+            }
+            if line.starts_with("coffer sync pair") && !line.contains("--dry-run") {
+                let log = process.log();
+                let complete = log.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
+                for command in complete.filter_map(|line| line.strip_prefix("  start: ")).skip(obeyed) {
+                    self.obey(command);
+                    obeyed += 1;
+                }
             }
             assert!(started.elapsed() < TIMEOUT, "the command does not end");
             assert_eq!(self.replicator.as_mut().and_then(Process::ended), None, "the replicator exited");
@@ -153,6 +167,19 @@ impl Runbook {
             }
             std::thread::sleep(Duration::from_millis(20));
         }
+    }
+
+    /// Starts a printed command, with the permissions and intervals of this test.
+    fn obey(&mut self, printed: &str) {
+        let mut line = format!("{printed} &");
+        for (variable, site) in [("$ACTIVE", &self.active), ("$STANDBY", &self.standby)] {
+            line = line.replace(&format!("{} ", site.kubeconfig.display()), &format!("{variable} "));
+        }
+        let site = if line.contains("$STANDBY") { "$STANDBY" } else { "$ACTIVE" };
+        if line.starts_with("coffer keys agent") {
+            self.ok(&format!("coffer keys init --kubeconfig {site}"));
+        }
+        self.ok(&line.replace("--config FILE", &format!("--config {site}_FILE")));
     }
 
     fn command(&self, line: &str) -> Command {

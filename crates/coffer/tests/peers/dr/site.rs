@@ -112,9 +112,8 @@ impl Site {
         self.kubectl.ok(&Vec::from_iter([verb, &path].into_iter().chain(validation)));
     }
 
-    /// Installs the fence, and starts kube-controller-manager.
+    /// Starts kube-controller-manager.
     pub(super) fn start_controllers(&mut self) {
-        self.manifest("apply", "deploy/sync/fence.yaml");
         let Server::Upstream(server) = &self.server else { panic!("set COFFER_DR_SERVER=kube-apiserver") };
         self.controllers = Some(KubeControllerManager::start(server));
     }

@@ -91,6 +91,7 @@ data:
     const KEYS: &str = "--encryption-provider-config $STANDBY_FILE";
     let book = &mut Runbook::on(Site::start(b'a'), Site::start(b'a'));
     fill(book);
+    book.standby.manifest("apply", "deploy/sync/fence.yaml");
     book.active.start_controllers();
     book.standby.start_controllers();
     let volumes = Volumes::create(&book.active);

@@ -52,8 +52,6 @@ impl Workloads {
     pub(super) fn assert_active_runs_them(&self, book: &mut Runbook) {
         self.failed_over.set(true);
         let promoted = Timestamp::now();
-        // Any update ends the controller's back-off, which the fence's denials can raise to 17 minutes.
-        book.ok("kubectl --kubeconfig $ACTIVE -nshop annotate --overwrite cronjob/bill promoted=$RANDOM");
         for resource in ["jobs", "pods"] {
             until_created(&book.active, resource, promoted);
         }

@@ -1,0 +1,73 @@
+//! The guards of `coffer sync pair` and `failover`, checked on the sites of the runbook's test.
+
+use serde_json::Value;
+
+use super::runbook::{Runbook, section};
+
+const SWAPPED: &str = "--kubeconfig $ACTIVE --source-kubeconfig $STANDBY \
+                       --source-etcd-servers $STANDBY_ETCD --target-etcd-servers $ACTIVE_ETCD";
+
+fn command(heading: &str) -> String {
+    section(heading).remove(0)
+}
+
+/// Runs `lines` with their exit codes and a part of their output, and compares all that they could change.
+fn assert_no_change(book: &mut Runbook, lines: &[(&str, i32, &str)]) {
+    let state = |book: &Runbook| {
+        [&book.active, &book.standby].map(|site| {
+            let keys = site.etcd.ctl(&["get", "--prefix", "--keys-only", "/registry/"]);
+            let kinds = ["/configmaps/", "/secrets/", "/validatingadmission", "/customresourcedefinitions/"];
+            let keys = String::from_utf8_lossy(&keys).into_owned();
+            let keys = Vec::from_iter(keys.lines().filter(|key| kinds.iter().any(|kind| key.contains(kind))));
+            let settings = ["get", "eec/default", "-ojsonpath={.spec}{.metadata.annotations}"];
+            (keys.join(" "), site.kubectl.run_with_input(&settings, "").stdout)
+        })
+    };
+    let before = state(book);
+    for (line, expected, part) in lines {
+        let (code, output) = book.run(line);
+        assert!(code == *expected && output.contains(part), "{line}: {code}\n{output}");
+    }
+    assert_eq!(state(book), before);
+}
+
+/// Before the first pairing.
+pub(super) fn assert_mistakes_and_dry_runs_change_nothing(book: &mut Runbook) {
+    let pair = command("Pair");
+    assert_no_change(
+        book,
+        &[
+            (&format!("coffer sync pair {SWAPPED} --root-file root.key"), 1, "has data of its own"),
+            (&pair.replace("$ACTIVE", "$STANDBY"), 1, "two different clusters"),
+            (&format!("{pair} --dry-run"), 0, "Mark the Standby, which is empty."),
+            ("test -e root.key", 1, ""),
+        ],
+    );
+}
+
+/// On a pair whose user has chosen timed approval.
+pub(super) fn assert_pair_is_stable(book: &mut Runbook) {
+    let (pair, failover) = (command("Pair"), command("Fail over"));
+    assert_no_change(
+        book,
+        &[
+            (&pair, 0, "The sites are paired."),
+            ("head -c 32 /dev/urandom > other.key", 0, ""),
+            (&pair.replace("root.key", "other.key"), 1, "has another root"),
+            (&format!("coffer sync pair {SWAPPED} --root-file root.key"), 1, "Active is a Standby"),
+            (&format!("coffer sync failover {SWAPPED}"), 1, "has no marker"),
+            (&command("If the Active is lost"), 1, "the Active responds"),
+            (&format!("{failover} --dry-run"), 0, "Delete the Standby's marker"),
+        ],
+    );
+    let shown: Value =
+        serde_json::from_str(&book.ok(&format!("{failover} --dry-run -o json"))).expect("JSON");
+    assert!(shown["established"] == false && shown["steps"][0]["step"].is_string(), "{shown}");
+}
+
+/// After a planned failover, before the variables are swapped.
+pub(super) fn assert_failover_is_final(book: &mut Runbook) {
+    let (pair, failover) = (command("Pair"), command("Fail over"));
+    assert_no_change(book, &[(&failover, 0, "is promoted"), (&pair, 1, "Active is a Standby")]);
+    book.ok("kubectl --kubeconfig $ACTIVE -nkube-public get configmap/etcd-sync");
+}

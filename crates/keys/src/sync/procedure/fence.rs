@@ -1,0 +1,107 @@
+//! Installs the fence, and wakes the workloads that it has held back.
+
+use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource, percent_encode};
+use coffer_types::codec::{json as codec, yaml};
+use serde_json::{Value as Json, json};
+
+use super::site::{MANAGER, SYSTEM_NAMESPACES, items, page, text};
+use crate::sync::Rules;
+
+const GROUP: &str = "admissionregistration.k8s.io";
+/// In the order of [`Rules::FENCE`].
+const PARTS: [Resource; 2] = [
+    Resource::cluster(GROUP, "v1", "validatingadmissionpolicies", "ValidatingAdmissionPolicy"),
+    Resource::cluster(GROUP, "v1", "validatingadmissionpolicybindings", "ValidatingAdmissionPolicyBinding"),
+];
+const WORKLOADS: [Resource; 2] = [
+    Resource::namespaced("batch", "v1", "cronjobs", "CronJob"),
+    Resource::namespaced("batch", "v1", "jobs", "Job"),
+];
+const PROMOTED: &str = "coffer.dev/promoted";
+
+fn parts() -> Result<Vec<(Resource, ObjectKey, Json)>, ApiError> {
+    let documents = PARTS.into_iter().zip(yaml::documents(Rules::FENCE.as_bytes()));
+    let parts = documents.map(|(resource, document)| {
+        let document = document.map_err(|error| ApiError::unreachable(error.to_string()))?;
+        let mut encoded = Vec::new();
+        codec::encode_untyped(&document.object, &mut encoded);
+        let object: Json = serde_json::from_slice(&encoded).unwrap_or_default();
+        Ok((resource, ObjectKey::new("", text(&object, "/metadata/name")), object))
+    });
+    parts.collect()
+}
+
+/// Whether the server can have the fence, and lacks this version of it.
+pub(super) async fn is_outdated(api: &Api) -> Result<bool, ApiError> {
+    for (resource, key, wanted) in parts()? {
+        match api.get::<Json>(&resource, &key).await? {
+            Some(stored) if includes(&stored["spec"], &wanted["spec"]) => {}
+            Some(_) => return Ok(true),
+            None => return Ok(page(api, resource.path("", "", "") + "?limit=1").await?.is_some()),
+        }
+    }
+    Ok(false)
+}
+
+/// The server adds defaults.
+fn includes(stored: &Json, wanted: &Json) -> bool {
+    match (stored, wanted) {
+        (_, Json::Object(fields)) => fields.iter().all(|(name, value)| includes(&stored[name], value)),
+        (Json::Array(stored), Json::Array(wanted)) => {
+            stored.len() == wanted.len() && stored.iter().zip(wanted).all(|(one, other)| includes(one, other))
+        }
+        _ => stored == wanted,
+    }
+}
+
+/// Updates in place: after a deletion, the API server would miss changes of the marker.
+pub(super) async fn apply(api: &Api) -> Result<(), ApiError> {
+    for (resource, key, wanted) in parts()? {
+        let _: Json = match api.get::<Json>(&resource, &key).await? {
+            Some(_) => {
+                api.merge_patch(&resource, &key, "", &json!({"spec": wanted["spec"]}), MANAGER).await?
+            }
+            None => api.create(&resource, &key, "", &wanted, MANAGER).await?,
+        };
+    }
+    Ok(())
+}
+
+/// Annotates CronJobs and unfinished Jobs. Any update ends the back-off that the fence's denials have caused.
+pub(super) async fn wake_workloads(api: &Api, promotion: &str) -> Result<(), ApiError> {
+    let patch = json!({"metadata": {"annotations": {PROMOTED: promotion}}});
+    for resource in &WORKLOADS {
+        let mut token = String::new();
+        loop {
+            let mut path = resource.path("", "", "") + "?limit=500&continue=";
+            percent_encode(&token, &mut path);
+            let page = page(api, path).await?.unwrap_or_default();
+            for item in items(&page) {
+                let key = ObjectKey::new(text(item, "/metadata/namespace"), text(item, "/metadata/name"));
+                if is_finished(item)
+                    || item["metadata"]["annotations"][PROMOTED] == promotion
+                    || SYSTEM_NAMESPACES.contains(&key.namespace.as_str())
+                {
+                    continue;
+                }
+                // The back-off ends by itself, so a webhook's denial must not fail the failover.
+                match api.merge_patch::<Json>(resource, &key, "", &patch, MANAGER).await {
+                    Err(error) if !error.is_not_found() => {
+                        tracing::warn!("{} {key} may start up to 17 minutes late: {error}", resource.kind);
+                    }
+                    _ => {}
+                }
+            }
+            text(&page, "/metadata/continue").clone_into(&mut token);
+            if token.is_empty() {
+                break;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn is_finished(job: &Json) -> bool {
+    let mut conditions = job["status"]["conditions"].as_array().into_iter().flatten();
+    conditions.any(|it| it["status"] == "True" && matches!(text(it, "/type"), "Complete" | "Failed"))
+}

@@ -1,0 +1,171 @@
+//! The steps of `coffer sync pair` and `coffer sync failover`.
+//!
+//! Each round observes both sites, derives the remaining steps with a pure function, and performs the first.
+//! All progress is stored in the clusters, so a procedure can be interrupted and repeated. It starts no service.
+
+mod decide;
+mod failover;
+mod fence;
+mod pairing;
+mod site;
+mod step;
+mod stores;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use coffer_types::time::Clock;
+use serde::Serialize;
+
+pub use failover::Failover;
+pub use pairing::{PairSettings, Pairing};
+pub use site::{Site, quote};
+use step::Step;
+
+use super::Error;
+use crate::rotation;
+
+const POLL: Duration = Duration::from_millis(500);
+
+/// A step that is performed, or would be.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Entry {
+    /// The step, as an instruction.
+    pub step: String,
+    /// What the user must know.
+    pub notes: Vec<String>,
+    /// The services that the user must start.
+    pub commands: Vec<String>,
+}
+
+/// The limits of a run, and the receiver of its steps.
+#[non_exhaustive]
+pub struct Run<'a> {
+    /// Whether to report the remaining steps instead of performing them.
+    pub dry_run: bool,
+    /// The time for all steps.
+    pub timeout: Duration,
+    clock: &'a dyn Clock,
+    show: &'a mut (dyn FnMut(&Entry) + Send),
+}
+
+/// Why a procedure has not reached its result.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Stopped {
+    /// The state of the sites does not allow it.
+    #[error("{cause}")]
+    Refused {
+        /// The evidence.
+        cause: String,
+        /// How to continue.
+        advice: String,
+    },
+    /// The time ran out.
+    #[error("timed out: {0}")]
+    TimedOut(String),
+    /// A request failed.
+    #[error(transparent)]
+    Failed(#[from] Error),
+}
+
+impl Stopped {
+    fn refused(cause: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self::Refused { cause: cause.into(), advice: advice.into() }
+    }
+
+    /// API servers restart during a rotation, and other writers race with the steps.
+    fn is_transient(&self) -> bool {
+        match self {
+            Self::Failed(Error::Api(error)) => matches!(error.code, 0 | 409 | 429 | 500..),
+            Self::Failed(Error::Source(_) | Error::Target(_)) => true,
+            _ => false,
+        }
+    }
+}
+
+impl From<coffer_runtime::api::ApiError> for Stopped {
+    fn from(error: coffer_runtime::api::ApiError) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+impl From<rotation::Error> for Stopped {
+    fn from(error: rotation::Error) -> Self {
+        match error {
+            rotation::Error::Api(error) => error.into(),
+            other => Self::refused(other.to_string(), "correct this, and repeat the command"),
+        }
+    }
+}
+
+trait Procedure {
+    /// Observes the sites, and returns the remaining steps.
+    async fn steps(&mut self) -> Result<Vec<Step>, Stopped>;
+
+    async fn describe(&self, step: &Step) -> Result<Entry, Stopped>;
+
+    /// Returns the reason for waiting, if the step has found one.
+    async fn perform(&mut self, step: &Step) -> Result<Option<String>, Stopped>;
+}
+
+/// The step in progress.
+#[derive(Default)]
+struct Position {
+    step: Option<Step>,
+    obstacle: Option<String>,
+}
+
+impl<'a> Run<'a> {
+    /// A run that performs the steps, and passes each to `show` first.
+    pub fn new(clock: &'a dyn Clock, timeout: Duration, show: &'a mut (dyn FnMut(&Entry) + Send)) -> Self {
+        Self { dry_run: false, timeout, clock, show }
+    }
+
+    async fn follow(mut self, procedure: &mut impl Procedure) -> Result<(), Stopped> {
+        let (mut position, clock, timeout) = (Position::default(), self.clock, self.timeout);
+        tokio::select! {
+            biased;
+            result = Box::pin(self.rounds(procedure, &mut position)) => return result,
+            () = clock.sleep(timeout) => {}
+        }
+        let step = position.step.map_or("Read both sites.".to_owned(), |step| step.to_string());
+        Err(Stopped::TimedOut([step].into_iter().chain(position.obstacle).collect::<Vec<_>>().join("\n")))
+    }
+
+    async fn rounds(&mut self, procedure: &mut impl Procedure, at: &mut Position) -> Result<(), Stopped> {
+        if self.dry_run {
+            for step in procedure.steps().await? {
+                (self.show)(&procedure.describe(&step).await?);
+            }
+            return Ok(());
+        }
+        loop {
+            let previous = at.step.clone();
+            match self.round(procedure, at).await {
+                Ok(true) => return Ok(()),
+                Ok(false) => {}
+                Err(error) if at.step.is_some() && error.is_transient() => {
+                    at.obstacle = Some(error.to_string())
+                }
+                Err(error) => return Err(error),
+            }
+            if at.step == previous {
+                self.clock.sleep(POLL).await;
+            }
+        }
+    }
+
+    /// Returns whether no step is left.
+    async fn round(&mut self, procedure: &mut impl Procedure, at: &mut Position) -> Result<bool, Stopped> {
+        let Some(step) = procedure.steps().await?.into_iter().next() else { return Ok(true) };
+        if at.step.as_ref() != Some(&step) {
+            (self.show)(&procedure.describe(&step).await?);
+            *at = Position { step: Some(step.clone()), obstacle: None };
+        }
+        at.obstacle = procedure.perform(&step).await?;
+        Ok(false)
+    }
+}

@@ -1,0 +1,309 @@
+//! Performs the steps of `coffer sync pair`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use coffer_runtime::api::CONFIG_MAPS;
+use coffer_types::SecretBytes;
+use coffer_types::random::Random;
+use serde_json::{Value as Json, json};
+
+use super::decide::{self, PairState, Past};
+use super::site::{HANDOVER, MANAGER, PAIRING, Site, marker, quote, standby_report};
+use super::step::Step;
+use super::{Entry, Procedure, Run, Stopped, fence, stores};
+use crate::rotation::agent::create_private;
+use crate::rotation::doctor::{self, Outcome, Subject};
+use crate::rotation::role::Role;
+use crate::rotation::{ROOT_SECRET, control, generate};
+use crate::sync::promotion::Promotion;
+use crate::sync::{Link, Options, Rules, check, load_rules, plan};
+
+/// The checks of the doctor that every working pair passes.
+const REQUIRED: [Subject; 8] = [
+    Subject::Agents,
+    Subject::Manager,
+    Subject::Roles,
+    Subject::Roots,
+    Subject::Group,
+    Subject::Resources,
+    Subject::Replicator,
+    Subject::StandbyReport,
+];
+
+/// The user's choices for a pair.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct PairSettings {
+    /// The file that has or receives the root.
+    pub root_file: PathBuf,
+    /// Its content, if it exists.
+    pub root: Option<SecretBytes>,
+    /// The group of a new pair; defaults to the UID of the Active's `kube-system`.
+    pub group: Option<String>,
+    /// The name of a cluster that may become a Standby although it is in use.
+    pub demote: Option<String>,
+    /// The command that starts the replicator.
+    pub replicator_command: String,
+}
+
+/// Makes one site the Standby of another.
+pub struct Pairing<'a> {
+    active: Site,
+    standby: Site,
+    link: Link,
+    rules: Rules,
+    settings: PairSettings,
+    random: &'a dyn Random,
+    past: Past,
+    /// The root that the file or a site has.
+    root: Option<SecretBytes>,
+    root_secret: String,
+    verified: bool,
+}
+
+impl<'a> Pairing<'a> {
+    /// The Standby's rule ConfigMaps are added to `rules`.
+    pub fn new(
+        [active, standby]: [Site; 2],
+        (link, rules): (Link, Rules),
+        settings: PairSettings,
+        random: &'a dyn Random,
+    ) -> Self {
+        let (past, root, root_secret) = Default::default();
+        Self { active, standby, link, rules, settings, random, past, root, root_secret, verified: false }
+    }
+
+    /// Succeeds once the sites are consistent and all services work.
+    ///
+    /// # Errors
+    /// The sites must not be paired in this direction, a request failed, or the time ran out.
+    pub async fn run(mut self, run: Run<'_>) -> Result<(), Stopped> {
+        run.follow(&mut self).await
+    }
+
+    fn site(&self, role: Role) -> &Site {
+        if role == Role::Active { &self.active } else { &self.standby }
+    }
+
+    /// Finds the one root, and returns the sites that lack it.
+    async fn find_root(&mut self) -> Result<Vec<Role>, Stopped> {
+        let (mut lacking, mut in_use) = (Vec::new(), false);
+        let (mut root, mut name) = (self.settings.root.clone(), ROOT_SECRET.to_owned());
+        for role in [Role::Active, Role::Standby] {
+            let site = self.site(role);
+            if let Some(report) = site.report().await?
+                && let Some(settings) = report.deterministic
+            {
+                (name, in_use) = (settings.root_secret, in_use || 0 < report.revision);
+            }
+            match control::read_root(&site.api, &name).await? {
+                None => lacking.push((role, name.clone())),
+                Some(own) if *root.get_or_insert_with(|| own.clone()) == own => {}
+                Some(_) => {
+                    return Err(Stopped::refused(
+                        format!("the {role:?}'s Secret kube-system/{name} has another root"),
+                        "no root is replaced; compare the file and the sites with: coffer keys root check",
+                    ));
+                }
+            }
+        }
+        if root.is_none() && in_use {
+            let advice = "name its file with --root-file, or see \"Lost root\" in docs/disaster-recovery.md";
+            return Err(Stopped::refused("keys are derived from a root that neither site has", advice));
+        }
+        (self.root, self.root_secret) = (root, lacking.first().map_or(name, |(_, name)| name.clone()));
+        Ok(lacking.into_iter().map(|(role, _)| role).collect())
+    }
+
+    fn save_root(&mut self) -> Result<(), Stopped> {
+        let root = self.root.clone().map_or_else(|| generate(self.random), Ok)?;
+        let file = &self.settings.root_file;
+        create_private(file, &root).map_err(|error| {
+            Stopped::refused(format!("cannot create {}: {error}", file.display()), "check --root-file")
+        })?;
+        self.settings.root = Some(root);
+        Ok(())
+    }
+
+    /// Gives a site the other's lineage, if that has one.
+    async fn configure(&self, role: Role) -> Result<(), Stopped> {
+        let other = if role == Role::Active { &self.standby } else { &self.active };
+        let (site, other) = (self.site(role), other.report().await?);
+        let mut spec = json!({"keyStrategy": "deterministic"});
+        spec["deterministic"] = match (
+            other.as_ref().and_then(|it| it.deterministic.as_ref()),
+            &self.settings.group,
+        ) {
+            (Some(its), _) => json!({
+                "replicationGroupID": its.group, "dimension": its.dimension, "rootSecretRef": {"name": its.root_secret},
+            }),
+            (None, Some(group)) => json!({"replicationGroupID": group}),
+            (None, None) => json!({"replicationGroupID": self.active.uid().await?}),
+        };
+        if role == Role::Active {
+            // No Standby can report before the first derived key.
+            spec["deterministic"]["activationPolicy"] = json!("timed-approval");
+            spec["deterministic"]["approvalDelay"] = json!("0s");
+        }
+        if let Some(other) = other.filter(|_| role == Role::Standby)
+            && site.report().await?.is_none()
+        {
+            spec["resources"] = json!(other.resources);
+        }
+        if !site.nodes.is_empty() {
+            spec["nodes"] = json!(site.nodes);
+        }
+        Ok(control::configure(&site.api, &*self.link.clock, &spec).await.map(drop)?)
+    }
+
+    async fn describe_services(&self, site: &Site, entry: &mut Entry) -> Result<(), Stopped> {
+        let report = site.report().await?;
+        let known = report.iter().flat_map(|report| &report.nodes);
+        let has_reported = |name: &str| known.clone().any(|it| it.name == name && !it.config_hash.is_empty());
+        let mut names = Vec::from_iter(known.clone().map(|node| node.name.as_str()));
+        if names.is_empty() {
+            names.extend(site.nodes.iter().map(String::as_str));
+        }
+        if names.is_empty() {
+            names.push("NODE");
+        }
+        for name in names.into_iter().filter(|name| !has_reported(name)) {
+            let (flags, name) = (&site.flags, quote(name));
+            entry.commands.push(format!("coffer keys agent {flags} --node-name {name} --config FILE"));
+            entry.notes = vec!["Run an agent on each node. FILE is its --encryption-provider-config.".into()];
+        }
+        if report.is_none_or(|report| !report.is_current(self.link.clock.now())) {
+            entry.commands.push(site.manager_command());
+        }
+        Ok(())
+    }
+
+    /// The user approves a copy by starting the command that follows its plan.
+    async fn describe_replicator(&self, entry: &mut Entry) -> Result<(), Stopped> {
+        let mut options = Options::new(String::new());
+        options.prune = self.past.reversed;
+        let rules = load_rules(&self.standby.api, self.rules.clone()).await?;
+        let (plan, mut command) =
+            (plan(&self.link, &rules, &options).await?, self.settings.replicator_command.clone());
+        if plan.new_source.is_some() {
+            command += " --accept-new-source";
+        }
+        if plan.stops {
+            command += if options.prune { " --prune" } else { "" };
+            command += &format!(" --approve {}", plan.id);
+        }
+        if plan.stops || plan.new_source.is_some() {
+            entry.notes.extend(plan.to_string().lines().map(str::to_owned));
+        }
+        entry.commands.push(command);
+        Ok(())
+    }
+
+    async fn obstacle(&self) -> Result<Option<String>, Stopped> {
+        let rules = load_rules(&self.standby.api, self.rules.clone()).await?;
+        let found = check(&self.link, &rules, Duration::ZERO).await?;
+        if !found.consistent {
+            return Ok(Some(found.to_string()));
+        }
+        let clock = &*self.link.clock;
+        let (active, standby) = tokio::join!(
+            doctor::Site::read(&self.active.api, clock),
+            doctor::Site::read(&self.standby.api, clock)
+        );
+        let mut checks = doctor::evaluate_pair(&active, &standby).checks.into_iter();
+        if let Some(failed) =
+            checks.find(|it| REQUIRED.contains(&it.subject) && Outcome::Unknown <= it.outcome)
+        {
+            return Ok(Some(format!("{}; {}", failed.message, failed.fix.unwrap_or_default())));
+        }
+        let silent = self.active.get(&standby_report()).await?.is_none();
+        Ok(silent.then(|| "The Active has no report; add --source-kubeconfig to coffer sync run.".to_owned()))
+    }
+
+    async fn finish(&self) -> Result<(), Stopped> {
+        let settings = self.active.report().await?.and_then(|report| report.deterministic);
+        if settings.is_some_and(|settings| settings.activation_policy == "timed-approval") {
+            let spec = json!({"deterministic": {"activationPolicy": "ready-approval"}});
+            control::configure(&self.active.api, &*self.link.clock, &spec).await?;
+        }
+        // From now on, a failover to this Active is a mistake and no repetition.
+        self.active.delete(&Promotion::key(), "").await?;
+        let patch = json!({"metadata": {"annotations": {PAIRING: null}}});
+        Ok(self
+            .standby
+            .api
+            .merge_patch::<Json>(&CONFIG_MAPS, &marker(), "", &patch, MANAGER)
+            .await
+            .map(drop)?)
+    }
+}
+
+impl Procedure for Pairing<'_> {
+    async fn steps(&mut self) -> Result<Vec<Step>, Stopped> {
+        let clock = &*self.link.clock;
+        let (active, standby) = (self.active.facts(clock).await?, self.standby.facts(clock).await?);
+        decide::distinct(&active, &standby)?;
+        self.past = stores::past(&self.link, &self.rules, [&self.active, &self.standby]).await?;
+        let mut state = PairState {
+            past: self.past,
+            empty: standby.marker.is_none() && self.standby.is_empty().await?,
+            group: self.settings.group.clone(),
+            confirmation: self.settings.demote.clone(),
+            lacks_root_file: self.settings.root.is_none(),
+            lacks_root: Vec::new(),
+            verified: self.verified,
+        };
+        // A wrong direction explains different roots, so it is reported first.
+        decide::pair(&active, &standby, &state)?;
+        state.lacks_root = self.find_root().await?;
+        decide::pair(&active, &standby, &state)
+    }
+
+    async fn describe(&self, step: &Step) -> Result<Entry, Stopped> {
+        let mut entry = step.entry();
+        match step {
+            Step::AwaitServices(role) => self.describe_services(self.site(*role), &mut entry).await?,
+            Step::AwaitRole(role) if self.site(*role).report().await?.is_some_and(|it| it.role.is_some()) => {
+                let command = self.site(*role).manager_command();
+                entry
+                    .notes
+                    .push(format!("It exits within a minute. Unless it is supervised, restart: {command}"));
+            }
+            Step::AwaitReplicator => self.describe_replicator(&mut entry).await?,
+            _ => {}
+        }
+        Ok(entry)
+    }
+
+    async fn perform(&mut self, step: &Step) -> Result<Option<String>, Stopped> {
+        match step {
+            Step::Fence(role) => fence::apply(&self.site(*role).api).await?,
+            Step::Mark(_) => {
+                // A report from before this pairing must not approve a key.
+                self.active.delete(&standby_report(), "").await?;
+                let content = json!({"metadata": {"annotations": {PAIRING: "true", HANDOVER: null}}});
+                self.standby.put(&marker(), content).await?;
+                self.standby.delete(&Promotion::key(), "").await?;
+            }
+            Step::SaveRoot => self.save_root()?,
+            Step::InstallRoot(role) => {
+                if let Some(root) = &self.root {
+                    control::create_root(&self.site(*role).api, &self.root_secret, root).await?;
+                }
+            }
+            Step::Configure(role) => self.configure(*role).await?,
+            Step::AwaitServices(role) | Step::AwaitRole(role) => return self.site(*role).activity().await,
+            Step::AwaitDerivedKey => return self.active.activity().await,
+            Step::Resume => control::set_paused(&self.standby.api, false).await?,
+            Step::Verify => {
+                let obstacle = Box::pin(self.obstacle()).await?;
+                self.verified = obstacle.is_none();
+                return Ok(obstacle);
+            }
+            Step::FinishPairing => self.finish().await?,
+            _ => {}
+        }
+        Ok(None)
+    }
+}

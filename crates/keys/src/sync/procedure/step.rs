@@ -1,0 +1,73 @@
+//! The steps of both procedures.
+
+use std::fmt;
+
+use super::decide::{Demotable, Promotable};
+use super::{Entry, site};
+use crate::rotation::role::Role;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Step {
+    Fence(Role),
+    Mark(Demotable),
+    SaveRoot,
+    InstallRoot(Role),
+    Configure(Role),
+    AwaitServices(Role),
+    AwaitRole(Role),
+    AwaitDerivedKey,
+    Resume,
+    AwaitReplicator,
+    Verify,
+    FinishPairing,
+    Pause,
+    Compare,
+    /// The Standby was equal to this revision of the Active.
+    HandOver(i64),
+    AwaitFence,
+    CompareAgain(i64),
+    Announce(Promotable),
+    AwaitLease,
+    Promote(Promotable),
+    AwaitPromotion,
+    AwaitLifting,
+    FinishFailover,
+}
+
+impl Step {
+    pub(super) fn entry(&self) -> Entry {
+        Entry { step: self.to_string(), ..Entry::default() }
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Fence(site) => write!(out, "Apply the fence on the {site:?}."),
+            Self::Mark(ground) => write!(out, "Mark the Standby, {}.", ground.reason()),
+            Self::SaveRoot => write!(out, "Write the root file. Back it up outside both clusters."),
+            Self::InstallRoot(site) => write!(out, "Install the root on the {site:?}."),
+            Self::Configure(site) => write!(out, "Set up derived keys on the {site:?}."),
+            Self::AwaitServices(site) => write!(out, "Wait for the {site:?}'s agents and manager."),
+            Self::AwaitRole(site) => write!(out, "Wait for the {site:?}'s manager to take its role."),
+            Self::AwaitDerivedKey => write!(out, "Wait for the Active to encrypt with a derived key."),
+            Self::Resume => write!(out, "Resume rotation on the Standby."),
+            Self::AwaitReplicator => write!(out, "Wait for the replicator."),
+            Self::Verify => {
+                write!(out, "Wait until the sites are consistent and the Standby reports its keys.")
+            }
+            Self::FinishPairing => write!(out, "Replace timed approval with ready approval on the Active."),
+            Self::Pause => write!(out, "Pause rotation on the Active."),
+            Self::Compare => write!(out, "Wait until the sites are consistent."),
+            Self::HandOver(_) => write!(out, "Mark the Active as a Standby."),
+            Self::AwaitFence => write!(out, "Wait for the fence to take effect on the former Active."),
+            Self::CompareAgain(_) => write!(out, "Confirm that the Standby has the last changes."),
+            Self::Announce(_) => write!(out, "Tell the replicators to stop."),
+            Self::AwaitLease => write!(out, "Wait until no replicator holds the Lease."),
+            Self::Promote(_) => write!(out, "Delete the Standby's marker {}.", site::marker()),
+            Self::AwaitPromotion => write!(out, "Wait for its manager to become Active."),
+            Self::AwaitLifting => write!(out, "Wait for its fence to lift."),
+            Self::FinishFailover => write!(out, "Approve keys by time, and wake CronJobs and Jobs."),
+        }
+    }
+}

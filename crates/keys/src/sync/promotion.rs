@@ -1,0 +1,36 @@
+//! The record that `coffer sync failover` leaves on the site that it promotes.
+//!
+//! It stops the site's replicators, and lets an interrupted failover continue after the marker is gone.
+
+use coffer_runtime::api::{Api, ApiError, CONFIG_MAPS, ObjectKey};
+use serde_json::{Value as Json, json};
+
+use super::pair;
+
+/// A promotion that no later marker has superseded.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Promotion {
+    /// The UID of the marker that it removes.
+    pub(super) marker: String,
+    pub(super) finished: bool,
+}
+
+impl Promotion {
+    /// Every release of the replicator may read the ConfigMaps in `kube-system`.
+    pub(super) fn key() -> ObjectKey {
+        ObjectKey::new("kube-system", "etcd-sync-promotion")
+    }
+
+    pub(super) async fn read(api: &Api) -> Result<Option<Self>, ApiError> {
+        let Some(record) = api.get::<Json>(&CONFIG_MAPS, &Self::key()).await? else { return Ok(None) };
+        let ended = record["data"]["marker"].as_str().unwrap_or_default();
+        let marker = api.get::<Json>(&CONFIG_MAPS, &ObjectKey::new(pair::NAMESPACE, pair::MARKER)).await?;
+        Ok(marker
+            .is_none_or(|marker| marker["metadata"]["uid"] == ended)
+            .then(|| Self { marker: ended.to_owned(), finished: record["data"]["finished"] == "true" }))
+    }
+
+    pub(super) fn content(&self) -> Json {
+        json!({"data": {"marker": self.marker, "finished": self.finished.to_string()}})
+    }
+}

@@ -11,6 +11,7 @@ use coffer_config::encryption::reload::content_hash;
 use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 
+use super::attributes;
 use super::decide::Layout;
 use crate::rotation::Error;
 use crate::rotation::file::KeyFile;
@@ -131,7 +132,13 @@ impl NodeFile {
                 result?;
             }
         }
-        file.set_permissions(Permissions::from_mode(mode & 0o777))?;
+        // Before the mode, whose group bits are the mask if the file has an access control list.
+        if path == self.path {
+            attributes::copy(path, &file)?;
+        }
+        if file.metadata()?.mode() & 0o777 != mode & 0o777 {
+            file.set_permissions(Permissions::from_mode(mode & 0o777))?;
+        }
         file.sync_all()?;
         std::fs::rename(&temporary, path)?;
         sync_parent(path)

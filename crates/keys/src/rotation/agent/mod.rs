@@ -2,6 +2,7 @@
 //!
 //! It keeps no state of its own on disk, and removes keys only from the file that the manager audited.
 
+mod attributes;
 mod decide;
 mod disk;
 mod proof;

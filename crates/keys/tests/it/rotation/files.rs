@@ -121,6 +121,36 @@ fn the_file_keeps_its_owner_group_and_mode() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn the_file_keeps_its_access_control_list_and_inherits_none() {
+    use rustix::fs::{XattrFlags, getxattr, setxattr};
+    const ACL: &str = "system.posix_acl_access";
+    // The owner writes, one named user reads, and the group has no access although the mask allows reading.
+    let user = rustix::process::getuid().as_raw();
+    let entries = [(1, 6, u32::MAX), (2, 4, user), (4, 0, u32::MAX), (16, 4, u32::MAX), (32, 0, u32::MAX)];
+    let words = entries.into_iter().flat_map(|(tag, access, id)| [tag | (access << 16), id]);
+    let acl: Vec<u8> = [2].into_iter().chain(words).flat_map(u32::to_le_bytes).collect();
+    for on_file in [true, false] {
+        let (directory, path) = node();
+        std::fs::set_permissions(&path, Permissions::from_mode(0o640)).expect("changed");
+        let (holder, name) =
+            if on_file { (&*path, ACL) } else { (directory.path(), "system.posix_acl_default") };
+        setxattr(holder, name, &acl, XattrFlags::empty()).expect("a file system with ACLs");
+        setxattr(&path, "user.note", b"kept", XattrFlags::empty()).expect("set");
+        let access = || {
+            let values = [ACL, "user.note"].map(|name| {
+                let mut value = [0; 64];
+                getxattr(&path, name, &mut value[..]).map(|length| value[..length].to_vec())
+            });
+            (values, path.metadata().expect("present").mode())
+        };
+        let before = access();
+        add(&path, 1, &["secrets"]).and_then(NodeFile::pad).expect("written");
+        assert_eq!(access(), before);
+    }
+}
+
+#[test]
 fn a_copied_file_stays_as_it_is_and_starts_a_history() {
     let (directory, path) = node();
     let history = directory.path().join("encryption-provider-history.bak");

@@ -141,7 +141,7 @@ pub(crate) fn recovered(global: &Global, recovered: &Recovered) -> Result<(), Fa
     text += &match recovered.undecryptable.is_empty() {
         true => "\nThe configuration decrypts every encrypted value.\n".to_owned(),
         false => format!(
-            "\n{}Some values need other keys. Supply them with --root-file, --history or --config.\n",
+            "\n{}Some values need other keys. Supply them with --export, --root-file, --history or --config.\n",
             lines(recovered.skipped_bundles.iter())
         ),
     };

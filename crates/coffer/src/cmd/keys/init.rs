@@ -1,7 +1,7 @@
 //! `coffer keys init`.
 
 use coffer_keys::rotation::role::Role;
-use coffer_keys::rotation::{CRDS, Error, control};
+use coffer_keys::rotation::{CRDS, Error, control, doctor};
 use serde_json::{Value as Json, json};
 
 use super::cluster::Cluster;
@@ -13,6 +13,10 @@ use crate::{print, put, say};
 pub(super) async fn run(cluster: &Cluster<'_>, flags: &Init) -> Result<Exit, Failure> {
     if let Some(resources) = &flags.resources {
         check_resources(cluster, resources).await?;
+    }
+    // Detection cannot tell which file the agents were given, so it never refuses.
+    if let Some(warning) = doctor::distribution_warning(&cluster.api, &cluster.clock).await {
+        say(&format!("coffer: warning: {warning}"));
     }
     let result = match flags.dry_run {
         true => control::preview(&cluster.api, &changes(flags)).await,

@@ -58,7 +58,7 @@ impl NodeStatus {
             None => {}
             Some(Scrape::Unreachable) => evidence.responds = false,
             Some(Scrape::Denied) => {
-                (evidence.responds, evidence.served) = (false, None);
+                (evidence.responds, evidence.served, evidence.loaded_at) = (false, None, None);
                 self.loaded_hash.clear();
             }
             Some(Scrape::Read(metrics)) => {
@@ -76,7 +76,11 @@ impl NodeStatus {
             Some(hash) => *hash == self.loaded_hash,
             None => !restarted && evidence.loaded_at == metrics.loaded_at,
         };
-        if metrics.proves(&file.hash, file.changed_at) {
+        // A load that was seen before cannot prove another file, even if the clock has been set back since.
+        let is_spent = metrics.hash.is_none()
+            && evidence.loaded_at == metrics.loaded_at
+            && self.loaded_hash != file.hash;
+        if !is_spent && metrics.proves(&file.hash, file.changed_at) {
             (self.loaded_hash, evidence.served) = (file.hash.clone(), Some(file.rules.clone()));
         } else if !metrics.encrypts() {
             (self.loaded_hash, evidence.served) = (String::new(), Some(Vec::new()));
@@ -157,6 +161,7 @@ impl AuditedFile {
     /// one on which the plan was decided.
     fn check(current: &NodeStatus, Orders { plan, stored, .. }: &Orders) -> Option<Self> {
         let source = |evidence: &Evidence| (evidence.disturbances, evidence.started_micros);
+        current.process()?;
         (stored.loaded_generation? + 1 == plan.generation
             && [&current.config_hash, &current.loaded_hash] == [&stored.config_hash; 2]
             && source(stored.evidence.as_ref()?) == source(current.evidence.as_ref()?))

@@ -27,9 +27,14 @@ pub struct Guard {
     serial: u64,
     /// The time at which `sources` or `doubted` last changed, or the state went back.
     disturbed_at: Duration,
-    /// The start of the last audit since then, and of the last attempt.
+    /// The start of the last audit since then.
     audited_at: Option<Duration>,
+    /// The start of the last attempt, or its end if it failed.
     attempted_at: Option<Duration>,
+    /// Whether the last step was an attempt that has not succeeded.
+    attempting: bool,
+    /// The values that the last audit could not decrypt.
+    undecryptable: Option<Problem>,
 }
 
 impl Guard {
@@ -52,6 +57,12 @@ impl Guard {
     pub fn audited(&mut self, view: &View<'_>, counts: Counts, usage: Usage) {
         self.machine.audited(view, counts);
         (self.usage, self.audited_at) = (usage, Some(view.monotonic));
+        self.attempting = false;
+    }
+
+    /// Records whether that audit found a value that no key of its name decrypts.
+    pub(crate) fn decrypted(&mut self, problem: Option<Problem>) {
+        self.undecryptable = problem;
     }
 
     /// See [`Machine::migrated`].
@@ -78,7 +89,7 @@ impl Guard {
                 "without --etcd-servers, the manager verifies no migration and prunes no key",
             );
         }
-        match self.survey(view, members).missing_key() {
+        match self.survey(view, members).missing_key().or_else(|| self.undecryptable.clone()) {
             Some(problem) => Some(Concern::Failed(problem)),
             None if self.is_audit_outdated(view) => {
                 unknown("AuditPending", "the stored values have not been counted yet")
@@ -111,6 +122,9 @@ impl Guard {
         let doubted =
             members.concern(view.now).is_some() || self.survey(view, members).unreadable(false).is_some();
         self.machine.observe(view);
+        if std::mem::take(&mut self.attempting) {
+            self.attempted_at = Some(view.monotonic);
+        }
         if sources != self.sources || doubted != self.doubted || view.state.serial < self.serial {
             (self.disturbed_at, self.audited_at, self.attempted_at) = (view.monotonic, None, None);
             self.machine.distrust(view);
@@ -135,7 +149,7 @@ impl Guard {
         let rested = self.attempted_at.is_none_or(|at| at + self.machine.retry <= view.monotonic)
             || (self.attempted_at <= self.audited_at && self.is_audit_outdated(view));
         (self.machine.can_audit && view.state.plan.generation != 0 && due && rested).then(|| {
-            self.attempted_at = Some(view.monotonic);
+            (self.attempted_at, self.attempting) = (Some(view.monotonic), true);
             Step::Audit
         })
     }
@@ -143,7 +157,7 @@ impl Guard {
     fn repair(&self, view: &View<'_>, members: &Members, unlisted: Option<&Problem>) -> Option<Step> {
         let survey = self.survey(view, members);
         let planned = view.state.plan.generation != 0 && view.state.role == Some(view.role);
-        let spread = survey.spread_keys().filter(|_| view.state.plan.generation != 0);
+        let spread = if view.state.plan.generation == 0 { None } else { survey.spread_keys() };
         match unlisted {
             Some(problem) => {
                 spread.or_else(|| self.audit_again(view)).or_else(|| Some(problem.clone().into()))

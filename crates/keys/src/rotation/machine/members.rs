@@ -89,6 +89,7 @@ impl Members {
             if let Some(other) = self.twin(name, report) {
                 let message = format!(
                     "the agents of {name} and {other} read the same API server; give each its own --apiserver-url. \
+                     If they have, the servers started at the same instant; restart one. \
                      Upgrade Coffer servers that publish no process_start_time_seconds"
                 );
                 return failed("ServerShared", message);

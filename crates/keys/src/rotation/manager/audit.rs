@@ -1,4 +1,4 @@
-//! Counts the stored values of the managed resources by key. It decrypts nothing.
+//! Counts the stored values of the managed resources by key.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +8,7 @@ use coffer_store::key::clean_prefix;
 use coffer_store::kv::{Kv, RangeRequest};
 use coffer_store::stored_resource::stored_resource;
 
+use super::trial::Trial;
 use crate::migrate::{Client, Objects as _};
 use crate::pages::Pages;
 use crate::rotation::Error;
@@ -21,6 +22,7 @@ pub(super) async fn count(
     prefix: &str,
     config: &Config,
     view: &View<'_>,
+    trial: &mut Trial,
 ) -> Result<(Counts, Usage), Error> {
     let root = clean_prefix(prefix).map_err(Error::rejected)?;
     verify_cluster(kv, &root, config).await?;
@@ -39,6 +41,7 @@ pub(super) async fn count(
                 });
                 if *managed {
                     let prefix = prefix_of(&item.value, &held);
+                    trial.add(&prefix, &item.key, &item.value);
                     *counts.entry(prefix.clone()).or_default() += 1;
                     usage.entry(resource.to_string()).or_default().insert(prefix);
                 }

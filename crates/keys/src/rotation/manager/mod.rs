@@ -8,6 +8,7 @@ mod nodes;
 mod observe;
 mod reconcile;
 mod summary;
+mod trial;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -7,6 +7,7 @@ use coffer_runtime::api::{ObjectKey, Preconditions, SECRETS};
 use serde_json::{Value as Json, json};
 
 use super::observe::Observed;
+use super::trial::Trial;
 use super::{Manager, Readiness, audit, bundle_states, conditions, migration, summary};
 use crate::migrate::Client;
 use crate::rotation::Error;
@@ -139,7 +140,10 @@ impl<'a> Leader<'a> {
                 let (kv, prefix) =
                     self.manager.store.as_ref().ok_or_else(|| Error::rejected("no etcd to audit"))?;
                 let view = observed.view();
-                let (counts, usage) = audit::count(api, &**kv, prefix, &observed.config, &view).await?;
+                let mut trial = Trial::new(&view.held(), |id| observed.key(id), &self.manager.random);
+                let (counts, usage) =
+                    audit::count(api, &**kv, prefix, &observed.config, &view, &mut trial).await?;
+                self.guard.decrypted(trial.problem());
                 self.guard.audited(&view, counts, usage);
             }
         }

@@ -1,9 +1,9 @@
 //! Evidence that is old, anonymous or missing, and the repairs that follow.
 
 use coffer_config::encryption::reload::content_hash;
-use coffer_keys::rotation::agent::{Layout, Metrics, NodeStatus, Scrape};
+use coffer_keys::rotation::agent::{Layout, Metrics, NodeStatus, Orders, Scrape};
 use coffer_keys::rotation::layout::KeyId;
-use coffer_keys::rotation::machine::{Approval, Members, Request, Strategy};
+use coffer_keys::rotation::machine::{Approval, Members, Request, Step, Strategy};
 use coffer_keys::rotation::role::Role;
 use serde_json::json;
 
@@ -219,4 +219,56 @@ fn a_deleted_key_secret_is_replaced() {
     site.secrets.pop();
     site.servers[1].frozen = false;
     assert_eq!((run(&mut site).as_str(), site.state.revision), ("Idle", 4));
+}
+
+#[test]
+fn an_audit_that_fails_slowly_does_not_displace_the_other_steps() {
+    let mut site = installed(Strategy::Random);
+    site.restart(0, true);
+    site.report(0);
+    site.request(Request::Emergency);
+    let (members, nodes) = site.members();
+    let mut guard = site.guard.clone();
+    let audits = [30, 30, 30].map(|timeout| {
+        site.pass(timeout);
+        *guard.step(&site.view(&nodes, &[]), &members, None).step() == Step::Audit
+    });
+    assert_eq!(audits, [true, false, true]);
+}
+
+/// The clock was set back, or a symbolic link now leads to an older file.
+#[test]
+fn a_load_that_preceded_a_file_does_not_prove_it_whatever_the_clock_says() {
+    let reload = "apiserver_encryption_config_controller_automatic_reload_last_timestamp_seconds";
+    let at = |time: i64| Scrape::Read(Metrics::parse(&format!("{reload}{{status=\"success\"}} {time}")));
+    let (mut report, mut layout) = (NodeStatus::default(), Layout::default());
+    for (hash, scrape, proven) in [
+        ("first", at(1000), true),
+        ("second", at(1000), false),
+        ("second", at(1000), false),
+        ("second", at(60), true),
+        ("second", Scrape::Denied, false),
+        ("second", at(60), true),
+    ] {
+        layout.hash = hash.into();
+        report.observe(&layout, Some(&scrape), "");
+        report.conclude(Some(0));
+        assert_eq!(json!(report)["loadedGeneration"] == 0, proven, "{hash} after {scrape:?}");
+    }
+}
+
+#[test]
+fn no_key_is_removed_while_the_audited_server_does_not_respond() {
+    let running = format!("{INFO}{{hash=\"file\"}} 1");
+    let (mut orders, mut layout) = (Orders::default(), Layout::default());
+    (layout.hash, layout.rules) = ("file".into(), File::original().rules);
+    orders.stored = report(&running, "file");
+    (orders.plan.generation, orders.plan.resources) = (1, vec!["secrets".into()]);
+    orders.plan.write = Some(KeyId::managed(1, "new".into()));
+    orders.plan.remove.clone_from(&layout.rules[0].keys);
+    for (scrape, keys) in [(Scrape::Read(Metrics::parse(&running)), 1), (Scrape::Unreachable, 2)] {
+        let mut current = orders.stored.clone();
+        current.observe(&layout, Some(&scrape), "");
+        assert_eq!(current.next_rules(&orders)[0].keys.len(), keys, "{scrape:?}");
+    }
 }

@@ -1,12 +1,17 @@
 //! A model of one node: its file, its API server, and an agent that makes the real decisions.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::LazyLock;
 
 use coffer_config::encryption::reload::content_hash;
 use coffer_keys::rotation::agent::{Layout, Metrics, NodeStatus, Orders, Scrape};
 use coffer_keys::rotation::layout::{KeyId, Rule};
 
 use super::site::{Mistake, RESOURCES, Site};
+
+/// The hashes of the names of the servers' Leases.
+static IDENTITIES: LazyLock<[String; 3]> =
+    LazyLock::new(|| [b"0", b"1", b"2"].map(|name| content_hash(name)));
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct File {
@@ -117,7 +122,7 @@ impl Server {
         if let Some(file) = &self.loaded {
             (metrics.hash, metrics.loaded_at) = ((!before_1_34).then(|| file.hash()), Some(self.loaded_at));
             if !before_1_34 || self.reloaded {
-                metrics.server = content_hash(index.to_string().as_bytes());
+                metrics.server = IDENTITIES[index].clone();
             }
         }
         metrics

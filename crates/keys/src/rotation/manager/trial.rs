@@ -1,0 +1,85 @@
+//! Finds stored values whose key has the name of a managed key, but other bytes.
+//!
+//! A server's watch cache can hide them from every list, so the manager decrypts what the audit reads.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use coffer_crypto::Transformer;
+use coffer_types::random::Random;
+
+use crate::rotation::file::KeyFile;
+use crate::rotation::layout::KeyId;
+use crate::rotation::machine::Problem;
+use crate::rotation::material::KeySecret;
+
+pub(super) struct Trial {
+    /// By prefix. A name is absent if the files have a key of that name that the manager lacks.
+    transformers: BTreeMap<String, Vec<Arc<dyn Transformer>>>,
+    /// The number of undecryptable values by prefix.
+    failures: BTreeMap<String, u64>,
+}
+
+impl Trial {
+    /// `held` are the keys of the nodes' files.
+    pub(super) fn new<'a>(
+        held: &[KeyId],
+        secret: impl Fn(&KeyId) -> Option<&'a KeySecret>,
+        random: &Arc<dyn Random>,
+    ) -> Self {
+        let transformer = |id: &KeyId| {
+            let (key, mut file) = (secret(id)?, KeyFile::default());
+            let id = file.add_revision(key.revision, &key.secret);
+            file.transformer(&id, random.clone())
+        };
+        let transformers = held.iter().filter_map(|key| {
+            let namesakes = held.iter().filter(|other| other.prefix == key.prefix);
+            Some((key.prefix.clone(), namesakes.map(transformer).collect::<Option<_>>()?))
+        });
+        Self { transformers: transformers.collect(), failures: BTreeMap::new() }
+    }
+
+    pub(super) fn add(&mut self, prefix: &str, etcd_key: &[u8], value: &[u8]) {
+        let Some(keys) = self.transformers.get(prefix) else { return };
+        if keys.iter().all(|key| key.from_storage(value, etcd_key).is_err()) {
+            *self.failures.entry(prefix.to_owned()).or_default() += 1;
+        }
+    }
+
+    pub(super) fn problem(mut self) -> Option<Problem> {
+        let (prefix, count) = self.failures.pop_first()?;
+        let key = KeyId { prefix, ..KeyId::default() };
+        let message = format!(
+            "stored values that name {key} but that the nodes' {key} does not decrypt: {count}; coffer audit lists \
+             them. Add their key to each node's file as the last provider, or delete them"
+        );
+        Some(Problem::new("KeyMismatch", message))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coffer_sim::SeededRandom;
+
+    use super::*;
+
+    #[test]
+    fn a_value_under_another_key_of_the_same_name_is_reported_until_the_files_have_that_key() {
+        let random: Arc<dyn Random> = Arc::new(SeededRandom::new(1));
+        let keys = [1, 2].map(|digit| KeySecret::new(7, format!("{digit:042}A=").into()));
+        let values = keys.each_ref().map(|key| {
+            let mut file = KeyFile::default();
+            let id = file.add_revision(7, &key.secret);
+            let transformer = file.transformer(&id, random.clone()).expect("a transformer");
+            transformer.to_storage(b"object", b"/path").expect("encrypted")
+        });
+        let ids = keys.each_ref().map(|key| key.id.clone());
+        for (held, secrets, reported) in [(1, 1, true), (1, 2, true), (2, 1, false), (2, 2, false)] {
+            let secret = |id: &KeyId| keys[..secrets].iter().find(|key| key.id == *id);
+            let mut trial = Trial::new(&ids[..held], secret, &random);
+            values.iter().for_each(|value| trial.add(&ids[0].prefix, b"/path", value));
+            let found = trial.problem().map(|problem| problem.message.contains("key_7 does not decrypt: 1;"));
+            assert_eq!(found, reported.then_some(true), "{held} held, {secrets} with a Secret");
+        }
+    }
+}

@@ -25,7 +25,9 @@ const CLAIM_NAMESPACE: Field = Field("namespace", 2);
 const CLAIM_NAME: Field = Field("name", 3);
 
 const CONTROLLER_MANAGER: &str = "kube-controller-manager";
-const MANAGERS: [&str; 3] = [CONTROLLER_MANAGER, "kube-apiserver", "clusterrole-aggregation-controller"];
+/// Prefixes of the control plane's field managers, which are named after the program's file.
+const MANAGERS: &[&str] =
+    &[CONTROLLER_MANAGER, "kube-apiserver", "clusterrole-aggregation-controller", "k3s", "kubelite"];
 
 /// Prefixes of the annotations and labels that controllers maintain.
 const BOOKKEEPING: &[&str] = &[
@@ -116,7 +118,10 @@ fn is_generated(path: &str, Object { metadata, body }: &Object<'_>) -> bool {
         let controls = |owner: &Owner| owner.controller && owner.api_version == "apps/v1";
         metadata.owner_references.iter().any(|owner| controls(owner) && kinds.contains(&&*owner.kind))
     };
-    let is_untouched = metadata.managed_fields.iter().all(|entry| MANAGERS.contains(&&*entry.manager));
+    let is_untouched = metadata
+        .managed_fields
+        .iter()
+        .all(|entry| MANAGERS.iter().any(|name| entry.manager.starts_with(name)));
     is_untouched
         && match path.split_once('/').unwrap_or_default() {
             ("serviceaccounts", _) => metadata.name == "default" && is_bare && body.is_empty(),
@@ -137,7 +142,7 @@ fn is_equivalent<'a>(path: &str, mut source: Object<'a>, mut target: Object<'a>)
     let is_generated = is_generated(path, &target);
     let is_autoscaled = |object: &Object<'_>| {
         let mut managers = object.metadata.managed_fields.iter();
-        managers.any(|entry| entry.manager == CONTROLLER_MANAGER && entry.subresource == "scale")
+        managers.any(|entry| entry.manager.starts_with(CONTROLLER_MANAGER) && entry.subresource == "scale")
     };
     let is_scaled = is_autoscaled(&target) || (resource == "replicasets" && is_generated);
     let has_status = Kind::of(path.as_bytes()).is_some_and(|kind| kind.has_status);
@@ -147,7 +152,8 @@ fn is_equivalent<'a>(path: &str, mut source: Object<'a>, mut target: Object<'a>)
         for map in [&mut metadata.labels, &mut metadata.annotations] {
             map.retain(|name, _| !BOOKKEEPING.iter().any(|prefix| name.starts_with(prefix)));
         }
-        if is_generated {
+        // Both sites install the same cluster roles, such as the replicator's, and nothing refers to their UIDs.
+        if is_generated || matches!(resource, "clusterroles" | "clusterrolebindings") {
             metadata.uid.clear();
         }
         let status = if has_status || matches!(body, Body::Json(_)) { body.remove(STATUS) } else { None };

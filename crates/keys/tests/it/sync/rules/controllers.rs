@@ -65,6 +65,26 @@ async fn only_status_and_bookkeeping_may_differ_in_json() {
 }
 
 #[tokio::test]
+async fn roles_that_each_site_installed_count_only_if_their_rules_differ() {
+    let role =
+        |uid: &str, verb: &str| json!({"metadata": {"uid": uid}, "rules": [{"verbs": [verb]}]}).to_string();
+    for (verb, expected) in [("get", true), ("list", false)] {
+        let [source, target] = [role("1", "get"), role("2", verb)].map(String::into_bytes);
+        assert_eq!(is_consistent("clusterroles/app", Some(&source), Some(&target)).await, expected, "{verb}");
+    }
+    for (manager, expected) in [("kube-apiserver-1.34", true), ("k3s", true), ("kubectl-edit", false)] {
+        let labels = json!({"kubernetes.io/bootstrapping": "rbac-defaults"});
+        let role =
+            json!({"metadata": {"labels": labels, "managedFields": [{"manager": manager}]}}).to_string();
+        assert_eq!(
+            is_consistent("clusterroles/view", None, Some(role.as_bytes())).await,
+            expected,
+            "{manager}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn a_missing_dependent_counts_unless_its_owner_belongs_to_one_site() {
     for (kind, expected) in [("Pod", true), ("Node", true), ("ConfigMap", false)] {
         let value =

@@ -63,8 +63,9 @@ fn one_command_rotates_the_keys_of_the_released_data_directory() {
     for (command, keys) in
         [("rotate", "key_1\n"), ("rotate", "key_2\nkey_1\n"), ("rollback", "key_1\nkey_2\n")]
     {
-        let output = release.run(&format!("keys {command} --wait -o name"));
-        assert_eq!((output.code, output.stdout.as_str()), (0, keys), "{}{}", output.stderr, server.log());
+        let (output, keys) =
+            (release.run(&format!("keys {command} --wait -o name")), format!("{keys}aesgcm/key1\n"));
+        assert_eq!((output.code, output.stdout), (0, keys), "{}{}", output.stderr, server.log());
     }
     server.terminate();
     std::fs::remove_file(release.0.path().join("up.log")).expect("removed");

@@ -159,7 +159,7 @@ fn a_backup_whose_key_was_pruned_is_restored_with_the_root_alone() {
     cluster.keys("root create --root-file=root", 0);
     cluster
         .keys(&format!("init --group=g --approval-delay=0s --prune-delay=0s --rate=1000 --keep={keep}"), 0);
-    assert_eq!(cluster.settle(), "key_1");
+    assert_eq!(cluster.settle(), if keep == 1 { "key_1" } else { "key_1 aescbc/key1" });
     cluster.etcd.ctl(&["snapshot", "save", &cluster.path("snapshot").display().to_string()]);
     let (live, backup) = (cluster.etcd.directory().to_owned(), cluster.path("backup"));
     cluster.etcd.kill();

@@ -102,6 +102,8 @@ data:
 
     volumes.assert_data_survives(&book.standby);
     book.ok(&format!("{CHECK} {KEYS}"));
+    // A claim that precedes its volume is Lost until the controller's next resync.
+    book.ok("kubectl --kubeconfig $STANDBY -nshop wait --for=jsonpath={.status.phase}=Bound pvc/data --timeout=2m");
     assert_eq!(phases(&book.standby), "shop=Bound data=Bound ");
     assert_eq!(phases(&book.active), ALL_BOUND);
 }

@@ -276,6 +276,7 @@ impl Judge {
         match entry {
             Entry::Missed(_) => Verdict::Harmless,
             Entry::Both { source, target } if source.value == target.value => Verdict::Settled,
+            Entry::Both { source, target } if rules.is_twin(source, target) => Verdict::Settled,
             Entry::Both { source, target } => {
                 let [one, other] =
                     [source, target].map(|item| self.gate.decrypt(link, &item.key, &item.value));

@@ -29,6 +29,10 @@ const CONTROLLER_MANAGER: &str = "kube-controller-manager";
 const MANAGERS: &[&str] =
     &[CONTROLLER_MANAGER, "kube-apiserver", "clusterrole-aggregation-controller", "k3s", "kubelite"];
 
+/// Kinds that an installation on both sites creates with equal content, as Coffer's own does.
+const DEFINITIONS: [&str; 3] =
+    ["apiextensions.k8s.io/customresourcedefinitions/", "clusterrolebindings/", "clusterroles/"];
+
 /// Prefixes of the annotations and labels that controllers maintain.
 const BOOKKEEPING: &[&str] = &[
     "autoscaling.alpha.kubernetes.io/conditions",
@@ -79,6 +83,16 @@ impl Rules {
         both.is_some_and(|((path, source), target)| is_equivalent(path, source, target))
     }
 
+    /// Whether each site has installed the same definition. The target's stays, because it may own local objects.
+    pub(in crate::sync) fn is_twin(&self, source: &KeyValue, target: &KeyValue) -> bool {
+        let both = self.object(&source.key, &source.value).zip(Object::parse(&target.value));
+        both.is_some_and(|((path, source), target)| {
+            is_definition(path)
+                && source.metadata.uid != target.metadata.uid
+                && is_equivalent(path, source, target)
+        })
+    }
+
     /// Whether this is a PersistentVolume whose claim is deleted or not replicated, so that a copy would be reclaimed.
     pub(in crate::sync) fn lacks_claim(&self, item: &KeyValue) -> bool {
         let volume =
@@ -97,6 +111,10 @@ impl Rules {
             str::from_utf8(key).ok()?.strip_prefix(&self.root).filter(|path| !path.starts_with(BUNDLES))?;
         Some((path, Object::parse(value)?))
     }
+}
+
+fn is_definition(path: &str) -> bool {
+    DEFINITIONS.iter().any(|prefix| path.starts_with(prefix))
 }
 
 /// Whether controllers delete a copy at once: its owners exist on one site only, or its deletion waits only for them.
@@ -152,8 +170,7 @@ fn is_equivalent<'a>(path: &str, mut source: Object<'a>, mut target: Object<'a>)
         for map in [&mut metadata.labels, &mut metadata.annotations] {
             map.retain(|name, _| !BOOKKEEPING.iter().any(|prefix| name.starts_with(prefix)));
         }
-        // Both sites install the same cluster roles, such as the replicator's, and nothing refers to their UIDs.
-        if is_generated || matches!(resource, "clusterroles" | "clusterrolebindings") {
+        if is_generated || is_definition(path) {
             metadata.uid.clear();
         }
         let status = if has_status || matches!(body, Body::Json(_)) { body.remove(STATUS) } else { None };

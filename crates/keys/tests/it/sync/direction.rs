@@ -370,3 +370,18 @@ fn the_first_release_can_read_a_status_with_a_later_reason() {
     assert_eq!(json!(status)["problem"]["reason"], "KeyUnknown");
     assert_eq!(serde_json::from_value::<MarkerStatus>(json!(status)).expect("a status"), status);
 }
+
+#[test]
+fn a_definition_that_both_sites_installed_needs_no_approval_and_keeps_its_uid() {
+    let definition =
+        |uid: &str, scope: &str| json!({"metadata": {"uid": uid}, "spec": {"scope": scope}}).to_string();
+    for path in ["apiextensions.k8s.io/customresourcedefinitions/things.example.com", "clusterroles/things"] {
+        let sites = Sites::new();
+        sites.source.put(path, definition("1", "Cluster"));
+        sites.target.put(path, definition("2", "Namespaced"));
+        assert!(sites.plan().needs_approval());
+        sites.target.put(path, definition("2", "Cluster"));
+        sites.synced();
+        assert!(has(&sites.target, path, &definition("2", "Cluster")));
+    }
+}

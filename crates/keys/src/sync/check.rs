@@ -15,7 +15,7 @@ use super::gate::Gate;
 use super::pair::Problem;
 use super::rules::BUNDLES;
 use super::{Error, KeyProof, Link, Rules, Side, printable};
-pub(super) use left_out::left_out;
+pub(super) use left_out::{jobs_left_out, left_out};
 
 const MAX_LISTED: usize = 1000;
 /// How long a running replicator gets to reach the revision at which the check began.

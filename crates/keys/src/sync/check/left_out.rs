@@ -6,6 +6,7 @@ use super::super::diff::{Diff, Entry};
 use super::super::owners::Lineage;
 use super::super::{Error, Link, Rules};
 
+const JOBS: &[&str] = &["cronjobs/", "jobs/"];
 /// The other kinds that people create and the first release copied.
 const OTHER_KINDS: &[&str] = &[
     "devicetaintrules/",
@@ -30,7 +31,7 @@ struct Count {
 
 /// One message for each omission, with its remedy.
 pub(in crate::sync) async fn left_out(link: &Link, rules: &Rules) -> Result<Vec<String>, Error> {
-    let jobs = count(link, rules, &["cronjobs/", "jobs/"]).await?;
+    let jobs = count(link, rules, JOBS).await?;
     let volumes = count(link, rules, &["persistentvolumes/"]).await?;
     let messages = [
         (jobs.source > 0).then(|| {
@@ -79,6 +80,11 @@ pub(in crate::sync) async fn left_out(link: &Link, rules: &Rules) -> Result<Vec<
         }));
     }
     Ok(messages)
+}
+
+/// The number of the source's Jobs and CronJobs that are left out for lack of the fence.
+pub(in crate::sync) async fn jobs_left_out(link: &Link, rules: &Rules) -> Result<usize, Error> {
+    Ok(count(link, rules, JOBS).await?.source)
 }
 
 async fn count(link: &Link, rules: &Rules, paths: &[&str]) -> Result<Count, Error> {

@@ -32,6 +32,12 @@ impl Scope {
         Rules { defaults: Defaults::FirstRelease, ..Rules::builtin(root) }.scope()
     }
 
+    /// Rules that replicate the same keys.
+    pub(in crate::sync) fn into_rules(mut self) -> Rules {
+        self.0.rules.iter_mut().for_each(|rule| "the replicator's rules".clone_into(&mut rule.origin));
+        self.0
+    }
+
     /// Whether the key is replicated.
     pub(in crate::sync) fn copies(&self, key: &[u8]) -> bool {
         self.0.copies(key)

@@ -119,6 +119,11 @@ fn the_runbooks_keep_all_secrets_readable_on_both_sites() {
         fail_over(book, workloads);
         book.follow("Fail back");
     }
+    // Two Actives with controllers would both run the CronJob.
+    if workloads.is_none() {
+        procedures::lose_the_active(book);
+        book.follow("Fail back");
+    }
     assert_equal_sites(book);
     eprintln!("failed over and back; both sites use key {}", book.active.revision());
 

@@ -6,6 +6,8 @@ use super::runbook::{Runbook, section};
 
 const SWAPPED: &str = "--kubeconfig $ACTIVE --source-kubeconfig $STANDBY \
                        --source-etcd-servers $STANDBY_ETCD --target-etcd-servers $ACTIVE_ETCD";
+const REPLICATORS_SCOPE: &str = "Namespaces that are not replicated: cert-manager, ";
+const PAUSE: &str = "coffer.dev/pause=failover";
 
 fn command(heading: &str) -> String {
     section(heading).remove(0)
@@ -58,6 +60,8 @@ pub(super) fn assert_pair_is_stable(book: &mut Runbook) {
             (&format!("coffer sync failover {SWAPPED}"), 1, "has no marker"),
             (&command("If the Active is lost"), 1, "the Active responds"),
             (&format!("{failover} --dry-run"), 0, "Delete the Standby's marker"),
+            (&format!("{failover} --dry-run --local-namespaces shop"), 0, REPLICATORS_SCOPE),
+            (&format!("{pair} --local-namespaces shop"), 0, REPLICATORS_SCOPE),
         ],
     );
     let shown: Value =
@@ -70,4 +74,23 @@ pub(super) fn assert_failover_is_final(book: &mut Runbook) {
     let (pair, failover) = (command("Pair"), command("Fail over"));
     assert_no_change(book, &[(&failover, 0, "is promoted"), (&pair, 1, "Active is a Standby")]);
     book.ok("kubectl --kubeconfig $ACTIVE -nkube-public get configmap/etcd-sync");
+    assert!(annotations(book, "$ACTIVE").contains("failover"));
+}
+
+fn annotations(book: &mut Runbook, site: &str) -> String {
+    book.ok(&format!("kubectl --kubeconfig {site} get eec/default -ojsonpath={{.metadata.annotations}}"))
+}
+
+/// Promotes a Standby that has the pause of an earlier failover, while the Active keeps its role.
+pub(super) fn lose_the_active(book: &mut Runbook) {
+    const BOTH: &str = "both sites are Active";
+    let lost = command("If the Active is lost");
+    book.ok(&format!("kubectl --kubeconfig $STANDBY annotate eec/default {PAUSE}"));
+    book.ok(&format!("{lost} --force"));
+    assert!(!annotations(book, "$STANDBY").contains("coffer.dev/pause"));
+    for line in [lost, command("Fail over")] {
+        let (code, output) = book.run(&line);
+        assert!(code == 1 && output.contains(BOTH), "{output}");
+    }
+    book.swap_roles();
 }

@@ -16,18 +16,29 @@ pub(super) struct Facts {
     pub(super) promotion: Option<Promotion>,
     /// `None` if rotation is not set up.
     pub(super) rotation: Option<Rotation>,
-    pub(super) lacks_fence: bool,
+    pub(super) fence: Fence,
     /// Whether the fence is in effect.
     pub(super) fenced: bool,
     /// Whether a replicator holds its Lease.
     pub(super) replicating: bool,
 }
 
+/// Whether a site stores this version of the fence.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Fence {
+    #[default]
+    Stored,
+    /// It is absent, or of another version.
+    Outdated,
+    /// The server does not have admission policies.
+    Unsupported,
+}
+
 #[derive(Debug, Clone, Default)]
 pub(super) struct Marker {
     pub(super) uid: String,
-    /// Whether a pairing has begun and not finished.
-    pub(super) pairing: bool,
+    /// The Active with which a pairing has begun and not finished.
+    pub(super) pairing: Option<String>,
     /// The cluster to which this one has handed over, and the revision that the other was proven to have.
     pub(super) handover: Option<(String, Revision)>,
 }
@@ -52,6 +63,10 @@ pub(super) struct Past {
     pub(super) established: bool,
     /// Whether the last replication between the sites went from the Standby to the Active.
     pub(super) reversed: bool,
+    /// Whether the Active has ever been a replica of the Standby.
+    pub(super) returning: bool,
+    /// Whether the Standby has a checkpoint that does not apply to this Active.
+    pub(super) rejected: bool,
     /// The Standby's revision of its checkpoint; 0 if it has never been a replica.
     pub(super) copied_at: Revision,
 }
@@ -78,11 +93,41 @@ pub(super) enum Departure<'a> {
         past: Past,
         compared: Option<Revision>,
         confirmed: bool,
+        /// Whether the Active has Jobs or CronJobs that are neither replicated nor ignored.
+        lacks_jobs: bool,
     },
     Lost {
-        responds: bool,
+        response: Response,
         forced: bool,
     },
+}
+
+/// How an Active that is said to be lost responds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Response {
+    None,
+    /// It has no marker.
+    AsActive,
+    Other,
+}
+
+impl Facts {
+    pub(super) fn is_pairing_with(&self, active: &Self) -> bool {
+        self.marker.as_ref().is_some_and(|marker| marker.pairing.as_ref() == Some(&active.uid))
+    }
+
+    /// The revision that `heir` was proven to have, if this site has handed over to it.
+    pub(super) fn handover_to(&self, heir: &Self) -> Option<Revision> {
+        let (uid, revision) = self.marker.as_ref()?.handover.as_ref()?;
+        (*uid == heir.uid).then_some(*revision)
+    }
+}
+
+impl Past {
+    /// Whether a failback is due or under way. Its first checkpoint ends `reversed`.
+    pub(super) fn is_failback(self, active: &Facts, standby: &Facts) -> bool {
+        self.reversed || (self.returning && standby.is_pairing_with(active))
+    }
 }
 
 /// The proof that a site may become a Standby.
@@ -98,13 +143,24 @@ impl Demotable {
         self.0
     }
 
-    fn prove(standby: &Facts, state: &PairState) -> Result<Self, Stopped> {
+    fn prove(active: &Facts, standby: &Facts, state: &PairState) -> Result<Self, Stopped> {
         // Replication changes the name, so an old command confirms nothing after a failover.
         let name = format!("{}@{}", standby.uid, state.past.copied_at);
         let promoted = standby.promotion.is_some() || state.past.copied_at != 0;
+        let is_ours = !state.past.rejected || state.past.reversed || standby.is_pairing_with(active);
         let cause = match &standby.marker {
-            Some(_) => return Ok(Self("which has the marker already")),
-            None if state.confirmation.as_ref() == Some(&name) => return Ok(Self("as confirmed")),
+            Some(_) if is_ours => return Ok(Self("which has the marker already")),
+            _ if state.confirmation.as_ref() == Some(&name) => return Ok(Self("as confirmed")),
+            Some(_) => {
+                return Err(Stopped::refused(
+                    "the Standby's copy is not of this Active as it is now, and may be the only one",
+                    format!(
+                        "if the Active was rebuilt or restored, promote the Standby with \
+                         `coffer sync failover --active-lost --force`, and pair with the sites swapped; \
+                         if the Standby's data may be replaced, add --demote {name}"
+                    ),
+                ));
+            }
             None if state.past.reversed => return Ok(Self("from which the Active took over")),
             None if promoted => "has been promoted",
             None if standby.rotation.as_ref().is_some_and(|it| it.role.is_some()) => {
@@ -142,23 +198,19 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
             "swap the sites; if a failover was interrupted, repeat it first",
         ));
     }
-    if standby.marker.is_some() && standby.promotion.is_some() {
-        return Err(Stopped::refused(
-            "a failover to the Standby has begun",
-            "repeat it, then swap the sites",
-        ));
-    }
-    let ground = Demotable::prove(standby, state)?;
+    let ground = Demotable::prove(active, standby, state)?;
     let derives = check_lineages(active, standby, state.group.as_deref())?;
-    let begun = standby.marker.as_ref().is_some_and(|marker| marker.pairing);
-    let is_standby = standby.marker.as_ref().is_some_and(|marker| marker.handover.is_none());
-    let is_new = begun || !is_standby || !state.past.established || derives.contains(&false);
+    let begun = standby.is_pairing_with(active);
+    let is_standby =
+        standby.marker.as_ref().is_some_and(|marker| marker.handover.is_none() && marker.pairing.is_none());
+    let is_new = !is_standby || !state.past.established || derives.contains(&false);
 
     let mut steps = Vec::new();
     let mut add = |needed: bool, step| steps.extend(needed.then_some(step));
     let sites = [(Role::Active, active), (Role::Standby, standby)];
+    add(standby.marker.is_some() && standby.promotion.is_some(), Step::Withdraw);
     for (role, site) in sites {
-        add(site.lacks_fence, Step::Fence(role));
+        add(site.fence == Fence::Outdated, Step::Fence(role));
     }
     add(is_new && !begun, Step::Mark(ground));
     add(state.lacks_root_file, Step::SaveRoot);
@@ -175,6 +227,7 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
     add(is_new && !standby.replicating && !ours.settled, Step::AwaitDerivedKey);
     add(!standby.replicating, Step::AwaitReplicator);
     add(!state.verified, Step::Verify);
+    add(true, Step::Review);
     add(is_new, Step::FinishPairing);
     Ok(steps)
 }
@@ -205,57 +258,105 @@ pub(super) fn failover(standby: &Facts, departure: &Departure<'_>) -> Result<Vec
             let advice = "select the Standby with --kubeconfig, and the Active with --source-kubeconfig";
             return Err(Stopped::refused("the cluster given as the Standby has no marker", advice));
         }
-        (None, Some(promotion)) if promotion.finished => return Ok(steps),
-        (None, Some(_)) => {}
+        (None, Some(promotion)) => {
+            require_one_active(standby, departure, promotion.finished)?;
+            if promotion.finished {
+                return Ok(steps);
+            }
+        }
         (Some(marker), promotion) => {
             steps = leave(standby, departure)?;
             let proof = Promotable(marker.uid.clone());
-            steps.extend(promotion.is_none().then(|| Step::Announce(proof.clone())));
+            let unannounced = promotion.is_none() || steps.contains(&Step::Withdraw);
+            steps.extend(unannounced.then(|| Step::Announce(proof.clone())));
             steps.extend(standby.replicating.then_some(Step::AwaitLease));
             steps.push(Step::Promote(proof));
         }
     }
+    steps.push(Step::TakeOverKeys);
+    steps.extend(standby.fenced.then_some(Step::AwaitLifting));
+    steps.push(Step::Wake);
+    // The manager may be down, and nothing else needs it.
     let follows = standby.rotation.as_ref().is_some_and(|rotation| rotation.role != Some(Role::Active));
     steps.extend(follows.then_some(Step::AwaitPromotion));
-    steps.extend(standby.fenced.then_some(Step::AwaitLifting));
     steps.push(Step::FinishFailover);
     Ok(steps)
 }
 
+/// After the promotion, the former Active must be a Standby, silent, or declared lost by force.
+fn require_one_active(promoted: &Facts, departure: &Departure<'_>, finished: bool) -> Result<(), Stopped> {
+    let is_active = match *departure {
+        Departure::Planned { active, .. } => distinct(active, promoted).map(|()| active.marker.is_none())?,
+        Departure::Lost { response, forced } => response == Response::AsActive && !forced,
+    };
+    if !is_active {
+        return Ok(());
+    }
+    let finish = if finished { "" } else { "finish the promotion with --active-lost --force, " };
+    Err(Stopped::refused(
+        "both sites are Active: the Standby has been promoted, and the former Active has no marker",
+        format!(
+            "stop the former Active's clients and workloads, {finish}and run `coffer sync pair` with the sites \
+             swapped; see \"Fail back\" in docs/disaster-recovery.md"
+        ),
+    ))
+}
+
 /// The steps that must precede the promotion.
 fn leave(standby: &Facts, departure: &Departure<'_>) -> Result<Vec<Step>, Stopped> {
-    let (active, past, compared, confirmed) = match *departure {
-        Departure::Lost { responds: true, forced: false } => {
+    let (active, past, compared, confirmed, lacks_jobs) = match *departure {
+        Departure::Lost { response: Response::AsActive | Response::Other, forced: false } => {
             let advice = "omit --active-lost, or add --force to accept the loss of its latest changes";
             return Err(Stopped::refused("the Active responds", advice));
         }
         Departure::Lost { .. } => return Ok(Vec::new()),
-        Departure::Planned { active, past, compared, confirmed } => (active, past, compared, confirmed),
+        Departure::Planned { active, past, compared, confirmed, lacks_jobs } => {
+            (active, past, compared, confirmed, lacks_jobs)
+        }
     };
     distinct(active, standby)?;
+    let handover = active.handover_to(standby);
+    if active.marker.is_some() && handover.is_none() {
+        let advice =
+            "check the order of the sites; to promote this Standby anyway, add --active-lost --force";
+        return Err(Stopped::refused("the cluster given as the Active is a Standby", advice));
+    }
+    if !past.established {
+        let advice = "complete the pair with: coffer sync pair";
+        return Err(Stopped::refused("the Standby is not a replica of this Active", advice));
+    }
+    require_fences(active, standby, lacks_jobs)?;
     let mut steps = Vec::new();
     let mut add = |needed: bool, step| steps.extend(needed.then_some(step));
-    let revision = match active.marker.as_ref().map(|marker| &marker.handover) {
-        Some(Some((heir, revision))) if *heir == standby.uid => *revision,
-        Some(_) => {
-            let advice =
-                "check the order of the sites; to promote this Standby anyway, add --active-lost --force";
-            return Err(Stopped::refused("the cluster given as the Active is a Standby", advice));
-        }
-        None if !past.established => {
-            let advice = "complete the pair with: coffer sync pair";
-            return Err(Stopped::refused("the Standby is not a replica of this Active", advice));
-        }
-        None => {
-            add(standby.fenced && active.lacks_fence, Step::Fence(Role::Active));
-            add(active.rotation.as_ref().is_some_and(|rotation| !rotation.paused), Step::Pause);
-            add(compared.is_none(), Step::Compare);
-            add(true, Step::HandOver(compared.unwrap_or_default()));
-            compared.unwrap_or_default()
-        }
-    };
+    let revision = handover.or(compared).unwrap_or_default();
+    if handover.is_none() {
+        add(standby.promotion.is_some(), Step::Withdraw);
+        add(standby.fenced && active.fence == Fence::Outdated, Step::Fence(Role::Active));
+        add(active.rotation.as_ref().is_some_and(|rotation| !rotation.paused), Step::Pause);
+        add(compared.is_none(), Step::Compare);
+        add(true, Step::HandOver(revision));
+    }
     // Only a fenced Standby has received CronJobs.
     add(standby.fenced && !active.fenced, Step::AwaitFence);
     add(!confirmed, Step::CompareAgain(revision));
     Ok(steps)
+}
+
+/// After the failover, Jobs and CronJobs must run on exactly one site.
+fn require_fences(active: &Facts, standby: &Facts, lacks_jobs: bool) -> Result<(), Stopped> {
+    if standby.fenced && active.fence == Fence::Unsupported {
+        return Err(Stopped::refused(
+            "the Active has no ValidatingAdmissionPolicy API for the fence, so both sites would run CronJobs",
+            "upgrade it; or stop its clients, run `coffer sync check` until it succeeds, \
+             shut the Active down, and add --active-lost",
+        ));
+    }
+    if lacks_jobs && !standby.fenced {
+        return Err(Stopped::refused(
+            "Jobs or CronJobs are not replicated, because the Standby's fence is not in effect",
+            "apply it with `coffer sync pair`, and if that changes nothing, restart the Standby's API servers; \
+             to fail over without them, add them to the replicator's ignore rules",
+        ));
+    }
+    Ok(())
 }

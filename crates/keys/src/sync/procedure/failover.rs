@@ -7,14 +7,15 @@ use coffer_store::kv::Revision;
 use coffer_types::time::Clock;
 use serde_json::json;
 
-use super::decide::{self, Departure, Facts};
+use super::coverage::Coverage;
+use super::decide::{self, Departure, Facts, Past, Response};
 use super::site::{HANDOVER, Site, marker, standby_report};
 use super::step::Step;
-use super::{Entry, Procedure, Run, Stopped, fence, stores};
+use super::{Entry, Procedure, Run, Stopped, fence, pause, stores};
 use crate::rotation::control;
-use crate::sync::pair::{DATA_KEY, MarkerStatus};
+use crate::sync::pair::MarkerStatus;
 use crate::sync::promotion::Promotion;
-use crate::sync::{Link, Rules, check, load_rules};
+use crate::sync::{Link, Rules, check};
 
 /// The time that a lost Active gets to respond.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,7 +31,7 @@ pub struct Failover {
 
 enum Mode {
     Planned(Box<Planned>),
-    Lost { responds: bool, forced: bool },
+    Lost { response: Response, forced: bool },
 }
 
 struct Planned {
@@ -39,23 +40,30 @@ struct Planned {
     rules: Rules,
     compared: Option<Revision>,
     confirmed: bool,
+    /// Whether the Active may have handed over.
+    handed_over: bool,
 }
 
 impl Failover {
-    /// Loses nothing, and makes the Active a Standby. The Standby's rule ConfigMaps are added to `rules`.
+    /// Loses nothing, and makes the Active a Standby. `rules` apply if the replicator has recorded none.
     pub fn planned([active, standby]: [Site; 2], link: Link, rules: Rules) -> Self {
         let clock = link.clock.clone();
-        let planned = Planned { active, link, rules, compared: None, confirmed: false };
+        let planned = Planned { active, link, rules, compared: None, confirmed: false, handed_over: false };
         Self { standby, clock, mode: Mode::Planned(Box::new(planned)), facts: Facts::default() }
     }
 
     /// Leaves the Active as it is. Unless `forced`, it must not respond.
     pub async fn unplanned([active, standby]: [Site; 2], clock: Arc<dyn Clock>, forced: bool) -> Self {
-        let responds = tokio::select! {
-            result = active.uid() => result.err().is_none_or(|error| matches!(error.code, 1..500)),
-            () = clock.sleep(PROBE_TIMEOUT) => false,
+        let key = marker();
+        let response = tokio::select! {
+            result = active.get(&key) => match result {
+                Ok(None) => Response::AsActive,
+                Err(error) if !matches!(error.code, 1..500) => Response::None,
+                _ => Response::Other,
+            },
+            () = clock.sleep(PROBE_TIMEOUT) => Response::None,
         };
-        Self { standby, clock, mode: Mode::Lost { responds, forced }, facts: Facts::default() }
+        Self { standby, clock, mode: Mode::Lost { response, forced }, facts: Facts::default() }
     }
 
     /// Succeeds once the Standby is Active and its fence has lifted.
@@ -68,11 +76,9 @@ impl Failover {
 
     /// What the Standby is known to lack.
     async fn losses(&self) -> Result<Vec<String>, Stopped> {
-        let marker = self.standby.get(&marker()).await?.unwrap_or_default();
-        let status = marker["data"][DATA_KEY].as_str().and_then(|text| serde_json::from_str(text).ok());
         let mut notes =
             vec!["Changes that were not replicated are lost; their number is unknown.".to_owned()];
-        match status {
+        match self.standby.marker_status().await? {
             Some(MarkerStatus { problem, local_namespaces, .. }) => {
                 notes.extend(problem.map(|problem| format!("Values were held back: {problem}")));
                 notes.push(format!("These namespaces were not replicated: {}", local_namespaces.join(", ")));
@@ -83,7 +89,7 @@ impl Failover {
         }
         for (applies, note) in [
             (
-                self.facts.marker.as_ref().is_some_and(|it| it.pairing),
+                self.facts.marker.as_ref().is_some_and(|it| it.pairing.is_some()),
                 "The pairing has not finished, so the copy may be partial.",
             ),
             (!self.facts.replicating, "No replicator is running, so the copy may be old."),
@@ -95,7 +101,7 @@ impl Failover {
         Ok(notes)
     }
 
-    async fn finish(&self) -> Result<(), Stopped> {
+    async fn take_over_keys(&self) -> Result<(), Stopped> {
         let api = &self.standby.api;
         let settings = self.standby.report().await?.and_then(|report| report.deterministic);
         if settings.is_some_and(|settings| settings.activation_policy != "manual") {
@@ -103,13 +109,52 @@ impl Failover {
                 json!({"deterministic": {"activationPolicy": "timed-approval", "approvalDelay": "0s"}});
             control::configure(api, &*self.clock, &spec).await?;
         }
-        let promotion = Promotion { finished: true, ..self.facts.promotion.clone().unwrap_or_default() };
-        fence::wake_workloads(api, &promotion.marker).await?;
-        Ok(self.standby.put(&Promotion::key(), promotion.content()).await?)
+        Ok(pause::end(api).await?)
+    }
+
+    fn promotion(&self) -> Promotion {
+        self.facts.promotion.clone().unwrap_or_default()
     }
 }
 
 impl Planned {
+    async fn steps(&mut self, standby: &Site, facts: &Facts) -> Result<Vec<Step>, Stopped> {
+        let active = &self.active.facts(&*self.link.clock).await?;
+        decide::distinct(active, facts)?;
+        self.handed_over = active.handover_to(facts).is_some();
+        let (mut past, mut lacks_jobs) = (Past::default(), false);
+        if facts.marker.is_some() {
+            past = stores::past(&self.link, &self.rules, [&self.active, standby]).await?;
+            lacks_jobs = self.coverage(standby).await?.lacks_jobs(&self.link).await?;
+        }
+        let (compared, confirmed) = (self.compared, self.confirmed);
+        decide::failover(facts, &Departure::Planned { active, past, compared, confirmed, lacks_jobs })
+    }
+
+    async fn coverage(&self, standby: &Site) -> Result<Coverage, Stopped> {
+        Coverage::read(&self.link, &self.rules, standby).await
+    }
+
+    /// The ways out of a pair of two Standbys.
+    fn exits(&self) -> [String; 2] {
+        let flags = &self.active.flags;
+        [
+            "To go forward, repeat the command.".to_owned(),
+            format!(
+                "To go back while the Standby has its marker, run `kubectl {flags} -n kube-public delete \
+                 configmap etcd-sync`, `coffer keys resume {flags}` and `coffer sync pair`."
+            ),
+        ]
+    }
+
+    async fn compare(&mut self, standby: &Site) -> Result<Option<String>, Stopped> {
+        let coverage = self.coverage(standby).await?;
+        let found = check(&self.link, &coverage.rules, Duration::ZERO).await?;
+        let is_complete = found.consistent && !coverage.lacks_jobs(&self.link).await?;
+        self.compared = is_complete.then_some(found.source_revision);
+        Ok((!is_complete).then(|| format!("{found}The Active's rotation stays paused.")))
+    }
+
     async fn perform(
         &mut self,
         step: &Step,
@@ -118,16 +163,13 @@ impl Planned {
     ) -> Result<Option<String>, Stopped> {
         match step {
             Step::Fence(_) => fence::apply(&self.active.api).await?,
-            Step::Pause => control::set_paused(&self.active.api, true).await?,
-            Step::Compare => {
-                let rules = load_rules(&standby.api, self.rules.clone()).await?;
-                let found = check(&self.link, &rules, Duration::ZERO).await?;
-                self.compared = found.consistent.then_some(found.source_revision);
-                return Ok((!found.consistent).then(|| format!("{found}The Active's rotation stays paused.")));
-            }
+            Step::Withdraw => standby.delete(&Promotion::key(), "").await?,
+            Step::Pause => pause::set(&self.active.api, true).await?,
+            Step::Compare => return self.compare(standby).await,
             Step::HandOver(revision) => {
                 let content =
                     json!({"metadata": {"annotations": {HANDOVER: format!("{}@{revision}", facts.uid)}}});
+                self.handed_over = true;
                 self.active.put(&marker(), content).await?;
             }
             Step::AwaitFence => return Ok(Some("If this lasts, restart its API servers.".to_owned())),
@@ -144,7 +186,7 @@ impl Planned {
         standby: &Site,
         facts: &Facts,
     ) -> Result<Option<String>, Stopped> {
-        let rules = load_rules(&standby.api, self.rules.clone()).await?;
+        let rules = self.coverage(standby).await?.rules;
         let Some(key) = stores::late_change(&self.link, &rules, revision).await? else {
             self.confirmed = true;
             return Ok(None);
@@ -154,6 +196,7 @@ impl Planned {
         }
         standby.delete(&Promotion::key(), "").await?;
         self.active.delete(&marker(), "").await?;
+        self.handed_over = false;
         Err(Stopped::refused(
             format!("{key} changed during the failover, so the Active keeps its role, with rotation paused"),
             "stop what writes that key, restart the replicator, and repeat the command",
@@ -164,33 +207,36 @@ impl Planned {
 impl Procedure for Failover {
     async fn steps(&mut self) -> Result<Vec<Step>, Stopped> {
         self.facts = self.standby.facts(&*self.clock).await?;
-        let (planned, standby) = match &self.mode {
-            Mode::Planned(planned) if self.facts.marker.is_some() => (planned, &self.facts),
-            // Without the marker, the Active no longer matters.
-            Mode::Planned(_) => {
-                return decide::failover(&self.facts, &Departure::Lost { responds: true, forced: false });
+        let (response, forced) = match &mut self.mode {
+            // This run has seen the Active's marker, so the last steps need not reach the Active.
+            Mode::Planned(planned) if planned.confirmed && self.facts.marker.is_none() => {
+                (Response::Other, false)
             }
-            &Mode::Lost { responds, forced } => {
-                return decide::failover(&self.facts, &Departure::Lost { responds, forced });
-            }
+            Mode::Planned(planned) => return planned.steps(&self.standby, &self.facts).await,
+            &mut Mode::Lost { response, forced } => (response, forced),
         };
-        let active = &planned.active.facts(&*self.clock).await?;
-        decide::distinct(active, standby)?;
-        let past = stores::past(&planned.link, &planned.rules, [&planned.active, &self.standby]).await?;
-        let (compared, confirmed) = (planned.compared, planned.confirmed);
-        decide::failover(standby, &Departure::Planned { active, past, compared, confirmed })
+        decide::failover(&self.facts, &Departure::Lost { response, forced })
     }
 
     async fn describe(&self, step: &Step) -> Result<Entry, Stopped> {
         let mut entry = step.entry();
-        match step {
-            Step::Announce(_) if matches!(self.mode, Mode::Lost { .. }) => {
-                entry.notes = self.losses().await?
+        match (step, &self.mode) {
+            (Step::Announce(_), Mode::Lost { .. }) => entry.notes = self.losses().await?,
+            (Step::Compare, Mode::Planned(planned)) => {
+                entry.notes = planned.coverage(&self.standby).await?.omissions(&planned.link).await?;
+                let advice = "No replicator is running. Start `coffer sync run` with its usual flags.";
+                entry.notes.extend((!self.facts.replicating).then(|| advice.to_owned()));
             }
-            Step::AwaitLease => {
+            (Step::HandOver(_), Mode::Planned(planned)) => {
+                entry
+                    .notes
+                    .push("If the command stops before the promotion, both sites are Standby.".to_owned());
+                entry.notes.extend(planned.exits());
+            }
+            (Step::AwaitLease, _) => {
                 entry.notes.push("Stop replicators of an earlier release yourself.".to_owned())
             }
-            Step::AwaitPromotion => {
+            (Step::AwaitPromotion, _) => {
                 let command = self.standby.manager_command();
                 entry
                     .notes
@@ -211,13 +257,28 @@ impl Procedure for Failover {
                 // A report from the site's last time as the Active must not approve a key.
                 self.standby.delete(&standby_report(), "").await?;
                 self.standby.delete(&marker(), proof.marker()).await?;
+                self.facts.marker = None;
             }
             (Step::AwaitPromotion, _) => return self.standby.activity().await,
             (Step::AwaitLifting, _) => return Ok(Some("If this lasts, restart its API servers.".to_owned())),
-            (Step::FinishFailover, _) => self.finish().await?,
+            (Step::TakeOverKeys, _) => self.take_over_keys().await?,
+            (Step::Wake, _) => fence::wake_workloads(&self.standby.api, &self.promotion().marker).await?,
+            (Step::FinishFailover, _) => {
+                let promotion = Promotion { finished: true, ..self.promotion() };
+                self.standby.put(&Promotion::key(), promotion.content()).await?;
+            }
             (_, Mode::Planned(planned)) => return planned.perform(step, &self.standby, &self.facts).await,
             (_, Mode::Lost { .. }) => {}
         }
         Ok(None)
+    }
+
+    fn warning(&self) -> Option<Entry> {
+        let Mode::Planned(planned) = &self.mode else { return None };
+        (planned.handed_over && self.facts.marker.is_some()).then(|| Entry {
+            step: "Both sites are Standby, so neither runs Jobs or rotates keys.".to_owned(),
+            notes: planned.exits().into(),
+            ..Entry::default()
+        })
     }
 }

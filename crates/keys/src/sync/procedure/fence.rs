@@ -4,6 +4,7 @@ use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource, percent_encode};
 use coffer_types::codec::{json as codec, yaml};
 use serde_json::{Value as Json, json};
 
+use super::decide::Fence;
 use super::site::{MANAGER, SYSTEM_NAMESPACES, items, page, text};
 use crate::sync::Rules;
 
@@ -31,16 +32,17 @@ fn parts() -> Result<Vec<(Resource, ObjectKey, Json)>, ApiError> {
     parts.collect()
 }
 
-/// Whether the server can have the fence, and lacks this version of it.
-pub(super) async fn is_outdated(api: &Api) -> Result<bool, ApiError> {
+pub(super) async fn state(api: &Api) -> Result<Fence, ApiError> {
     for (resource, key, wanted) in parts()? {
         match api.get::<Json>(&resource, &key).await? {
             Some(stored) if includes(&stored["spec"], &wanted["spec"]) => {}
-            Some(_) => return Ok(true),
-            None => return Ok(page(api, resource.path("", "", "") + "?limit=1").await?.is_some()),
+            None if page(api, resource.path("", "", "") + "?limit=1").await?.is_none() => {
+                return Ok(Fence::Unsupported);
+            }
+            _ => return Ok(Fence::Outdated),
         }
     }
-    Ok(false)
+    Ok(Fence::Stored)
 }
 
 /// The server adds defaults.

@@ -3,10 +3,12 @@
 //! Each round observes both sites, derives the remaining steps with a pure function, and performs the first.
 //! All progress is stored in the clusters, so a procedure can be interrupted and repeated. It starts no service.
 
+mod coverage;
 mod decide;
 mod failover;
 mod fence;
 mod pairing;
+mod pause;
 mod site;
 mod step;
 mod stores;
@@ -109,6 +111,11 @@ trait Procedure {
 
     /// Returns the reason for waiting, if the step has found one.
     async fn perform(&mut self, step: &Step) -> Result<Option<String>, Stopped>;
+
+    /// What the user must know if the procedure stops now.
+    fn warning(&self) -> Option<Entry> {
+        None
+    }
 }
 
 /// The step in progress.
@@ -116,6 +123,8 @@ trait Procedure {
 struct Position {
     step: Option<Step>,
     obstacle: Option<String>,
+    /// The steps of this run that the sites do not show as done.
+    performed: Vec<Step>,
 }
 
 impl<'a> Run<'a> {
@@ -125,6 +134,14 @@ impl<'a> Run<'a> {
     }
 
     async fn follow(mut self, procedure: &mut impl Procedure) -> Result<(), Stopped> {
+        let result = self.until_timeout(procedure).await;
+        if let Some(warning) = procedure.warning().filter(|_| result.is_err()) {
+            (self.show)(&warning);
+        }
+        result
+    }
+
+    async fn until_timeout(&mut self, procedure: &mut impl Procedure) -> Result<(), Stopped> {
         let (mut position, clock, timeout) = (Position::default(), self.clock, self.timeout);
         tokio::select! {
             biased;
@@ -160,12 +177,14 @@ impl<'a> Run<'a> {
 
     /// Returns whether no step is left.
     async fn round(&mut self, procedure: &mut impl Procedure, at: &mut Position) -> Result<bool, Stopped> {
-        let Some(step) = procedure.steps().await?.into_iter().next() else { return Ok(true) };
+        let steps = procedure.steps().await?;
+        let Some(step) = steps.into_iter().find(|step| !at.performed.contains(step)) else { return Ok(true) };
         if at.step.as_ref() != Some(&step) {
             (self.show)(&procedure.describe(&step).await?);
-            *at = Position { step: Some(step.clone()), obstacle: None };
+            (at.step, at.obstacle) = (Some(step.clone()), None);
         }
         at.obstacle = procedure.perform(&step).await?;
+        at.performed.extend(step.is_once_per_run().then_some(step));
         Ok(false)
     }
 }

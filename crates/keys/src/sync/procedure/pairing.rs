@@ -8,7 +8,8 @@ use coffer_types::SecretBytes;
 use coffer_types::random::Random;
 use serde_json::{Value as Json, json};
 
-use super::decide::{self, PairState, Past};
+use super::coverage::Coverage;
+use super::decide::{self, PairState};
 use super::site::{HANDOVER, MANAGER, PAIRING, Site, marker, quote, standby_report};
 use super::step::Step;
 use super::{Entry, Procedure, Run, Stopped, fence, stores};
@@ -17,7 +18,7 @@ use crate::rotation::doctor::{self, Outcome, Subject};
 use crate::rotation::role::Role;
 use crate::rotation::{ROOT_SECRET, control, generate};
 use crate::sync::promotion::Promotion;
-use crate::sync::{Link, Options, Rules, check, load_rules, plan};
+use crate::sync::{Link, Options, Plan, Rules, check, load_rules, plan};
 
 /// The checks of the doctor that every working pair passes.
 const REQUIRED: [Subject; 8] = [
@@ -55,7 +56,7 @@ pub struct Pairing<'a> {
     rules: Rules,
     settings: PairSettings,
     random: &'a dyn Random,
-    past: Past,
+    is_failback: bool,
     /// The root that the file or a site has.
     root: Option<SecretBytes>,
     root_secret: String,
@@ -70,8 +71,19 @@ impl<'a> Pairing<'a> {
         settings: PairSettings,
         random: &'a dyn Random,
     ) -> Self {
-        let (past, root, root_secret) = Default::default();
-        Self { active, standby, link, rules, settings, random, past, root, root_secret, verified: false }
+        let (is_failback, root, root_secret) = Default::default();
+        Self {
+            active,
+            standby,
+            link,
+            rules,
+            settings,
+            random,
+            is_failback,
+            root,
+            root_secret,
+            verified: false,
+        }
     }
 
     /// Succeeds once the sites are consistent and all services work.
@@ -182,29 +194,29 @@ impl<'a> Pairing<'a> {
     /// The user approves a copy by starting the command that follows its plan.
     async fn describe_replicator(&self, entry: &mut Entry) -> Result<(), Stopped> {
         let mut options = Options::new(String::new());
-        options.prune = self.past.reversed;
+        options.prune = self.is_failback;
         let rules = load_rules(&self.standby.api, self.rules.clone()).await?;
-        let (plan, mut command) =
-            (plan(&self.link, &rules, &options).await?, self.settings.replicator_command.clone());
-        if plan.new_source.is_some() {
-            command += " --accept-new-source";
-        }
-        if plan.stops {
-            command += if options.prune { " --prune" } else { "" };
-            command += &format!(" --approve {}", plan.id);
-        }
-        if plan.stops || plan.new_source.is_some() {
+        let plan = plan(&self.link, &rules, &options).await?;
+        let flags = plan_flags(&plan, options.prune);
+        if !flags.is_empty() {
             entry.notes.extend(plan.to_string().lines().map(str::to_owned));
         }
-        entry.commands.push(command);
+        entry.commands.push(format!("{}{flags}", self.settings.replicator_command));
         Ok(())
     }
 
+    async fn coverage(&self) -> Result<Coverage, Stopped> {
+        Coverage::read(&self.link, &self.rules, &self.standby).await
+    }
+
     async fn obstacle(&self) -> Result<Option<String>, Stopped> {
-        let rules = load_rules(&self.standby.api, self.rules.clone()).await?;
-        let found = check(&self.link, &rules, Duration::ZERO).await?;
+        let coverage = self.coverage().await?;
+        let found = check(&self.link, &coverage.rules, Duration::ZERO).await?;
         if !found.consistent {
             return Ok(Some(found.to_string()));
+        }
+        if !coverage.established {
+            return Ok(Some("The replicator has not begun to copy.".to_owned()));
         }
         let clock = &*self.link.clock;
         let (active, standby) = tokio::join!(
@@ -239,14 +251,25 @@ impl<'a> Pairing<'a> {
     }
 }
 
+/// The flags with which the replicator carries out `plan`.
+pub(super) fn plan_flags(plan: &Plan, prune: bool) -> String {
+    let flags = [
+        (plan.new_source.is_some(), " --accept-new-source".to_owned()),
+        (prune, " --prune".to_owned()),
+        (plan.stops || (prune && plan.needs_approval()), format!(" --approve {}", plan.id)),
+    ];
+    flags.into_iter().filter_map(|(needed, flag)| needed.then_some(flag)).collect()
+}
+
 impl Procedure for Pairing<'_> {
     async fn steps(&mut self) -> Result<Vec<Step>, Stopped> {
         let clock = &*self.link.clock;
         let (active, standby) = (self.active.facts(clock).await?, self.standby.facts(clock).await?);
         decide::distinct(&active, &standby)?;
-        self.past = stores::past(&self.link, &self.rules, [&self.active, &self.standby]).await?;
+        let past = stores::past(&self.link, &self.rules, [&self.active, &self.standby]).await?;
+        self.is_failback = past.is_failback(&active, &standby);
         let mut state = PairState {
-            past: self.past,
+            past,
             empty: standby.marker.is_none() && self.standby.is_empty().await?,
             group: self.settings.group.clone(),
             confirmation: self.settings.demote.clone(),
@@ -271,6 +294,12 @@ impl Procedure for Pairing<'_> {
                     .push(format!("It exits within a minute. Unless it is supervised, restart: {command}"));
             }
             Step::AwaitReplicator => self.describe_replicator(&mut entry).await?,
+            Step::Review => {
+                entry.notes = self.coverage().await?.omissions(&self.link).await?;
+                if self.standby.get(&marker()).await?.is_none() {
+                    entry.notes.push("The fence can take effect only once the Standby is marked.".to_owned());
+                }
+            }
             _ => {}
         }
         Ok(entry)
@@ -282,10 +311,12 @@ impl Procedure for Pairing<'_> {
             Step::Mark(_) => {
                 // A report from before this pairing must not approve a key.
                 self.active.delete(&standby_report(), "").await?;
-                let content = json!({"metadata": {"annotations": {PAIRING: "true", HANDOVER: null}}});
+                let active = self.active.uid().await?;
+                let content = json!({"metadata": {"annotations": {PAIRING: active, HANDOVER: null}}});
                 self.standby.put(&marker(), content).await?;
                 self.standby.delete(&Promotion::key(), "").await?;
             }
+            Step::Withdraw => self.standby.delete(&Promotion::key(), "").await?,
             Step::SaveRoot => self.save_root()?,
             Step::InstallRoot(role) => {
                 if let Some(root) = &self.root {

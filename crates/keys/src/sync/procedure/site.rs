@@ -15,7 +15,7 @@ use crate::sync::promotion::Promotion;
 use crate::sync::{Rules, pair};
 
 pub(super) const MANAGER: &str = "coffer-sync";
-/// On the marker while a pairing is unfinished.
+/// On the marker while a pairing is unfinished: the Active's UID.
 pub(super) const PAIRING: &str = "coffer.dev/pairing";
 /// On the marker of an Active that has handed over: `CLUSTER@REVISION`.
 pub(super) const HANDOVER: &str = "coffer.dev/handover";
@@ -83,10 +83,16 @@ impl Site {
             marker: self.get(&marker()).await?.map(|marker| read_marker(&marker)),
             promotion: Promotion::read(&self.api).await?,
             rotation: self.report().await?.map(|report| rotation(&report, clock.now())),
-            lacks_fence: fence::is_outdated(&self.api).await?,
+            fence: fence::state(&self.api).await?,
             fenced: Rules::is_fenced(&self.api).await?,
             replicating: lease.is_some_and(|lease| is_held(&lease, clock.now())),
         })
+    }
+
+    /// What a replicator has last reported in the marker.
+    pub(super) async fn marker_status(&self) -> Result<Option<pair::MarkerStatus>, ApiError> {
+        let marker = self.get(&marker()).await?.unwrap_or_default();
+        Ok(marker["data"][pair::DATA_KEY].as_str().and_then(|text| serde_json::from_str(text).ok()))
     }
 
     pub(super) async fn report(&self) -> Result<Option<Report>, Stopped> {
@@ -164,7 +170,7 @@ fn read_marker(marker: &Json) -> Marker {
     let handover = annotations[HANDOVER].as_str().and_then(|text| text.split_once('@'));
     Marker {
         uid: text(marker, "/metadata/uid").to_owned(),
-        pairing: annotations[PAIRING].is_string(),
+        pairing: annotations[PAIRING].as_str().map(str::to_owned),
         handover: handover.and_then(|(heir, revision)| Some((heir.to_owned(), revision.parse().ok()?))),
     }
 }

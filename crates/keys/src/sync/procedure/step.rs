@@ -19,7 +19,9 @@ pub(super) enum Step {
     Resume,
     AwaitReplicator,
     Verify,
+    Review,
     FinishPairing,
+    Withdraw,
     Pause,
     Compare,
     /// The Standby was equal to this revision of the Active.
@@ -29,12 +31,19 @@ pub(super) enum Step {
     Announce(Promotable),
     AwaitLease,
     Promote(Promotable),
-    AwaitPromotion,
+    TakeOverKeys,
     AwaitLifting,
+    Wake,
+    AwaitPromotion,
     FinishFailover,
 }
 
 impl Step {
+    /// Whether the step is harmless to repeat, so that its progress is not stored.
+    pub(super) fn is_once_per_run(&self) -> bool {
+        matches!(self, Self::Review | Self::TakeOverKeys | Self::Wake)
+    }
+
     pub(super) fn entry(&self) -> Entry {
         Entry { step: self.to_string(), ..Entry::default() }
     }
@@ -57,6 +66,10 @@ impl fmt::Display for Step {
                 write!(out, "Wait until the sites are consistent and the Standby reports its keys.")
             }
             Self::FinishPairing => write!(out, "Replace timed approval with ready approval on the Active."),
+            Self::Review => write!(out, "Review what is not replicated."),
+            Self::Withdraw => {
+                write!(out, "Withdraw the unfinished promotion, so that replicators can start.")
+            }
             Self::Pause => write!(out, "Pause rotation on the Active."),
             Self::Compare => write!(out, "Wait until the sites are consistent."),
             Self::HandOver(_) => write!(out, "Mark the Active as a Standby."),
@@ -67,7 +80,9 @@ impl fmt::Display for Step {
             Self::Promote(_) => write!(out, "Delete the Standby's marker {}.", site::marker()),
             Self::AwaitPromotion => write!(out, "Wait for its manager to become Active."),
             Self::AwaitLifting => write!(out, "Wait for its fence to lift."),
-            Self::FinishFailover => write!(out, "Approve keys by time, and wake CronJobs and Jobs."),
+            Self::TakeOverKeys => write!(out, "Approve keys by time, and end a pause that a failover set."),
+            Self::Wake => write!(out, "Wake CronJobs and Jobs."),
+            Self::FinishFailover => write!(out, "Record that the failover is complete."),
         }
     }
 }

@@ -26,6 +26,8 @@ pub(super) async fn past(link: &Link, rules: &Rules, [active, standby]: [&Site; 
     Ok(Past {
         established: footing.established.is_some(),
         reversed: footing.reversed && is_older,
+        returning: footing.reversed,
+        rejected: footing.rejected.is_some(),
         copied_at: footing.stored_at,
     })
 }

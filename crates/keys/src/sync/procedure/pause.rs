@@ -1,0 +1,27 @@
+//! The pause of rotation that a failover sets, as distinct from one that a person has set.
+
+use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource};
+use serde_json::{Value as Json, json};
+
+use super::site::MANAGER;
+
+const CONFIGS: Resource =
+    Resource::cluster("cluster.alauda.io", "v1alpha1", "etcdencryptionconfigs", "EtcdEncryptionConfig");
+const PAUSE: &str = "coffer.dev/pause";
+/// Managers of every release pause at this value. `coffer keys pause` replaces it.
+const FAILOVER: &str = "failover";
+
+fn key() -> ObjectKey {
+    ObjectKey::new("", "default")
+}
+
+pub(super) async fn set(api: &Api, paused: bool) -> Result<(), ApiError> {
+    let patch = json!({"metadata": {"annotations": {PAUSE: paused.then_some(FAILOVER)}}});
+    api.merge_patch::<Json>(&CONFIGS, &key(), "", &patch, MANAGER).await.map(drop)
+}
+
+/// Clears the pause only if a failover has set it.
+pub(super) async fn end(api: &Api) -> Result<(), ApiError> {
+    let config = api.get::<Json>(&CONFIGS, &key()).await?.unwrap_or_default();
+    if config["metadata"]["annotations"][PAUSE] == FAILOVER { set(api, false).await } else { Ok(()) }
+}

@@ -7,7 +7,6 @@ use coffer_keys::rotation::export::{Collection, Coverage, Protection, Written, r
 use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
 use coffer_types::time::Clock as _;
-use tokio::time::timeout;
 
 use super::key_files::{KeyFiles, require_new};
 use crate::cli::Global;
@@ -86,22 +85,30 @@ fn read_files(flags: &Export) -> Result<Collection, Failure> {
     files.read()
 }
 
+async fn in_time<T>(request: impl Future<Output = T>) -> Option<T> {
+    let clock = SystemClock::new();
+    tokio::select! {
+        response = request => Some(response),
+        () = clock.sleep(CLUSTER_TIMEOUT) => None,
+    }
+}
+
 async fn read_cluster(global: &Global, collection: &mut Collection) -> (Option<Api>, Coverage) {
     let api = match client::connect(global).await {
         Ok(server) => Api::new(server.client),
         Err(failure) => return (None, Coverage::unreachable(failure.message)),
     };
-    match timeout(CLUSTER_TIMEOUT, collection.add_cluster(&api)).await {
-        Ok(coverage) => (Some(api), coverage),
-        Err(_) => (None, Coverage::unreachable(NO_RESPONSE.to_owned())),
+    match in_time(collection.add_cluster(&api)).await {
+        Some(coverage) => (Some(api), coverage),
+        None => (None, Coverage::unreachable(NO_RESPONSE.to_owned())),
     }
 }
 
 async fn record_in_cluster(api: &Api, written: &Written, exported: &mut Exported) {
-    let cause = match timeout(CLUSTER_TIMEOUT, record(api, written)).await {
-        Ok(Ok(recorded)) => return exported.recorded = recorded,
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => NO_RESPONSE.to_owned(),
+    let cause = match in_time(record(api, written)).await {
+        Some(Ok(recorded)) => return exported.recorded = recorded,
+        Some(Err(error)) => error.to_string(),
+        None => NO_RESPONSE.to_owned(),
     };
     exported.unknown.push(format!("cannot record the export in the cluster: {cause}"));
 }

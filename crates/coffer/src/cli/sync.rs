@@ -138,6 +138,10 @@ pub(crate) struct Plan {
 
     #[command(flatten)]
     pub(crate) copy: CopyFlags,
+
+    /// Accepted as in `run`; a plan always shows the copy from a new source
+    #[arg(long = "accept-new-source")]
+    _accept_new_source: bool,
 }
 
 /// The extent of a full copy.
@@ -147,7 +151,7 @@ pub(crate) struct CopyFlags {
     #[arg(long)]
     pub(crate) prune: bool,
 
-    /// Stop applying the ignore rules that the source had as a Standby; later runs keep this choice
+    /// Stop applying the rules that the source had as a Standby; later runs keep this choice
     #[arg(long)]
     pub(crate) drop_inherited_rules: bool,
 }

@@ -56,6 +56,10 @@ pub struct Differences {
     pub keys_by_rule: BTreeMap<String, usize>,
     /// The namespaces that are neither replicated nor compared.
     pub local_namespaces: Vec<String>,
+    /// The rules and namespaces that apply because the opposite direction had them.
+    pub inherited: Vec<String>,
+    /// Whether this is the result for the replicator's recorded rules, because they differ from the given ones.
+    pub recorded_rules: bool,
     /// Keys that only the source has.
     pub missed: Finding,
     /// Keys that only the target has.
@@ -100,6 +104,7 @@ pub(super) async fn check(link: &Link, rules: &Rules) -> Result<Differences, Err
     let mut found = Differences {
         source_revision,
         local_namespaces: rules.local_namespaces().to_vec(),
+        inherited: rules.inherited(),
         keys_verified: !matches!(link.proof, KeyProof::Assumed),
         left_out: left_out(link, rules).await?,
         problem: gate.foresee(link).await?,
@@ -186,6 +191,15 @@ impl fmt::Display for Differences {
             }
         }
         writeln!(out, "Namespaces that are not replicated: {}", self.local_namespaces.join(", "))?;
+        if !self.inherited.is_empty() {
+            writeln!(out, "Inherited from the opposite direction: {}", self.inherited.join(", "))?;
+        }
+        if self.recorded_rules {
+            writeln!(
+                out,
+                "The replicator recorded other rules than this check was given; this report uses its rules."
+            )?;
+        }
         if self.left_to_controllers > 0 {
             writeln!(out, "Keys that only the Standby's controllers changed: {}", self.left_to_controllers)?;
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use coffer_store::kv::{Op, RangeRequest, Revision, SharedValue, Txn, prefix_end};
+use coffer_store::kv::{KeyValue, Op, RangeRequest, Revision, SharedValue, Txn, prefix_end};
 use serde::{Deserialize, Serialize};
 
 use super::history::{History, Witnesses};
@@ -166,6 +166,16 @@ pub(super) async fn require_active(link: &Link) -> Result<(), Error> {
 /// Every write compares this key's revision, so requests of an earlier claim fail even if they arrive late.
 pub(super) fn owner_key(link: &Link) -> Bytes {
     format!("coffer-sync{}owner", link.root).into()
+}
+
+/// The error for a replicator whose claim at revision `claim` has been replaced by `owner`.
+pub(super) fn lost_claim(owner: Option<&KeyValue>, claim: Revision) -> Error {
+    if owner.is_some_and(|owner| claim < owner.mod_revision) {
+        return Error::Displaced;
+    }
+    let message = "the target no longer has this replicator's claim, so it was probably restored from an earlier \
+                   snapshot; check which site is the Active, and review `coffer sync plan` before you restart";
+    Error::Misconfigured(message.to_owned())
 }
 
 /// Takes the target over, and returns the revision of the claim.

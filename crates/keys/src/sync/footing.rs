@@ -22,8 +22,8 @@ pub(super) struct Footing {
     pub(super) rejected: Option<String>,
     /// The rules with those that the source passes on.
     pub(super) rules: Rules,
-    /// Describes those that it passes on.
-    pub(super) inherited: Vec<String>,
+    /// What the source received as a Standby.
+    before: Option<Scope>,
     pub(super) source: String,
     pub(super) target: String,
     pub(super) target_revision: Revision,
@@ -71,14 +71,17 @@ impl Footing {
                 Err(error) => return Err(error),
             }
         }
-        let inherited = match peer.as_ref().filter(|_| !carried.dropped_rules) {
-            Some(peer) => Some(peer.scope(link, Side::Source).await?),
+        let before = match &peer {
+            Some(peer) => peer.scope(link, Side::Source).await?,
             None => None,
         };
-        let rules_unknown = matches!(inherited, Some(None));
-        let effective = inherited.flatten().iter().fold(rules.clone(), Rules::inheriting);
+        let rules_unknown = peer.is_some() && before.is_none() && !carried.dropped_rules;
+        let effective = match before.as_ref().filter(|_| !carried.dropped_rules) {
+            Some(scope) => rules.clone().inheriting(scope, &source, &target),
+            None => rules.clone(),
+        };
         Ok(Self {
-            inherited: additions(rules, &effective),
+            before,
             rules: effective,
             rules_unknown,
             marked: checkpoint::has_marker(link, Side::Target).await?,
@@ -92,14 +95,11 @@ impl Footing {
             carried,
         })
     }
-}
 
-fn additions(own: &Rules, effective: &Rules) -> Vec<String> {
-    let patterns = effective.provided().iter().skip(own.provided().len());
-    let namespaces =
-        effective.local_namespaces().iter().filter(|name| !own.local_namespaces().contains(name));
-    let patterns = patterns.map(|rule| format!("{} ({})", rule.pattern, rule.kind.file()));
-    patterns.chain(namespaces.map(|name| format!("namespace {name}"))).collect()
+    /// Describes what the source received as a Standby, but the rules leave out.
+    pub(super) fn lost(&self) -> Vec<String> {
+        self.before.iter().flat_map(|scope| self.rules.lost_since(scope, &self.target)).collect()
+    }
 }
 
 impl Established {

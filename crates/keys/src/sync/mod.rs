@@ -88,8 +88,8 @@ pub enum Error {
     /// A full copy would destroy keys that are not proven to be replicas.
     #[error("the copy needs approval\n{0}")]
     Unapproved(Box<Plan>),
-    /// Another replicator has taken over.
-    #[error("another replicator has taken over the target")]
+    /// Another replicator has taken over, or this one could not renew its Lease.
+    #[error("another replicator has taken over the target, or this one could not renew its Lease")]
     Displaced,
     /// `coffer sync failover` has promoted the target.
     #[error("the target was promoted; to make it a Standby again, run `coffer sync pair`")]

@@ -111,8 +111,10 @@ pub struct Plan {
     pub stops: bool,
     /// The keys that need approval.
     pub endangered: BTreeMap<Harm, Vec<String>>,
-    /// The keys, prefixes and namespaces that stay local because the opposite direction ignored them.
+    /// The rules and namespaces that apply because the opposite direction had them.
     pub inherited: Vec<String>,
+    /// What the opposite direction replicated and this one does not, as sentences.
+    pub no_longer_replicated: Vec<String>,
     /// Whether the source was a Standby whose rules were not recorded.
     pub rules_unknown: bool,
 }
@@ -148,7 +150,8 @@ impl Plan {
             swapped,
             stops,
             endangered,
-            inherited: footing.inherited.clone(),
+            inherited: footing.rules.inherited(),
+            no_longer_replicated: footing.lost(),
             rules_unknown: footing.rules_unknown && footing.established.is_none(),
         }
     }
@@ -188,9 +191,10 @@ impl fmt::Display for Plan {
             )?;
         }
         if self.rules_unknown {
-            writeln!(out, "The source was a Standby whose rules are not recorded; repeat its ignore rules.")?;
+            writeln!(out, "The source was a Standby whose rules are not recorded; repeat its rules.")?;
         }
-        list(out, "Stays local, as it did in the opposite direction", &self.inherited)?;
+        list(out, "Inherited from the opposite direction", &self.inherited)?;
+        self.no_longer_replicated.iter().try_for_each(|message| writeln!(out, "{message}"))?;
         self.endangered.iter().try_for_each(|(harm, keys)| list(out, harm.heading(), keys))?;
         if !self.needs_approval() {
             return write!(out, "Nothing needs approval.");

@@ -39,7 +39,7 @@ pub struct Options {
     pub accept_new_source: bool,
     /// The plan whose endangered keys may be overwritten or deleted.
     pub approve: Option<PlanId>,
-    /// Whether to stop applying the ignore rules of the opposite direction. The checkpoint keeps this choice.
+    /// Whether to stop applying the rules of the opposite direction. The checkpoint keeps this choice.
     pub drop_inherited_rules: bool,
     /// The most operations in a transaction, including the checkpoint.
     pub max_txn_ops: usize,
@@ -79,6 +79,8 @@ pub(super) struct Observation {
 
 /// What one attempt leaves to the next.
 pub(super) struct Progress {
+    /// The revision of the latest claim.
+    claim: Revision,
     /// The survey from before the claim, and the rules that it had.
     surveyed: Option<(Permit, Arc<Rules>)>,
     /// Whether a checkpoint that does not apply may still be discarded.
@@ -95,6 +97,8 @@ pub struct Replicator {
     pub(super) options: Options,
     pub(super) metrics: Metrics,
     rules: watch::Sender<Arc<Rules>>,
+    /// The rules of the last permitted copy, with the inherited ones.
+    permitted: Mutex<Option<Rules>>,
     held: Mutex<Option<Problem>>,
     refused: Mutex<Option<Problem>>,
     pub(super) withheld: Mutex<Withheld>,
@@ -110,6 +114,7 @@ impl Replicator {
             options,
             metrics,
             rules,
+            permitted: Mutex::default(),
             held: Mutex::default(),
             refused: Mutex::default(),
             withheld: Mutex::default(),
@@ -117,14 +122,21 @@ impl Replicator {
         }
     }
 
-    /// The rules in effect.
+    /// The rules in effect. Once it runs, they include the inherited ones.
     pub fn rules(&self) -> Arc<Rules> {
+        match &*self.permitted.lock() {
+            Some(permitted) => Arc::new(Rules::clone(&self.given()).with_heritage_of(permitted)),
+            None => self.given(),
+        }
+    }
+
+    fn given(&self) -> Arc<Rules> {
         self.rules.borrow().clone()
     }
 
     /// Replaces the rules. A change starts a full copy.
     pub fn set_rules(&self, rules: Rules) {
-        if *self.rules() != rules {
+        if *self.given() != rules {
             self.rules.send_replace(Arc::new(rules));
         }
     }
@@ -139,7 +151,7 @@ impl Replicator {
     /// # Errors
     /// A store cannot be read.
     pub async fn check(&self) -> Result<Differences, Error> {
-        let differences = check(&self.link, &self.rules(), Duration::ZERO).await?;
+        let differences = check(&self.link, &self.given(), Duration::ZERO).await?;
         self.metrics.checked(&differences, self.link.clock.now().as_second());
         Ok(differences)
     }
@@ -159,10 +171,10 @@ impl Replicator {
         checkpoint::require_data(&self.link).await?;
         checkpoint::require_active(&self.link).await?;
         // A rejected start must not displace a replicator that works.
-        let (rules, accepting) = (self.rules(), self.options.accept_new_source);
+        let (rules, accepting) = (self.given(), self.options.accept_new_source);
         let permit = self.survey(&rules, accepting, Approved::default()).await?;
-        self.claim().await?;
         Ok(Progress {
+            claim: self.claim().await?,
             surveyed: Some((permit, rules)),
             accepting,
             approved: Approved::default(),
@@ -179,7 +191,10 @@ impl Replicator {
         if let Some(cause) = footing.rejected.clone().filter(|_| !accepting) {
             return Err(Error::NewSource(cause));
         }
-        Survey::run(&self.link, footing, &self.options, earlier).await?.permit(self.options.approve.as_ref())
+        let survey = Survey::run(&self.link, footing, &self.options, earlier).await?;
+        let permit = survey.permit(self.options.approve.as_ref())?;
+        *self.permitted.lock() = Some(permit.footing().rules.clone());
+        Ok(permit)
     }
 
     pub(super) async fn run_from(&self, start: Progress) -> Error {
@@ -232,10 +247,11 @@ impl Replicator {
         let link = &self.link;
         self.set_held(None);
         let owner = link.get(Side::Target, checkpoint::owner_key(link)).await?;
-        if owner.is_none_or(|owner| owner.value != self.options.identity) {
-            return Err(Error::Displaced);
+        if owner.as_ref().is_none_or(|owner| owner.value != self.options.identity) {
+            return Err(checkpoint::lost_claim(owner.as_ref(), progress.claim));
         }
         let claim = self.claim().await?;
+        progress.claim = claim;
         let stored = match Checkpoint::read(link).await {
             Err(Error::NewSource(_)) => None,
             other => other?.0,
@@ -341,7 +357,10 @@ fn announce(footing: &Footing) {
     for conflict in footing.rules.conflicts() {
         tracing::warn!("{conflict}");
     }
-    for rule in &footing.inherited {
-        tracing::info!("keeping local, as the opposite direction did: {rule}");
+    for rule in footing.rules.inherited() {
+        tracing::info!("inherited from the opposite direction: {rule}");
+    }
+    for message in footing.lost() {
+        tracing::warn!("{message}");
     }
 }

@@ -16,14 +16,21 @@ const RETRY: Duration = Duration::from_millis(500);
 ///
 /// The target is compared with the source at the target's checkpoint, so concurrent writes are no difference.
 /// Inherited rules apply as they do in the replicator.
+/// If the replicator recorded other rules, the stores must be consistent under those too.
 ///
 /// # Errors
 /// A store cannot be read, or the source is empty or a Standby.
 pub async fn check(link: &Link, rules: &Rules, wait: Duration) -> Result<Differences, Error> {
     let deadline = link.clock.monotonic().saturating_add(wait);
     loop {
-        let footing = Footing::read(link, rules, false).await?;
+        let mut footing = Footing::read(link, rules, false).await?;
         let mut found = check::check(link, &footing.rules).await?;
+        let recorded = footing.established.as_ref().and_then(|pair| pair.scope.as_ref());
+        if let Some(scope) = recorded.filter(|scope| found.consistent && **scope != footing.rules.scope()) {
+            footing.rules = scope.rules().clone();
+            found = Differences { recorded_rules: true, ..check::check(link, &footing.rules).await? };
+        }
+        found.left_out.extend(footing.lost());
         if let Some(cause) = footing.rejected.clone() {
             (found.consistent, found.problem) = (false, refusal(&Error::NewSource(cause)));
         }

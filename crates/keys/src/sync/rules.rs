@@ -2,6 +2,7 @@
 
 mod controllers;
 mod fence;
+mod inherit;
 mod kinds;
 mod object;
 mod scope;
@@ -12,8 +13,8 @@ use coffer_store::stored_resource::stored_resource;
 use serde::{Deserialize, Serialize};
 
 use super::Error;
+use inherit::{Heritage, INHERITED};
 use kinds::{KINDS, Kind, Treatment};
-use scope::INHERITED;
 pub(super) use scope::Scope;
 
 /// The namespaces that each site keeps to itself by default.
@@ -128,8 +129,10 @@ pub struct Rules {
     root: String,
     defaults: Defaults,
     local_namespaces: Vec<String>,
-    /// Those of the local namespaces that were inherited.
-    inherited_namespaces: Vec<String>,
+    /// The local namespaces that this site was given.
+    own_namespaces: Vec<String>,
+    /// What `local_namespaces` and `rules` include from other sites.
+    heritage: Heritage,
     /// Whole keys below the root that no rule replicates.
     protected: Vec<String>,
     rules: Vec<Rule>,
@@ -172,11 +175,13 @@ impl Rules {
     /// The default rules with other local namespaces. Kubernetes' system namespaces are always local.
     pub fn new<'a>(root: &str, local_namespaces: impl Iterator<Item = &'a str>) -> Self {
         let names = local_namespaces.map(str::trim).filter(|name| !name.is_empty()).chain(SYSTEM_NAMESPACES);
+        let names: Vec<String> = names.map(str::to_owned).collect();
         Self {
             root: root.to_owned(),
             defaults: Defaults::Unfenced,
-            local_namespaces: names.map(str::to_owned).collect(),
-            inherited_namespaces: Vec::new(),
+            local_namespaces: names.clone(),
+            own_namespaces: names,
+            heritage: Heritage::new(),
             protected: vec![MARKER.to_owned(), IDENTITY.to_owned()],
             rules: Vec::new(),
         }
@@ -221,7 +226,6 @@ impl Rules {
                 return Err(Error::Rules(format!("{origin}: there are more than {MAX_RULES} rules")));
             }
         }
-        self.cancel_inherited();
         Ok(self)
     }
 
@@ -268,7 +272,7 @@ impl Rules {
             return rule.decision();
         }
         if let Some(namespace) = self.local_namespace(key) {
-            let inherited = self.inherited_namespaces.iter().any(|name| name == namespace);
+            let inherited = !self.own_namespaces.iter().any(|name| name == namespace);
             let origin = if inherited { INHERITED } else { BUILT_IN };
             return Decision { origin, ..built_in(false, "local namespace", namespace) };
         }

@@ -7,7 +7,7 @@ use coffer_store::kv::{Compare, KvError, Revision, Txn};
 use parking_lot::Mutex;
 
 use super::batch::{self, Change};
-use super::checkpoint::{Checkpoint, owner_key, scope_key};
+use super::checkpoint::{Checkpoint, lost_claim, owner_key, scope_key};
 use super::diff::{Diff, Entry};
 use super::gate::Gate;
 use super::pair::Problem;
@@ -168,8 +168,8 @@ impl<'a> Writer<'a> {
             return Ok(true);
         }
         let owner = link.get(Side::Target, owner_key(link)).await?;
-        if owner.is_none_or(|owner| owner.mod_revision != self.claim) {
-            return Err(Error::Displaced);
+        if owner.as_ref().is_none_or(|owner| owner.mod_revision != self.claim) {
+            return Err(lost_claim(owner.as_ref(), self.claim));
         }
         let stored_at = link.get(Side::Target, Checkpoint::key(link)).await?.map(|item| item.mod_revision);
         if follows.is_some() && follows != stored_at {

@@ -21,7 +21,7 @@ impl Coverage {
         let footing = Footing::read(link, own, false).await?;
         let established = footing.established.is_some();
         if let Some(scope) = footing.established.and_then(|pair| pair.scope) {
-            return Ok(Self { rules: scope.into_rules(), established, assumed: false });
+            return Ok(Self { rules: scope.rules().clone(), established, assumed: false });
         }
         if established && let Some(status) = standby.marker_status().await? {
             require_namespaces(own, &status.local_namespaces)?;

@@ -196,8 +196,18 @@ fn a_failback_prunes_until_the_pairing_is_finished() {
     let (source, target, new_source, swapped, stops, endangered, inherited, rules_unknown) =
         Default::default();
     let id = "1-a".to_owned();
-    let mut plan =
-        Plan { id, source, target, new_source, swapped, stops, endangered, inherited, rules_unknown };
+    let mut plan = Plan {
+        id,
+        source,
+        target,
+        new_source,
+        swapped,
+        stops,
+        endangered,
+        inherited,
+        no_longer_replicated: Vec::new(),
+        rules_unknown,
+    };
     assert_eq!(plan_flags(&plan, true), " --prune");
     plan.endangered.insert(Harm::Revert, vec!["key".to_owned()]);
     assert_eq!([true, false].map(|prune| plan_flags(&plan, prune)), [" --prune --approve 1-a", ""]);

@@ -1,15 +1,16 @@
-//! A record of the rules that outlives the process, and the rules that a later replicator inherits from it.
+//! A record of the rules that outlives the process.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::inherit::Heritage;
 use super::{Defaults, Rule, RuleKind, Rules};
 
-/// The origin of a rule that the replicator of the opposite direction had.
-pub(super) const INHERITED: &str = "inherited";
+/// The origin of a recorded rule.
+const RECORDED: &str = "checkpoint";
 
-/// What a set of rules replicates, regardless of their order and of where they were written.
+/// What a set of rules replicates, regardless of their order and of the files that they are in.
 ///
 /// Its patterns take at most 1 MiB, and as much again for each scope that was inherited.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +25,8 @@ struct Record {
     local_namespaces: BTreeSet<String>,
     protected: BTreeSet<String>,
     rules: BTreeSet<(RuleKind, String)>,
+    #[serde(default)]
+    inherited: Heritage,
 }
 
 impl Scope {
@@ -33,9 +36,8 @@ impl Scope {
     }
 
     /// Rules that replicate the same keys.
-    pub(in crate::sync) fn into_rules(mut self) -> Rules {
-        self.0.rules.iter_mut().for_each(|rule| "the replicator's rules".clone_into(&mut rule.origin));
-        self.0
+    pub(in crate::sync) fn rules(&self) -> &Rules {
+        &self.0
     }
 
     /// Whether the key is replicated.
@@ -48,65 +50,40 @@ impl Rules {
     pub(in crate::sync) fn scope(&self) -> Scope {
         Record::from(Scope(self.clone())).into()
     }
-
-    /// Adds the ignore rules and local namespaces of `scope`.
-    ///
-    /// A sync rule with the same pattern, or for the same Namespace object, cancels an inherited one.
-    pub(in crate::sync) fn inheriting(mut self, scope: &Scope) -> Self {
-        let known: BTreeSet<_> = self.rules.iter().map(|rule| (rule.kind, rule.pattern.clone())).collect();
-        let is_new =
-            |rule: &&Rule| !rule.kind.copies() && !known.contains(&(rule.kind, rule.pattern.clone()));
-        let ignored = scope.0.rules.iter().filter(is_new);
-        self.rules.extend(ignored.map(|rule| Rule { origin: INHERITED.to_owned(), ..rule.clone() }));
-        for name in &scope.0.local_namespaces {
-            if !self.local_namespaces.contains(name) {
-                self.local_namespaces.push(name.clone());
-                self.inherited_namespaces.push(name.clone());
-            }
-        }
-        self.cancel_inherited();
-        self
-    }
-
-    pub(super) fn cancel_inherited(&mut self) {
-        let synced = self.rules.iter().filter(|rule| rule.kind.copies());
-        let synced: BTreeSet<String> = synced.map(|rule| rule.pattern.clone()).collect();
-        self.rules.retain(|rule| rule.origin != INHERITED || !synced.contains(&rule.pattern));
-        let is_synced = |name: &mut String| synced.contains(&format!("{}namespaces/{name}", self.root));
-        for name in self.inherited_namespaces.extract_if(.., is_synced) {
-            self.local_namespaces.retain(|local| *local != name);
-        }
-    }
 }
 
 impl From<Scope> for Record {
     fn from(Scope(rules): Scope) -> Self {
         Self {
+            rules: rules.own_rules().map(|rule| (rule.kind, rule.pattern.clone())).collect(),
             root: rules.root,
             defaults: rules.defaults,
-            local_namespaces: rules.local_namespaces.into_iter().collect(),
+            local_namespaces: rules.own_namespaces.into_iter().collect(),
             protected: rules.protected.into_iter().collect(),
-            rules: rules.rules.into_iter().map(|rule| (rule.kind, rule.pattern)).collect(),
+            inherited: rules.heritage,
         }
     }
 }
 
 impl From<Record> for Scope {
-    fn from(Record { root, defaults, local_namespaces, protected, rules }: Record) -> Self {
+    fn from(Record { root, defaults, local_namespaces, protected, rules, inherited }: Record) -> Self {
         let rules = rules.into_iter().filter(|(_, pattern)| pattern.starts_with(&root));
-        Self(Rules {
-            rules: rules.map(|(kind, pattern)| Rule { kind, pattern, origin: String::new() }).collect(),
-            local_namespaces: local_namespaces.into_iter().collect(),
-            inherited_namespaces: Vec::new(),
+        let own = Rules {
+            rules: rules.map(|(kind, pattern)| Rule { kind, pattern, origin: RECORDED.to_owned() }).collect(),
+            local_namespaces: Vec::new(),
+            own_namespaces: local_namespaces.into_iter().collect(),
+            heritage: Heritage::new(),
             protected: protected.into_iter().collect(),
             defaults,
             root,
-        })
+        };
+        Self(own.with_heritage(inherited))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::INHERITED;
     use super::*;
 
     const ROOT: &str = "/registry/";
@@ -133,15 +110,16 @@ mod tests {
     fn inherited_rules_apply_until_a_sync_rule_cancels_them() {
         let old = Rules::new(ROOT, ["site"].into_iter());
         let old = old.with("test", "ignore-equal.txt", "/registry/secrets/shop/site").unwrap().scope();
-        let rules = Rules::builtin(ROOT).inheriting(&old);
+        let rules = Rules::builtin(ROOT).inheriting(&old, "b", "a");
         let keys: [&[u8]; 2] = [b"/registry/secrets/shop/site", b"/registry/secrets/site/a"];
         assert_eq!(
             keys.map(|key| rules.explain(key)).map(|it| (it.replicated, it.origin)),
             [(false, INHERITED); 2]
         );
-        assert_eq!(rules.clone().inheriting(&old), rules);
+        assert_eq!(rules.clone().inheriting(&old, "b", "a"), rules);
         let rules =
             rules.with("test", "sync-equal.txt", "/registry/secrets/shop/site\n/registry/namespaces/site");
-        assert_eq!(keys.map(|key| rules.as_ref().unwrap().copies(key)), [true; 2]);
+        let rules = rules.unwrap().inheriting(&old, "b", "a");
+        assert_eq!(keys.map(|key| rules.copies(key)), [true; 2]);
     }
 }

@@ -2,6 +2,7 @@
 
 mod direction;
 mod faulty;
+mod inheritance;
 mod keys;
 mod log;
 mod memory;

@@ -35,8 +35,8 @@ struct Facts {
     tracked: BTreeMap<&'static str, Revision>,
     /// The keys of an approved plan, until its copy is complete.
     approved: Option<BTreeSet<String>>,
-    /// Whether the last replicator that wrote to it had to leave the vault alone.
-    keeps_vault: bool,
+    /// Whether the last replicator that wrote to it had a rule of its own for the vault.
+    ignores_vault: bool,
     /// The full copies to it, and those to its peer before the last of them.
     copies: u32,
     peer_copies: u32,
@@ -263,13 +263,13 @@ impl World {
             (checkpoint["complete"] == false, checkpoint["revision"].as_i64().unwrap_or(0));
         if transaction.iter().any(|event| event.kv.key.ends_with(b"/scope")) {
             self.trace.push(format!("  a copy begins at {revision}"));
-            let keeps_vault = self.ignores_vault || self.known[0].facts.keeps_vault;
+            let keeps_vault = self.ignores_vault || self.known[0].facts.ignores_vault;
             let [Site { facts: peer, .. }, Site { facts, .. }] = &mut self.known;
             if facts.peer_copies < peer.copies {
                 facts.tracked.clear();
             }
             (facts.copies, facts.peer_copies) = (facts.copies + 1, peer.copies);
-            facts.keeps_vault = keeps_vault;
+            facts.ignores_vault = self.ignores_vault;
             for path in PATHS {
                 let since = facts.tracked.remove(path).map_or(revision, |since| since.min(revision));
                 facts.tracked.extend((!keeps_vault || !path.starts_with(VAULT)).then_some((path, since)));

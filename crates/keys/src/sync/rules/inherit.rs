@@ -1,0 +1,159 @@
+//! Combines a Standby's own settings with those that the source had as a Standby.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Rule, RuleKind, Rules, SYSTEM_NAMESPACES, Scope, only_adds};
+
+/// The origin of a rule that was written on another site.
+pub(super) const INHERITED: &str = "inherited";
+
+/// What was configured on one site.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Settings {
+    /// `None` for the default list, which is no decision.
+    local_namespaces: Option<BTreeSet<String>>,
+    rules: BTreeSet<(RuleKind, String)>,
+}
+
+/// The settings of other sites, by the UID of their `kube-system` namespace.
+pub(super) type Heritage = BTreeMap<String, Settings>;
+
+impl Rules {
+    pub(super) fn own_rules(&self) -> impl Iterator<Item = &Rule> {
+        self.rules.iter().filter(|rule| rule.origin != INHERITED)
+    }
+
+    fn own_settings(&self) -> Settings {
+        let names = BTreeSet::from_iter(self.own_namespaces.iter().cloned());
+        let is_default = names == BTreeSet::from_iter(Self::builtin(&self.root).own_namespaces);
+        Settings {
+            local_namespaces: (!is_default).then_some(names),
+            rules: self.own_rules().map(|rule| (rule.kind, rule.pattern.clone())).collect(),
+        }
+    }
+
+    fn patterns(&self) -> BTreeSet<(RuleKind, &str)> {
+        self.rules.iter().map(|rule| (rule.kind, rule.pattern.as_str())).collect()
+    }
+
+    /// Adds the settings in `scope`, which cluster `source` recorded, except those that came from `target`.
+    ///
+    /// An own sync rule with the same pattern, or for the same Namespace object, cancels an inherited exclusion.
+    /// In any other conflict, the key stays local.
+    pub(in crate::sync) fn inheriting(self, scope: &Scope, source: &str, target: &str) -> Self {
+        let (before, rules) = (scope.rules(), self.with_heritage(Heritage::new()));
+        let mut heritage = before.heritage.clone();
+        heritage.remove(target);
+        heritage.insert(source.to_owned(), before.own_settings());
+        let (own, known, root) = (rules.own_settings(), before.patterns(), &rules.root);
+        let is_synced = |pattern: &str| {
+            [RuleKind::SyncEqual, RuleKind::SyncPrefix]
+                .iter()
+                .any(|kind| own.rules.contains(&(*kind, pattern.into())))
+        };
+        // An exception to an exclusion that both sites have is no conflict.
+        let is_new =
+            |rule: &&Rule| !rule.kind.copies() && !known.contains(&(rule.kind, rule.pattern.as_str()));
+        let ignored: Vec<&Rule> = rules.rules.iter().filter(is_new).collect();
+        let is_kept_local = |key: &[u8]| {
+            let namespace = rules.local_namespace(key).filter(|_| own.local_namespaces.is_some());
+            ignored.iter().any(|rule| rule.matches(key))
+                || (namespace.is_some() && before.local_namespace(key).is_none())
+        };
+        let has_allow_list = rules.has_allow_list();
+        let applies = |(kind, pattern): &(RuleKind, String)| match kind {
+            RuleKind::IgnoreEqual | RuleKind::IgnorePrefix => !is_synced(pattern),
+            RuleKind::SyncEqual => !is_kept_local(pattern.as_bytes()),
+            RuleKind::SyncPrefix => !has_allow_list || pattern.strip_prefix(root).is_some_and(only_adds),
+        };
+        for settings in heritage.values_mut() {
+            settings.rules.retain(|rule| !own.rules.contains(rule) && applies(rule));
+            if let Some(names) = &mut settings.local_namespaces {
+                names.retain(|name| !is_synced(&format!("{root}namespaces/{name}")));
+            }
+        }
+        heritage.retain(|_, settings| settings.local_namespaces.is_some() || !settings.rules.is_empty());
+        rules.with_heritage(heritage)
+    }
+
+    /// Replaces what is inherited.
+    pub(super) fn with_heritage(mut self, heritage: Heritage) -> Self {
+        self.rules.retain(|rule| rule.origin != INHERITED);
+        let rules: BTreeSet<_> = heritage.values().flat_map(|settings| &settings.rules).collect();
+        for (kind, pattern) in rules.into_iter().filter(|(_, pattern)| pattern.starts_with(&self.root)) {
+            self.rules.push(Rule { kind: *kind, pattern: pattern.clone(), origin: INHERITED.to_owned() });
+        }
+        let lists: Vec<_> =
+            heritage.values().filter_map(|settings| settings.local_namespaces.as_ref()).collect();
+        self.local_namespaces = if lists.is_empty() || self.own_settings().local_namespaces.is_some() {
+            self.own_namespaces.clone()
+        } else {
+            SYSTEM_NAMESPACES.map(str::to_owned).into()
+        };
+        for name in lists.into_iter().flatten() {
+            if !self.local_namespaces.contains(name) {
+                self.local_namespaces.push(name.clone());
+            }
+        }
+        Self { heritage, ..self }
+    }
+
+    /// The same own settings, with what `other` has inherited.
+    pub(in crate::sync) fn with_heritage_of(self, other: &Self) -> Self {
+        self.with_heritage(other.heritage.clone())
+    }
+
+    /// Describes each inherited setting that has an effect.
+    pub(in crate::sync) fn inherited(&self) -> Vec<String> {
+        let rules = self.rules.iter().filter(|rule| rule.origin == INHERITED).map(Rule::describe);
+        let (own, all) = (&self.own_namespaces, &self.local_namespaces);
+        let local = all.iter().filter(|name| !own.contains(name)).map(|name| format!("namespace {name}"));
+        let shared = own.iter().filter(|name| !all.contains(name));
+        let shared = shared.map(|name| format!("namespace {name} (replicated)"));
+        rules.chain(local).chain(shared).collect()
+    }
+
+    /// One sentence for each setting that stops the replication of something in `scope`.
+    pub(in crate::sync) fn lost_since(&self, scope: &Scope, target: &str) -> Vec<String> {
+        let before = scope.rules();
+        let (old, new) = (before.patterns(), self.patterns());
+        let names = self.local_namespaces.iter().filter(|name| !before.local_namespaces.contains(name));
+        let mut lost: Vec<String> =
+            names.map(|name| format!("namespace {name}, which is local here")).collect();
+        let synced: Vec<&Rule> = before.rules.iter().filter(|rule| rule.kind.copies()).collect();
+        for rule in self.rules.iter().filter(|rule| !rule.kind.copies()) {
+            if !old.contains(&(rule.kind, rule.pattern.as_str()))
+                && (before.copies(rule.pattern.as_bytes())
+                    || synced.iter().any(|sync| rule.matches(sync.pattern.as_bytes())))
+            {
+                lost.push(format!("{}, which {} ignores", rule.pattern, rule.origin));
+            }
+        }
+        let was_own = |rule: &Rule| {
+            before
+                .heritage
+                .get(target)
+                .is_some_and(|it| it.rules.contains(&(rule.kind, rule.pattern.clone())))
+        };
+        for rule in synced.into_iter().filter(|rule| !new.contains(&(rule.kind, rule.pattern.as_str()))) {
+            if !was_own(rule) && !self.copies(rule.pattern.as_bytes()) {
+                lost.push(format!("keys that only {} selected", rule.describe()));
+            }
+        }
+        if let Some(first) = self.allow_list().filter(|_| before.allow_list().is_none()) {
+            lost.push(format!("keys outside the allow list at {}", first.origin));
+        }
+        lost.iter()
+            .map(|what| format!("No longer replicated, unlike in the opposite direction: {what}."))
+            .collect()
+    }
+}
+
+impl Rule {
+    fn describe(&self) -> String {
+        format!("{} ({})", self.pattern, self.kind.file())
+    }
+}

@@ -1,0 +1,165 @@
+//! What is replicated stays the same when the direction is reversed, unless the new Standby decides otherwise.
+
+use coffer_keys::sync::Rules;
+
+use super::ROOT;
+use super::memory::{MARKER, Memory, Sites};
+
+const KEYS: [&str; 6] = [
+    "secrets/default/a",
+    "secrets/default/b",
+    "secrets/shop/a",
+    "secrets/shop/b",
+    "secrets/site/a",
+    "snapshot.storage.k8s.io/volumesnapshots/shop/a",
+];
+
+fn local(names: &str) -> Rules {
+    Rules::new(ROOT, names.split(','))
+}
+
+fn with(rules: Rules, file: &str, path: &str) -> Rules {
+    rules.with("test", file, &format!("{ROOT}{path}")).expect("valid")
+}
+
+fn rule(file: &str, path: &str) -> Rules {
+    with(Rules::builtin(ROOT), file, path)
+}
+
+fn paired(rules: Rules) -> Sites {
+    let mut sites = Sites::new();
+    sites.rules = rules;
+    sites.target.put(MARKER, "");
+    sites
+}
+
+fn reverse(sites: &Sites, rules: Rules) -> Sites {
+    sites.target.delete(MARKER);
+    sites.source.put(MARKER, "");
+    let mut back = sites.reversed();
+    (back.rules, back.options.accept_new_source) = (rules, true);
+    back
+}
+
+/// Writes all keys, and returns those that arrive.
+fn replicated(sites: &mut Sites) -> Vec<&'static str> {
+    sites.approve();
+    let mut process = sites.synced();
+    let value = format!("{} {}", sites.options.identity, sites.source.revision());
+    for key in KEYS {
+        sites.source.put(key, &value);
+    }
+    process.settle();
+    KEYS.into_iter().filter(|key| sites.target.value(key).as_ref() == Some(&value)).collect()
+}
+
+fn settings() -> Vec<Rules> {
+    vec![
+        rule("sync-equal.txt", KEYS[0]),
+        rule("sync-prefix-file.txt", "snapshot.storage.k8s.io/volumesnapshots/"),
+        rule("sync-prefix-file.txt", "secrets/shop/"),
+        rule("ignore-equal.txt", KEYS[2]),
+        with(rule("ignore-prefix-file.txt", "secrets/shop/"), "sync-equal.txt", KEYS[2]),
+        local("site"),
+        local(""),
+    ]
+}
+
+#[test]
+fn every_setting_follows_a_failover_even_to_a_rebuilt_site() {
+    for rules in settings() {
+        let mut sites = paired(rules);
+        let before = replicated(&mut sites);
+        let mut back = reverse(&sites, Rules::builtin(ROOT));
+        assert_eq!(replicated(&mut back), before);
+        let found = back.check();
+        assert!(found.consistent && found.to_string().contains("Inherited from"), "{found}");
+        assert!(!found.to_string().contains("No longer"), "{found}");
+        let mut rebuilt = reverse(&back, Rules::builtin(ROOT));
+        rebuilt.target = Memory::cluster("c");
+        assert_eq!(replicated(&mut rebuilt), before);
+    }
+}
+
+#[test]
+fn a_setting_ends_when_it_is_deleted_where_it_was_written() {
+    let plain = replicated(&mut paired(Rules::builtin(ROOT)));
+    for rules in settings() {
+        let mut sites = paired(rules);
+        replicated(&mut sites);
+        let mut back = reverse(&sites, Rules::builtin(ROOT));
+        replicated(&mut back);
+        assert_eq!(replicated(&mut reverse(&back, Rules::builtin(ROOT))), plain);
+    }
+}
+
+#[test]
+fn a_conflict_keeps_the_key_local_and_is_reported() {
+    for (old, new, key, named) in [
+        (local("site"), local("default,coffer"), KEYS[0], "default"),
+        (rule("sync-equal.txt", KEYS[2]), rule("ignore-prefix-file.txt", "secrets/shop/"), KEYS[2], KEYS[2]),
+        (rule("sync-equal.txt", KEYS[4]), local("site"), KEYS[4], KEYS[4]),
+        (Rules::builtin(ROOT), rule("ignore-equal.txt", KEYS[2]), KEYS[2], KEYS[2]),
+        (Rules::builtin(ROOT), rule("sync-prefix-file.txt", "secrets/shop/"), KEYS[4], "allow list"),
+        (
+            rule("sync-prefix-file.txt", "secrets/"),
+            rule("sync-prefix-file.txt", KEYS[2]),
+            KEYS[4],
+            "secrets/",
+        ),
+    ] {
+        let mut sites = paired(old);
+        assert!(replicated(&mut sites).contains(&key));
+        let mut back = reverse(&sites, new);
+        let says = |line: &str| line.starts_with("No longer replicated") && line.contains(named);
+        assert!(back.plan().to_string().lines().any(says), "{}", back.plan());
+        assert!(!replicated(&mut back).contains(&key));
+        assert!(back.check().left_out.iter().any(|line| says(line)));
+    }
+}
+
+#[test]
+fn an_exception_to_a_namespace_that_both_sites_keep_local_is_inherited() {
+    let mut sites = paired(with(local("default,coffer"), "sync-equal.txt", KEYS[0]));
+    let before = replicated(&mut sites);
+    assert_eq!(replicated(&mut reverse(&sites, local("default,coffer"))), before);
+}
+
+/// The fence lets Jobs run in the namespaces that the replicator calls local.
+#[test]
+fn the_rules_in_effect_have_the_inherited_namespaces() {
+    let mut sites = paired(local("site"));
+    replicated(&mut sites);
+    let rules = reverse(&sites, Rules::builtin(ROOT)).synced().replicator.rules();
+    assert_eq!(
+        ["default", "site"].map(|name| rules.local_namespaces().contains(&name.into())),
+        [false, true]
+    );
+}
+
+#[test]
+fn a_check_with_other_flags_compares_what_the_replicator_copies() {
+    let mut sites = paired(local("site"));
+    replicated(&mut sites);
+    sites.rules = rule("ignore-prefix-file.txt", "secrets/site/");
+    assert!(sites.check().consistent);
+    sites.source.put(KEYS[0], "not copied yet");
+    let found = sites.check();
+    assert!(!found.consistent && found.different.keys == [format!("{ROOT}{}", KEYS[0])], "{found}");
+}
+
+#[test]
+fn a_restore_to_before_the_claim_is_not_called_a_takeover() {
+    for claimed_before in [false, true] {
+        let mut sites = paired(Rules::builtin(ROOT));
+        if claimed_before {
+            sites.synced();
+            sites.options.identity = "later".to_owned();
+        }
+        let (backup, mut process) = (sites.target.snapshot(), sites.synced());
+        sites.target.restore(backup, true);
+        sites.source.put(KEYS[2], "new");
+        let error = (0..10_000).find_map(|_| process.step().err()).expect("an exit").to_string();
+        assert!(error.contains("restored"), "{error}");
+    }
+}

@@ -19,6 +19,7 @@ use coffer_types::time::Clock;
 use crate::cli::Apiserver;
 use crate::control_plane::customization::Customization;
 use crate::control_plane::encryption::{Configured, FeatureGates};
+use crate::control_plane::identity::Announcement;
 use crate::control_plane::listen::bind;
 use crate::control_plane::{ControlPlane, ServerOptions, StartError, access, audit_log, certificate, store};
 use crate::exit::{Exit, Failure};
@@ -99,6 +100,8 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     review.ignored.iter().for_each(|message| say(&format!("coffer: {message}")));
     let server = control_plane.server.clone();
     let serving = tokio::spawn(async move { server.serve(listener, certificate).await });
+    let announcement =
+        Announcement::start(&control_plane, format!("{} ({address})", super::node::host_name()));
     let ready = async {
         control_plane.wait_ready().await?;
         control_plane.publish_endpoint();
@@ -109,6 +112,7 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
         () = signals.asked_to_end() => Ok(Exit::Done),
         failed = ready => failed.map(|()| Exit::Done),
     };
+    announcement.end().await;
     control_plane.stop().await;
     match serving.await {
         Ok(Ok(())) => {

@@ -88,10 +88,7 @@ impl Configured {
         // Before it is read, so that no change is missed.
         let watched = WatchedFile::new(file);
         let loaded = load(flag, file, &loader).await?;
-        // Key agents tell servers apart by it, and notice restarts.
-        let help = "Start time of the process since unix epoch in seconds.";
-        let started = clock.now().as_microsecond() as f64 / 1e6;
-        loader.metrics().gauge("process_start_time_seconds", help, &[]).set(&[], started);
+        super::identity::publish_start(loader.metrics(), clock);
         Ok(Self {
             encryption: Encryption::start(&loader, loaded),
             metrics: loader.metrics().clone(),

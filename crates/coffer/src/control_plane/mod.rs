@@ -9,6 +9,7 @@ pub(crate) mod certificate;
 pub(crate) mod customization;
 pub(crate) mod data_dir;
 pub(crate) mod encryption;
+pub(crate) mod identity;
 pub(crate) mod in_use;
 mod key_guard;
 pub(crate) mod listen;
@@ -30,6 +31,7 @@ use coffer_server::audit_log::{AuditLog, Sink};
 use coffer_server::controllers;
 use coffer_server::endpoints::Reconciler;
 use coffer_server::kubelet::Kubelets;
+use coffer_server::ports::Objects;
 use coffer_server::security::{Security, SecurityConfig, SecurityError};
 use coffer_store::clusters::Clusters;
 use coffer_store::stored_resource::StoredResource;
@@ -76,6 +78,7 @@ pub(crate) struct ControlPlane {
     pub(crate) server: ApiServer,
     /// What `/metrics` shows.
     pub(crate) metrics: Arc<MetricsRegistry>,
+    objects: Arc<dyn Objects>,
     tasks: JoinSet<()>,
     guard: Arc<key_guard::Guard>,
     endpoints: Option<Reconciler>,
@@ -177,6 +180,7 @@ impl ControlPlane {
         Ok(Self {
             server,
             metrics,
+            objects,
             tasks,
             guard,
             endpoints,

@@ -33,7 +33,7 @@ pub(super) const CONFIG_NAME: &str = "default";
 pub(super) const NAMESPACE: &str = "kube-system";
 pub(super) const PAUSE: &str = "coffer.dev/pause";
 pub(super) const REQUEST: &str = "coffer.dev/request";
-const FIELD_MANAGER: &str = "coffer-keys";
+pub(super) const FIELD_MANAGER: &str = "coffer-keys";
 
 /// The EtcdEncryptionConfig.
 pub(super) struct Config {

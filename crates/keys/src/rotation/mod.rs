@@ -10,6 +10,7 @@ pub mod control;
 pub mod doctor;
 pub mod export;
 pub mod file;
+mod identity;
 mod kinds;
 pub mod layout;
 pub mod machine;
@@ -24,6 +25,7 @@ mod status;
 use coffer_runtime::api::ApiError;
 
 pub use changes::crds_installed;
+pub use identity::Identity;
 pub use kinds::{CRDS, ROOT_SECRET};
 pub use material::generate;
 pub use status::{Condition, DeployState, HistoryEntry};

@@ -150,7 +150,7 @@ pub struct Key {
     pub name: String,
     /// Adopted keys have no revision.
     pub revision: Option<u64>,
-    /// Equal on two sites if the keys are equal.
+    /// Equal on two sites if the keys are equal. Empty for a derived key without a Secret or bundle.
     pub key_check_value: String,
     /// Whether it is the write key in some node's file.
     pub writes: bool,
@@ -278,10 +278,11 @@ impl Report {
             prepared.insert(prepared.len().min(1), key.clone());
         }
         let mut others: Vec<&Key> = self.keys.iter().filter(|other| other.name != key).collect();
-        others.sort_by_key(|other| std::cmp::Reverse((other.revision, !other.key_check_value.is_empty())));
+        let is_local = |key: &Key| key.revision.is_some() || !key.key_check_value.is_empty();
+        others.sort_by_key(|other| std::cmp::Reverse((other.revision, is_local(other))));
         let expired = others.iter().enumerate().filter(|(newer, other)| {
             let is_older = other.revision < Some(revision);
-            other.key_check_value.is_empty() || self.keep_revisions <= newer + usize::from(is_older)
+            !is_local(other) || self.keep_revisions <= newer + usize::from(is_older)
         });
         let objects =
             self.keys.iter().map(|key| key.objects).sum::<Option<u64>>().filter(|_| !self.keys.is_empty());

@@ -53,16 +53,16 @@ impl Cluster {
             directory: tempfile::tempdir().expect("a directory"),
             shown: Mutex::default(),
         };
-        (0..count).for_each(|index| cluster.start_server(index, upstream && index == 0));
+        (0..count).for_each(|index| cluster.start_server(index, upstream && index == 0, BOOTSTRAP));
         cluster.kubectl().apply(RBAC);
         cluster.agents = (0..count).map(|index| cluster.agent(index)).collect();
         cluster.managers.push(cluster.manager(""));
         cluster
     }
 
-    fn start_server(&mut self, index: usize, upstream: bool) {
+    fn start_server(&mut self, index: usize, upstream: bool, content: &str) {
         let file = self.path(&format!("n{index}.conf"));
-        std::fs::write(&file, BOOTSTRAP).expect("written");
+        std::fs::write(&file, content).expect("written");
         let options =
             ApiserverOptions { encryption: Some(&file), reload: true, ..ApiserverOptions::default() };
         let own = Pki::create(&self.path(&format!("pki{index}")));
@@ -82,6 +82,12 @@ impl Cluster {
             std::fs::write(self.path(&format!("{account}{index}")), restricted).expect("written");
         }
         self.clients.push(self.runtime.block_on(crate::requests::client(admin)));
+    }
+
+    /// Starts a server without an agent, with a copy of the first node's file.
+    pub(super) fn join(&mut self) {
+        let content = std::fs::read_to_string(self.path("n0.conf")).expect("a file");
+        self.start_server(self.clients.len(), false, &content);
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod derived;
+mod joining;
 
 use std::time::Duration;
 

@@ -136,7 +136,9 @@ impl Agent {
     ) -> Result<Option<ApiError>, Error> {
         let (mut file, challenge) = (NodeFile::read(&self.file)?, &config.status.challenge);
         let (layout, generation) = (file.layout(), orders.plan.generation);
-        let is_settled = (report.loaded_generation, &report.loaded_hash) == (Some(generation), &layout.hash)
+        // A server that the manager cannot place may be this one, after a restart.
+        let is_settled = config.status.missing_nodes.is_empty()
+            && (report.loaded_generation, &report.loaded_hash) == (Some(generation), &layout.hash)
             && report.evidence.as_ref().is_some_and(|evidence| {
                 evidence.responds
                     && evidence.challenge == *challenge
@@ -166,6 +168,11 @@ impl Agent {
         };
         let written = tokio::task::spawn_blocking(write).await.map_err(Error::rejected)?;
         let file = written.map_err(|error| match unlisted {
+            Some(cause) if cause.code == 500 => Error::Rejected(format!(
+                "cannot list the key Secrets: {cause}; {error}. If this node's API server cannot decrypt them, \
+                 append another node's history file to this node's, or restart the agent with another server's \
+                 address in its kubeconfig and this node's server as --apiserver-url"
+            )),
             Some(cause) => Error::Rejected(format!("cannot list the key Secrets: {cause}; {error}")),
             None => error,
         })?;

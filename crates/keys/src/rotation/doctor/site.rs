@@ -10,19 +10,17 @@ use serde_json::{Value as Json, json};
 
 use super::{Fact, unknown};
 use crate::rotation::Error;
+use crate::rotation::identity;
 use crate::rotation::kinds::{
     BUNDLES, CONFIGS, Config, DEFINITIONS, NAMESPACE, ROOT_SECRET, STATES, get_request, list, text,
 };
 use crate::rotation::machine::Problem;
 use crate::rotation::material::read_root;
 use crate::rotation::role::{self, Role};
-use crate::rotation::status::is_recent;
 use crate::sync::pair;
 
 /// The time that the server has for each fact.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// kube-apiserver renews its identity Lease every 10 seconds.
-const SERVER_SILENCE: Duration = Duration::from_secs(120);
 pub(super) const FENCE: &str = "coffer-standby";
 
 const NODES: Resource = Resource::cluster("", "v1", "nodes", "Node");
@@ -189,10 +187,7 @@ async fn config(api: &Api) -> Result<Option<Config>, ApiError> {
 }
 
 async fn running_servers(api: &Api, clock: &dyn Clock) -> Result<usize, ApiError> {
-    let leases = list(api, &LEASES, "apiserver.kubernetes.io/identity=kube-apiserver").await?;
-    let live =
-        |lease: &&Json| is_recent(text(lease, "/spec/renewTime").parse().ok(), clock.now(), SERVER_SILENCE);
-    Ok(leases.iter().filter(live).count())
+    Ok(identity::running(api, clock.now()).await?.len())
 }
 
 async fn missing_crds(api: &Api) -> Result<Vec<String>, ApiError> {

@@ -2,9 +2,10 @@
 //!
 //! | Condition | Action |
 //! |---|---|
-//! | a server restarted, someone else changed a file, or a server's keys are in doubt | audit |
+//! | a server restarted, someone else changed a file, the resources changed, or a server's keys are in doubt | audit |
 //! | a rule of `repair.rs` applies | repair |
 //! | Secrets cannot be read | wait |
+//! | the machine waits for a server that has had no agent for a while | name it |
 //! | the machine promotes or prunes | first challenge the agents; see `challenge.rs` |
 
 use std::time::Duration;
@@ -12,7 +13,10 @@ use std::time::Duration;
 use super::challenge::{Challenge, Cleared};
 use super::cleanup::LONGEST_RETRY;
 use super::repair::{Survey, Usage};
-use super::{Concern, Counts, Machine, Members, Problem, Step, View};
+use super::{Concern, Counts, Machine, Members, Problem, Step, View, Wait};
+
+/// The time that the agent of a new or restarted server has for its first report.
+const AGENT_GRACE: Duration = Duration::from_secs(30);
 
 /// The machine of one manager process, with its knowledge of the servers. Losing it only repeats work.
 #[derive(Debug, Clone, Default)]
@@ -25,7 +29,11 @@ pub struct Guard {
     /// Whether some server may be writing values that another cannot read.
     doubted: bool,
     serial: u64,
-    /// The time at which `sources` or `doubted` last changed, or the state went back.
+    /// The resources that an audit covers.
+    scope: Vec<String>,
+    /// The time since which a running server has had no agent.
+    unattended_since: Option<Duration>,
+    /// The time at which `sources`, `doubted` or `scope` last changed, or the state went back.
     disturbed_at: Duration,
     /// The start of the last audit since then.
     audited_at: Option<Duration>,
@@ -50,7 +58,9 @@ impl Guard {
             .audit(view)
             .or_else(|| self.repair(view, members, unlisted))
             .unwrap_or_else(|| self.machine.step(view));
-        self.challenge.clear(step, view, members)
+        let overdue = self.unattended_since.is_some_and(|since| since + AGENT_GRACE <= view.monotonic);
+        let problem = members.unattended().filter(|_| overdue && step == Step::Wait(Wait::Nodes));
+        self.challenge.clear(problem.map_or(step, Step::from), view, members)
     }
 
     /// Records the result of the [`Step::Audit`] that `view` led to.
@@ -125,7 +135,10 @@ impl Guard {
         if std::mem::take(&mut self.attempting) {
             self.attempted_at = Some(view.monotonic);
         }
-        if sources != self.sources || doubted != self.doubted || view.state.serial < self.serial {
+        self.unattended_since = members.unattended().map(|_| self.unattended_since.unwrap_or(view.monotonic));
+        let widened = self.scope != view.scope();
+        self.scope = view.scope().to_vec();
+        if widened || sources != self.sources || doubted != self.doubted || view.state.serial < self.serial {
             (self.disturbed_at, self.audited_at, self.attempted_at) = (view.monotonic, None, None);
             self.machine.distrust(view);
         }
@@ -157,7 +170,11 @@ impl Guard {
     fn repair(&self, view: &View<'_>, members: &Members, unlisted: Option<&Problem>) -> Option<Step> {
         let survey = self.survey(view, members);
         let planned = view.state.plan.generation != 0 && view.state.role == Some(view.role);
-        let spread = if view.state.plan.generation == 0 { None } else { survey.spread_keys() };
+        let spread = if view.state.plan.generation == 0 {
+            None
+        } else {
+            survey.reclaim_rules().or_else(|| survey.spread_keys())
+        };
         match unlisted {
             Some(problem) => {
                 spread.or_else(|| self.audit_again(view)).or_else(|| Some(problem.clone().into()))

@@ -4,6 +4,7 @@ use coffer_config::encryption::reload::content_hash;
 use coffer_types::time::Timestamp;
 
 use super::{Node, Problem};
+use crate::rotation::identity::started_micros;
 use crate::rotation::layout::KeyId;
 use crate::rotation::status::{DeployState, NodeStatus, STALE_AFTER, is_recent};
 
@@ -13,6 +14,8 @@ pub struct Members {
     pub(crate) reports: Vec<(String, NodeStatus)>,
     /// The servers without an agent.
     pub(crate) missing: Vec<String>,
+    /// Whether a live Lease belongs to no agent's server.
+    unattended: bool,
 }
 
 /// A reason for which a condition is not healthy.
@@ -28,8 +31,9 @@ pub enum Concern {
 impl Members {
     /// Combines the reports, the expected nodes without one, and the names of the live identity Leases.
     pub fn new(reports: Vec<(String, NodeStatus)>, unreported: Vec<String>, leases: &[String]) -> Self {
-        let missing = if unreported.is_empty() { unaccounted(leases, &reports) } else { unreported };
-        Self { reports, missing }
+        let unaccounted = unaccounted(leases, &reports);
+        let unattended = !unaccounted.is_empty();
+        Self { reports, missing: if unreported.is_empty() { unaccounted } else { unreported }, unattended }
     }
 
     /// The machine's view of the servers. A proof that two agents present counts for neither.
@@ -72,6 +76,19 @@ impl Members {
         others.find(|(_, other)| other.process() == Some(process)).map(|(other, _)| other.as_str())
     }
 
+    /// The running servers without an agent, unless an agent reads the wrong server.
+    pub(super) fn unattended(&self) -> Option<Problem> {
+        let is_shared = self.reports.iter().any(|(name, report)| self.twin(name, report).is_some());
+        (self.unattended && !is_shared).then(|| {
+            let message = format!(
+                "no agent reports for {}; run coffer keys agent there with that API server as --apiserver-url, \
+                 or stop the server, which then counts for up to 2 minutes",
+                self.missing.join(", ")
+            );
+            Problem::new("AgentMissing", message)
+        })
+    }
+
     /// The agents that cannot answer a challenge.
     pub(super) fn outdated(&self) -> Option<Problem> {
         let names = self.named(|report| report.evidence.is_none()).join(", ");
@@ -102,6 +119,9 @@ impl Members {
             return failed(reason, format!("{name}: {}", report.message));
         }
         let mut absent = self.silent(now);
+        if let Some(problem) = self.unattended().filter(|_| absent.is_empty()) {
+            return Some(Concern::Unknown(problem));
+        }
         absent.extend(self.missing.iter().map(String::as_str));
         if !absent.is_empty() {
             return unknown("AgentMissing", format!("no agent reports for {}", absent.join(", ")));
@@ -120,17 +140,29 @@ impl Members {
     }
 }
 
-/// The running kube-apiservers whose metrics no agent has read.
+/// The Leases of the running servers whose metrics no agent has read.
 ///
-/// Before 1.34 a server publishes its name only after a reload, so each such process accounts for one Lease.
-/// A server that publishes a hash but no name, as Coffer's does, holds no Lease.
+/// Before 1.34 a kube-apiserver publishes its name only after a reload, so each such process accounts for one Lease.
+/// Coffer's server publishes no name, and its Lease states its start. An outdated agent does not report that.
 fn unaccounted(leases: &[String], reports: &[(String, NodeStatus)]) -> Vec<String> {
-    let unproven = leases.iter().filter(|name| {
-        let hash = content_hash(name.as_bytes());
-        reports.iter().all(|(_, report)| report.server != hash)
-    });
-    let nameless = reports.iter().filter(|(_, report)| {
-        report.server.is_empty() && report.evidence.as_ref().is_none_or(|evidence| !evidence.publishes_hash)
-    });
-    unproven.skip(nameless.count()).cloned().collect()
+    let holds = |report: &NodeStatus, lease: &str| match started_micros(lease) {
+        Some(started) => report.evidence.as_ref().is_some_and(|evidence| evidence.started_micros == started),
+        None => report.server == content_hash(lease.as_bytes()),
+    };
+    let reports = || reports.iter().map(|(_, report)| report);
+    let mut unproven = leases.to_vec();
+    unproven.retain(|lease| !reports().any(|report| holds(report, lease)));
+    let nameless = reports()
+        .filter(|report| report.server.is_empty() && !leases.iter().any(|lease| holds(report, lease)));
+    for report in nameless {
+        let upstream = unproven.iter().position(|lease| started_micros(lease).is_none());
+        let accounted = match &report.evidence {
+            Some(evidence) => upstream.filter(|_| !evidence.publishes_hash),
+            None => upstream.or(unproven.len().checked_sub(1)),
+        };
+        if let Some(index) = accounted {
+            unproven.remove(index);
+        }
+    }
+    unproven
 }

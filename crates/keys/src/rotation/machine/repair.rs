@@ -2,6 +2,7 @@
 //!
 //! | Condition | Action |
 //! |---|---|
+//! | a rule that the plan does not cover holds a key of the manager | add its resources to the plan |
 //! | a stored value needs a key that some file lacks, and every node can get it | add the key for reading |
 //! | a node has had a later key than the state records | rotate, because etcd was restored |
 //! | an unused key of the plan has no Secret and no bundle | drop it from the plan; files keep it |
@@ -9,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Event, Machine, Members, Problem, Step, Strategy, Target, View, active, adopt};
-use crate::rotation::layout::{KeyId, distinct, keys_for};
+use crate::rotation::layout::{KeyId, distinct, keys_for, managed};
 use crate::rotation::role::Role;
 
 /// The [`KeyId::prefix`]es of the stored values of each managed resource.
@@ -67,6 +68,21 @@ impl Survey<'_> {
     /// The nodes that have no way to get a key.
     fn deprived(&self, key: &KeyId) -> Vec<&str> {
         self.members.named(|report| !self.is_stored(key) && !report.knows(key))
+    }
+
+    /// A restored or recreated plan can have fewer resources than the one that wrote the files.
+    pub(super) fn reclaim_rules(&self) -> Option<Step> {
+        let view = self.view;
+        let lost = view.nodes.iter().flat_map(|node| {
+            node.rules.iter().filter(|rule| {
+                rule.keys.iter().any(|key| key.revision().is_some())
+                    && (view.policy.replace_kms || !rule.keys.first().is_some_and(KeyId::is_kms))
+                    && managed(&node.rules, view.scope()).all(|other| other != *rule)
+            })
+        });
+        let resources = distinct(lost.flat_map(|rule| &rule.resources));
+        (!resources.is_empty())
+            .then(|| view.save(Event::Observed, |state| state.add_for_reading(&[], &resources)))
     }
 
     pub(super) fn spread_keys(&self) -> Option<Step> {

@@ -143,7 +143,12 @@ fn keys(observed: &Observed, view: &View<'_>, counts: Option<&Counts>) -> Vec<Ke
     let describe = |id: &KeyId| Key {
         name: id.to_string(),
         revision: id.revision(),
-        key_check_value: observed.key(id).map_or(&id.check_value, |key| &key.key_check_value).clone(),
+        key_check_value: match observed.key(id) {
+            Some(key) => key.key_check_value.clone(),
+            // The value of a derived key needs the key itself. Any other value would look like a mismatch.
+            None if id.revision().is_some() && observed.config.spec.derivation().is_some() => String::new(),
+            None => id.check_value.clone(),
+        },
         writes: view.managed_rules().any(|rule| rule.keys.first() == Some(id)),
         loaded: view.state.loaded.contains(id)
             || view.converged()

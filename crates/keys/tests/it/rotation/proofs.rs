@@ -3,7 +3,7 @@
 use coffer_config::encryption::reload::content_hash;
 use coffer_keys::rotation::agent::{Layout, Metrics, NodeStatus, Orders, Scrape};
 use coffer_keys::rotation::layout::KeyId;
-use coffer_keys::rotation::machine::{Approval, Members, Request, Step, Strategy};
+use coffer_keys::rotation::machine::{Approval, Members, Request, Step, Strategy, Wait};
 use coffer_keys::rotation::role::Role;
 use serde_json::json;
 
@@ -145,6 +145,56 @@ fn only_a_kube_apiserver_accounts_for_an_identity_lease() {
         let members =
             Members::new(vec![("a".into(), report(&metrics, "file"))], Vec::new(), &["lease".into()]);
         assert_eq!(members.nodes().len(), servers, "{metrics}");
+    }
+}
+
+#[test]
+fn a_lease_of_coffer_is_accounted_for_only_by_the_process_that_it_names() {
+    let flagless = |started: u8| format!("process_start_time_seconds {started}");
+    let encrypting = |started| format!("{}\n{INFO}{{hash=\"file\"}} 1", flagless(started));
+    for (metrics, other, missing) in [
+        (encrypting(1), "coffer-apiserver-2000000", vec!["coffer-apiserver-2000000"]),
+        (flagless(1), "upstream", vec!["upstream"]),
+        (flagless(3), "upstream", vec!["coffer-apiserver-1000000"]),
+    ] {
+        let leases = ["coffer-apiserver-1000000".into(), other.into()];
+        let nodes = Members::new(vec![("a".into(), report(&metrics, "file"))], Vec::new(), &leases).nodes();
+        assert_eq!(Vec::from_iter(nodes[1..].iter().map(|node| &node.name)), missing, "{metrics}");
+    }
+}
+
+#[test]
+fn a_running_server_without_an_agent_is_a_problem_after_a_grace() {
+    let mut site = installed(Strategy::Random);
+    site.join(site.servers[0].file.clone());
+    site.servers[2].frozen = true;
+    site.request(Request::Rotate);
+    assert_eq!((0..9).find_map(|_| site.step()), Some(Wait::Nodes));
+    assert_eq!((run(&mut site).as_str(), site.state.revision), ("AgentMissing", 1));
+    site.servers[2].frozen = false;
+    expect(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
+}
+
+#[test]
+fn a_rule_with_managed_keys_is_repaired_whatever_the_restored_settings_say() {
+    for (recreated, paused) in [(false, false), (false, true), (true, false)] {
+        let mut site = Site::new("east", Role::Active, Strategy::Random);
+        site.policy.resources.truncate(1);
+        run(&mut site);
+        let backup = site.clone();
+        site.policy.resources.push("configmaps".into());
+        run(&mut site);
+        site.restore(&backup);
+        (site.policy.resources, site.policy.paused) = (backup.policy.resources, paused);
+        if recreated {
+            site.state = Default::default();
+            site.reports.clear();
+            site.crash_manager();
+        }
+        assert!(site.unreadable().is_some());
+        (0..80).for_each(|_| drop(site.round().expect("safety")));
+        assert_eq!((site.unreadable(), site.concerns()), (None, vec![]), "{recreated} {paused}");
+        assert!(paused || site.store.iter().all(|value| value.key.revision() == Some(site.state.revision)));
     }
 }
 

@@ -1,0 +1,87 @@
+//! Makes `coffer apiserver` known to the key manager.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_keys::rotation::Identity;
+use coffer_keys::rotation::agent::Metrics;
+use coffer_runtime::api::Api;
+use coffer_runtime::metrics::Registry;
+use coffer_server::ports::{Change, GroupResource, Interest, Objects, UserInfo};
+use coffer_types::time::Clock;
+use futures::StreamExt as _;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use super::ControlPlane;
+
+/// A store that does not respond must not delay the shutdown. The Lease then expires.
+const RELEASE_LIMIT: Duration = Duration::from_secs(2);
+
+/// The task that keeps the server's identity Lease.
+pub(crate) struct Announcement {
+    stop: CancellationToken,
+    task: JoinHandle<()>,
+}
+
+impl Announcement {
+    /// Does not wait for readiness, because a server that lacks a key takes requests too.
+    pub(crate) fn start(control_plane: &ControlPlane, holder: String) -> Self {
+        let (metrics, clock) = (control_plane.metrics.clone(), control_plane.clock.clone());
+        let objects = control_plane.objects.clone();
+        let groups = ["system:masters", "system:authenticated"].map(Into::into).into();
+        let user = UserInfo { name: "system:apiserver".into(), groups, ..UserInfo::default() };
+        let api = Api::new(kube::Client::new(control_plane.server.in_process(user), "default"));
+        let stop = CancellationToken::new();
+        let stopped = stop.clone();
+        let task = tokio::spawn(async move {
+            if stopped.run_until_cancelled(rotation_installed(&*objects, &*clock)).await.is_none() {
+                return;
+            }
+            let started = || Metrics::parse(&metrics.render()).started_micros;
+            // A server without an encryption configuration has not published it yet.
+            if started() == 0 {
+                publish_start(&metrics, &clock);
+            }
+            let mut identity = Identity::new(api, holder, started());
+            stopped.run_until_cancelled(identity.keep(&*clock)).await;
+            tokio::select! {
+                _ = identity.release() => {}
+                () = clock.sleep(RELEASE_LIMIT) => {}
+            }
+        });
+        Self { stop, task }
+    }
+
+    /// Releases the Lease.
+    pub(crate) async fn end(self) {
+        self.stop.cancel();
+        drop(self.task.await);
+    }
+}
+
+/// Sends no request, so a cluster without key rotation sees nothing in its audit log or metrics.
+async fn rotation_installed(objects: &dyn Objects, clock: &dyn Clock) {
+    let definitions = GroupResource::new("apiextensions.k8s.io", "customresourcedefinitions");
+    loop {
+        let mut changes = objects.watch(&definitions, Interest::Metadata);
+        while let Some(change) = changes.next().await {
+            let present = match change {
+                Change::Reset(all) => all,
+                Change::Applied(one) => vec![*one],
+                Change::Deleted(_) => continue,
+            };
+            if present.iter().any(|crd| crd.str_at(&["metadata", "name"]) == Identity::CRD) {
+                return;
+            }
+        }
+        clock.sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// Key agents tell servers apart by it, and notice restarts.
+pub(super) fn publish_start(metrics: &Registry, clock: &Arc<dyn Clock>) {
+    let help = "Start time of the process since unix epoch in seconds.";
+    let started = clock.now().as_microsecond() as f64 / 1e6;
+    metrics.gauge("process_start_time_seconds", help, &[]).set(&[], started);
+}

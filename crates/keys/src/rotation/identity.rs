@@ -1,0 +1,139 @@
+//! The identity Leases by which the manager finds API servers that no Node and no agent reveals.
+//!
+//! kube-apiserver keeps its own. That of `coffer apiserver` is named after the start time in the server's metrics,
+//! which is how an agent's report identifies the process.
+
+use std::time::Duration;
+
+use coffer_runtime::api::{Api, ApiError, LEASES, ObjectKey, Preconditions};
+use coffer_types::time::{Clock, Timestamp, rfc3339_micro};
+use serde_json::{Value as Json, json};
+
+use super::changes::Changes;
+use super::kinds::{CONFIG_CRD, CONFIG_NAME, CONFIGS, FIELD_MANAGER, NAMESPACE, create, list, text};
+use super::status::is_recent;
+
+const LABEL: &str = "apiserver.kubernetes.io/identity";
+const COFFER: &str = "coffer-apiserver";
+/// Both kinds of server renew at this interval.
+const RENEWAL: Duration = Duration::from_secs(10);
+const RETRY: Duration = Duration::from_secs(1);
+/// A server counts for this long after its last renewal.
+const SILENCE: Duration = Duration::from_secs(120);
+/// A Lease of this age is deleted by the next server that starts.
+const ABANDONED: Duration = Duration::from_secs(3600);
+
+/// A server with a live Lease.
+pub(super) struct Running {
+    pub(super) lease: String,
+    /// Its host, and what distinguishes it there.
+    pub(super) description: String,
+}
+
+pub(super) async fn running(api: &Api, now: Timestamp) -> Result<Vec<Running>, ApiError> {
+    let leases = list(api, &LEASES, &format!("{LABEL} in (kube-apiserver,{COFFER})")).await?;
+    let describe = |lease: &Json| {
+        let name = text(lease, "/metadata/name");
+        let description = match lease["metadata"]["labels"]["kubernetes.io/hostname"].as_str() {
+            Some(host) => format!("{host} ({name})"),
+            None if started_micros(name).is_some() => holder(lease).to_owned(),
+            None => name.to_owned(),
+        };
+        Running { lease: name.to_owned(), description: description.escape_debug().to_string() }
+    };
+    Ok(leases.iter().filter(|lease| is_renewed(lease, now, SILENCE)).map(describe).collect())
+}
+
+/// The start of the process that holds a Lease, if that is a `coffer apiserver`.
+pub(super) fn started_micros(lease: &str) -> Option<i64> {
+    lease.strip_prefix(COFFER)?.strip_prefix('-')?.parse().ok()
+}
+
+fn is_renewed(lease: &Json, now: Timestamp, within: Duration) -> bool {
+    is_recent(text(lease, "/spec/renewTime").parse().ok(), now, within)
+}
+
+fn holder(lease: &Json) -> &str {
+    text(lease, "/spec/holderIdentity")
+}
+
+/// The Lease of one `coffer apiserver` process.
+pub struct Identity {
+    api: Api,
+    key: ObjectKey,
+    holder: String,
+    /// Whether the Lease may exist.
+    written: bool,
+    /// Whether the Leases of earlier processes have been deleted.
+    swept: bool,
+}
+
+impl Identity {
+    /// The CRD without which no Lease is needed.
+    pub const CRD: &str = CONFIG_CRD;
+
+    /// `holder` names the host and the address, and `started_micros` is that of [`super::agent::Metrics`].
+    pub fn new(api: Api, holder: String, started_micros: i64) -> Self {
+        let key = ObjectKey::new(NAMESPACE, format!("{COFFER}-{started_micros}"));
+        Self { api, key, holder, written: false, swept: false }
+    }
+
+    /// Keeps the Lease for as long as an EtcdEncryptionConfig exists. Runs until the future is dropped.
+    pub async fn keep(&mut self, clock: &dyn Clock) -> std::convert::Infallible {
+        let mut changes = Changes::of_config(&self.api);
+        loop {
+            match self.reconcile(clock.now()).await {
+                Ok(()) if self.written => clock.sleep(RENEWAL).await,
+                Ok(()) => changes.wait(clock, RENEWAL).await,
+                Err(error) => {
+                    tracing::debug!(%error, "cannot update the identity Lease");
+                    clock.sleep(RETRY).await;
+                }
+            }
+        }
+    }
+
+    /// Deletes the Lease, if this process has written it.
+    pub async fn release(&mut self) -> Result<(), ApiError> {
+        if self.written {
+            self.api.delete(&LEASES, &self.key, Preconditions::default()).await?;
+            self.written = false;
+        }
+        Ok(())
+    }
+
+    async fn reconcile(&mut self, now: Timestamp) -> Result<(), ApiError> {
+        // An error is no evidence that rotation has ended.
+        match self.api.get::<Json>(&CONFIGS, &ObjectKey::new("", CONFIG_NAME)).await {
+            Ok(None) => return self.release().await,
+            Err(error) if !self.written => return Err(error),
+            _ => self.written = true,
+        }
+        let lease = json!({
+            "metadata": {"name": self.key.name, "labels": {LABEL: COFFER}},
+            "spec": {
+                "holderIdentity": self.holder, "leaseDurationSeconds": SILENCE.as_secs(), "renewTime": rfc3339_micro(now),
+            },
+        });
+        match self.api.merge_patch::<Json>(&LEASES, &self.key, "", &lease, FIELD_MANAGER).await {
+            Err(error) if error.is_not_found() => create(&self.api, &LEASES, lease).await?,
+            result => drop(result?),
+        }
+        if !self.swept {
+            self.sweep(now).await?;
+            self.swept = true;
+        }
+        Ok(())
+    }
+
+    /// This process has its holder's address, so an earlier one with the same holder has ended.
+    async fn sweep(&self, now: Timestamp) -> Result<(), ApiError> {
+        for lease in list(&self.api, &LEASES, &format!("{LABEL}={COFFER}")).await? {
+            let key = ObjectKey::new(NAMESPACE, text(&lease, "/metadata/name"));
+            if key != self.key && (holder(&lease) == self.holder || !is_renewed(&lease, now, ABANDONED)) {
+                self.api.delete(&LEASES, &key, Preconditions::default()).await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -71,11 +71,13 @@ impl Survey<'_> {
     }
 
     /// A restored or recreated plan can have fewer resources than the one that wrote the files.
+    ///
+    /// The manager puts each of its keys in every managed rule, so a name like `key_1` alone proves nothing.
     pub(super) fn reclaim_rules(&self) -> Option<Step> {
-        let view = self.view;
+        let (view, held) = (self.view, self.view.held());
         let lost = view.nodes.iter().flat_map(|node| {
             node.rules.iter().filter(|rule| {
-                rule.keys.iter().any(|key| key.revision().is_some())
+                rule.keys.iter().any(|key| key.revision().is_some() && held.contains(key))
                     && (view.policy.replace_kms || !rule.keys.first().is_some_and(KeyId::is_kms))
                     && managed(&node.rules, view.scope()).all(|other| other != *rule)
             })

@@ -2,7 +2,7 @@
 
 use coffer_config::encryption::reload::content_hash;
 use coffer_keys::rotation::agent::{Layout, Metrics, NodeStatus, Orders, Scrape};
-use coffer_keys::rotation::layout::KeyId;
+use coffer_keys::rotation::layout::{KeyId, Rule};
 use coffer_keys::rotation::machine::{Approval, Members, Request, Step, Strategy, Wait};
 use coffer_keys::rotation::role::Role;
 use serde_json::json;
@@ -196,6 +196,21 @@ fn a_rule_with_managed_keys_is_repaired_whatever_the_restored_settings_say() {
         assert_eq!((site.unreadable(), site.concerns()), (None, vec![]), "{recreated} {paused}");
         assert!(paused || site.store.iter().all(|value| value.key.revision() == Some(site.state.revision)));
     }
+}
+
+#[test]
+fn a_persons_rule_is_not_taken_over_for_the_name_of_its_key() {
+    let mut site = Site::new("east", Role::Active, Strategy::Random);
+    let key = KeyId { prefix: "k8s:enc:aesgcm:v1:key_1:".into(), check_value: "own".into() };
+    let own = Rule { resources: vec!["things.example.com".into()], keys: vec![key] };
+    let mut file = File::original();
+    file.rules.push(own.clone());
+    for server in &mut site.servers {
+        server.edit(0, file.clone());
+    }
+    run(&mut site);
+    assert_eq!(site.state.plan.resources, site.policy.resources);
+    assert!(site.servers.iter().all(|server| server.file.rules.contains(&own)));
 }
 
 #[test]

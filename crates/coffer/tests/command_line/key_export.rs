@@ -25,7 +25,9 @@ fn an_export_outlives_its_node_and_recovers_a_backup_from_before_the_first_rotat
     check("keys root create --root-file root.key", 0, "Created Secret");
     check("snapshot save before.db", 0, "");
     check("keys doctor", 1, "fix: set it up with: coffer keys init");
-    check("keys rotate --wait", 0, "");
+    // With one revision, the rotation prunes the adopted key.
+    check("keys init --resources secrets --keep 1 --prune-delay 0s --rate 1000", 0, "");
+    check("keys status --wait", 0, "");
     check("keys doctor", 0, "Passed   Audit");
     check("keys doctor --standby-kubeconfig data/kubeconfig", 1, "the same UID on both sites");
 

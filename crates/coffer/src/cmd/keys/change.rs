@@ -58,13 +58,20 @@ pub(super) async fn rollback(cluster: &Cluster<'_>, flags: &Rollback) -> Result<
             loaded().find(|revision| *revision == to).ok_or(format!("key_{to} is not loaded on every node"))
         }
         None => loaded()
-            .filter(|revision| *revision < limit)
+            .filter(|revision| *revision < limit && !was_cancelled(&report, *revision))
             .max()
-            .ok_or("there is no earlier revision".to_owned()),
+            .ok_or("no earlier revision has been the write key; --to selects any loaded one".to_owned()),
     };
     let revision =
         revision.map_err(|cause| Failure::problem(cause).next("coffer keys status lists the keys"))?;
     submit(cluster, &report, Request::Rollback(revision), &flags.change).await
+}
+
+/// Whether the rotation to `revision` began and never promoted it, so that it may lack approval.
+fn was_cancelled(report: &Report, revision: u64) -> bool {
+    let key = format!("key_{revision}");
+    let happened = |event: &str| report.history.iter().any(|it| it.event == event && it.keys == key);
+    happened("Started") && !happened("Promoted")
 }
 
 pub(super) async fn approve(cluster: &Cluster<'_>, flags: &Approve) -> Result<Exit, Failure> {

@@ -1,11 +1,11 @@
 //! The state of key rotation, for people and programs. It needs no access to Secrets.
 
-use coffer_runtime::api::Api;
+use coffer_runtime::api::{Api, SECRETS};
 use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::Error;
-use super::kinds::{Config, annotation};
+use super::kinds::{Config, annotation, list};
 use super::layout::{KeyId, distinct, names};
 use super::machine::{Approval, Strategy};
 use super::role::{self, Role};
@@ -213,6 +213,26 @@ pub async fn status(api: &Api) -> Result<Option<Report>, Error> {
         (report.phase, report.message) = (Phase::Pending, format!("the role is changing to {role:?}"));
     }
     Ok(Some(report))
+}
+
+/// Marks `conditions` as unhealthy if the server fails to list Secrets now.
+///
+/// A restored etcd brings back the healthy status of its time. The list returns no Secret, and may be forbidden.
+pub async fn confirm_readable(api: &Api, conditions: &mut Vec<Condition>, now: Timestamp) {
+    let is_blocked = conditions.iter().any(|it| it.kind == "Reconciled" && it.status == "False");
+    if !is_blocked
+        && let Err(error) = list(api, &SECRETS, "coffer.dev/matches-nothing").await
+        && error.code == 500
+    {
+        conditions.retain(|condition| condition.kind != "Reconciled");
+        conditions.push(Condition {
+            kind: "Reconciled".to_owned(),
+            status: "False".to_owned(),
+            reason: "SecretsUnreadable".to_owned(),
+            message: format!("the API server cannot list the Secrets of kube-system: {error}"),
+            last_transition_time: now,
+        });
+    }
 }
 
 impl Report {

@@ -58,7 +58,9 @@ impl<'a> Cluster<'a> {
     }
 
     pub(super) async fn report(&self) -> Result<Report, Failure> {
-        self.check(self.report_if_set_up().await?.ok_or(Error::NotConfigured))
+        let mut report = self.check(self.report_if_set_up().await?.ok_or(Error::NotConfigured))?;
+        report::confirm_readable(&self.api, &mut report.conditions, self.clock.now()).await;
+        Ok(report)
     }
 
     pub(super) async fn history(&self) -> Result<Exit, Failure> {
@@ -152,7 +154,7 @@ pub(in crate::cmd) fn exit_code(report: &Report, now: Timestamp) -> Exit {
 
 /// Whether an idle manager lacks evidence that usually arrives within seconds.
 fn is_settling(report: &Report) -> bool {
-    let reasons = ["AuditPending", "ServerUnproven", "StandbyNotReady"];
+    let reasons = ["AuditPending", "SecretsUnreadable", "ServerUnproven", "StandbyNotReady"];
     report.conditions.iter().any(|condition| reasons.contains(&condition.reason.as_str()))
 }
 

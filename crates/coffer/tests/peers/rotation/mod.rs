@@ -98,6 +98,10 @@ fn a_value_under_a_pruned_key_is_repaired_and_unsaved_keys_are_named() {
     cluster.kill_managers();
     cluster.etcd.put(STORED, &backup);
     until("a failing list", || cluster.send(0, "GET", SYSTEM_SECRETS, &Value::Null).err());
+    // The stored status is recent and healthy, as after a restore.
+    for command in ["status", "doctor"] {
+        assert!(cluster.keys(command, 1).contains("SecretsUnreadable"), "{command}");
+    }
     cluster.managers.push(cluster.manager(""));
     until("the repair", || cluster.etcd.value(STORED).starts_with(b"k8s:enc:aesgcm:v1:key_1:").then_some(()));
     assert_eq!(cluster.settle(), "key_1");
@@ -107,6 +111,21 @@ fn a_value_under_a_pruned_key_is_repaired_and_unsaved_keys_are_named() {
     cluster.delete(&format!("{SYSTEM_SECRETS}/etcd-encryption-key-1"));
     assert!(cluster.keys("rollback --to=1 --wait", 1).contains("the Secret of key_1 is missing"));
     cluster.keys("rotate --wait", 0);
+}
+
+#[test]
+fn a_rollback_passes_over_a_key_that_was_cancelled() {
+    let cluster = Cluster::start(1, false);
+    cluster.keys("root create --root-file=root", 0);
+    cluster.keys("init --group=g --approval-delay=0s --prune-delay=0s --rate=1000", 0);
+    cluster.settle();
+    cluster.keys("init --approval=manual", 0);
+    cluster.keys("rotate", 0);
+    cluster.status("the second key", |status| status["phase"] == "AwaitingApproval");
+    cluster.keys("rollback --wait", 0);
+    cluster.keys("rotate --emergency --wait", 0);
+    cluster.keys("rollback", 0);
+    assert_eq!(cluster.settle(), "key_1 key_3 key_2 aescbc/key1");
 }
 
 /// Denies updates of one key Secret, and quotes the key in its message.

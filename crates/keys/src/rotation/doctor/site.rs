@@ -16,6 +16,7 @@ use crate::rotation::kinds::{
 };
 use crate::rotation::machine::Problem;
 use crate::rotation::material::read_root;
+use crate::rotation::report::confirm_readable;
 use crate::rotation::role::{self, Role};
 use crate::sync::pair;
 
@@ -91,7 +92,7 @@ impl Site {
         };
         let page = async |path| fact(clock, path, async { page(api, path).await }).await;
         let settings = async {
-            let config = fact(clock, "the EtcdEncryptionConfig", config(api)).await;
+            let config = fact(clock, "the EtcdEncryptionConfig", config(api, clock)).await;
             let root = match &config {
                 Ok(config) => {
                     let name = config.as_ref().map(|config| config.spec.deterministic.root_secret());
@@ -177,9 +178,12 @@ async fn page(api: &Api, path: &str) -> Result<String, ApiError> {
     Ok(api.client().request_text(get_request(path)?).await?)
 }
 
-async fn config(api: &Api) -> Result<Option<Config>, ApiError> {
+async fn config(api: &Api, clock: &dyn Clock) -> Result<Option<Config>, ApiError> {
     match Config::get(api).await {
-        Ok(config) => Ok(Some(config)),
+        Ok(mut config) => {
+            confirm_readable(api, &mut config.status.conditions, clock.now()).await;
+            Ok(Some(config))
+        }
         Err(Error::NotConfigured) => Ok(None),
         Err(Error::Api(error)) => Err(error),
         Err(Error::Rejected(cause)) => Err(ApiError::unreachable(cause)),

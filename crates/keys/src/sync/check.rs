@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use coffer_crypto::ENCRYPTED_PREFIX;
 use coffer_store::kv::{KeyValue, Revision};
 use serde::Serialize;
 
@@ -14,7 +15,7 @@ use super::diff::{Diff, Entry};
 use super::gate::Gate;
 use super::pair::Problem;
 use super::rules::BUNDLES;
-use super::{Error, KeyProof, Link, Rules, Side, printable};
+use super::{Error, KeyProof, Link, Rules, Side, printable, volumes};
 pub(super) use left_out::{jobs_left_out, left_out};
 
 const MAX_LISTED: usize = 1000;
@@ -76,6 +77,9 @@ pub struct Differences {
     pub keys_verified: bool,
     /// The reason for which values are, or will be, held back.
     pub problem: Option<Problem>,
+    /// Whether a differing value is encrypted, and the check had no keys.
+    #[serde(skip)]
+    pub(super) lacks_keys: bool,
 }
 
 /// The revisions of the source and the target to compare.
@@ -114,7 +118,8 @@ pub(super) async fn check(link: &Link, rules: &Rules) -> Result<Differences, Err
         let mut diff = Diff::new(span, source_revision, target_revision);
         while let Some(entries) = diff.next(link, rules).await? {
             for entry in entries {
-                let Some(source) = found.record(link, rules, &gate, entry) else { continue };
+                let ephemeral = volumes::is_ephemeral(link, &gate, &entry).await?;
+                let Some(source) = found.record(link, rules, &gate, entry, ephemeral) else { continue };
                 found.compared += 1;
                 *found.keys_by_rule.entry(rules.explain(&source.key).origin.to_owned()).or_default() += 1;
                 if found.problem.is_none()
@@ -125,7 +130,10 @@ pub(super) async fn check(link: &Link, rules: &Rules) -> Result<Differences, Err
             }
         }
     }
-    found.consistent = found.problem.is_none() && found.findings().iter().all(|(_, keys)| keys.count == 0);
+    if found.problem.is_none() {
+        found.problem = left_out::nothing_selected(link, rules).await?;
+    }
+    found.conclude();
     Ok(found)
 }
 
@@ -140,10 +148,21 @@ impl Differences {
         ]
     }
 
+    pub(super) fn conclude(&mut self) {
+        self.consistent = self.problem.is_none() && self.findings().iter().all(|(_, keys)| keys.count == 0);
+    }
+
     /// Returns the source's side of the entry.
-    fn record(&mut self, link: &Link, rules: &Rules, gate: &Gate, entry: Entry) -> Option<KeyValue> {
+    fn record(
+        &mut self,
+        link: &Link,
+        rules: &Rules,
+        gate: &Gate,
+        entry: Entry,
+        ephemeral: bool,
+    ) -> Option<KeyValue> {
         let is_equal = matches!(&entry, Entry::Both { source, target } if source.value == target.value);
-        let explained = !is_equal && rules.left_to_controllers(&entry);
+        let explained = ephemeral || (!is_equal && rules.left_to_controllers(&entry));
         let mut add = |finding: &mut Finding, item: &KeyValue, explained: bool| {
             if explained { self.left_to_controllers += 1 } else { finding.add(item) }
         };
@@ -165,6 +184,8 @@ impl Differences {
                         rules.differ_by_controllers(&source.key, one.expose(), other.expose())
                     });
                     add(&mut self.different, &target, explained || decrypted);
+                    self.lacks_keys |= !matches!(link.proof, KeyProof::Decryption(_))
+                        && [&source, &target].iter().any(|item| item.value.starts_with(ENCRYPTED_PREFIX));
                 }
                 (Some(source), target, Side::Target)
             }
@@ -204,6 +225,12 @@ impl fmt::Display for Differences {
             writeln!(out, "Keys that only the Standby's controllers changed: {}", self.left_to_controllers)?;
         }
         self.left_out.iter().try_for_each(|message| writeln!(out, "{message}"))?;
+        if self.lacks_keys {
+            writeln!(
+                out,
+                "Some different values are encrypted. To compare their content, add --encryption-provider-config."
+            )?;
+        }
         if let Some(problem) = &self.problem {
             writeln!(out, "{problem}")?;
         } else if self.different.count + self.surplus.count > 0 {

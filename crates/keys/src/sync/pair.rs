@@ -79,6 +79,8 @@ pub enum Reason {
     ValueTooLarge,
     /// The Standby lacks the claim of a PersistentVolume.
     ClaimMissing,
+    /// An allow list selects no key of the source.
+    NothingSelected,
 }
 
 /// A reason with its details.

@@ -43,6 +43,8 @@ const PROTECTED: &[&str] = &[
 
 /// Each site's controller manager publishes its own CA under this name in every namespace.
 const ROOT_CA: &str = "kube-root-ca.crt";
+/// Each API server maintains this Service, with an address of its own site.
+const API_SERVICE: &str = "services/specs/default/kubernetes";
 const BUILT_IN: &str = "built-in";
 /// Every change is matched against every rule.
 const MAX_RULES: usize = 10_000;
@@ -262,7 +264,8 @@ impl Rules {
             return built_in(false, "outside the prefix", self.root.as_str());
         };
         let below = |all: &[&'static str]| all.iter().copied().find(|one| path.starts_with(one.as_bytes()));
-        let whole = self.protected.iter().map(String::as_str).find(|one| one.as_bytes() == path);
+        let whole =
+            self.protected.iter().map(String::as_str).chain([API_SERVICE]).find(|one| one.as_bytes() == path);
         if let Some(pattern) = whole.or(below(PROTECTED)) {
             return built_in(false, "protected", pattern);
         }
@@ -304,7 +307,7 @@ impl Rules {
     }
 
     /// The sync prefixes that form an allow list.
-    fn restricting(&self) -> impl Iterator<Item = &Rule> {
+    pub(super) fn restricting(&self) -> impl Iterator<Item = &Rule> {
         let prefixes = self.rules.iter().filter(|rule| rule.kind == RuleKind::SyncPrefix);
         prefixes.filter(|rule| !only_adds(&rule.pattern[self.root.len()..]))
     }
@@ -312,6 +315,17 @@ impl Rules {
     /// The first rule of an allow list that leaves something out.
     pub(super) fn allow_list(&self) -> Option<&Rule> {
         self.restricting().next().filter(|_| self.restricting().all(|rule| rule.pattern != self.root))
+    }
+
+    /// The same rules, with a sync prefix for everything that an allow list leaves out.
+    pub(super) fn without_allow_list(&self) -> Self {
+        let mut all = self.clone();
+        all.rules.push(Rule {
+            kind: RuleKind::SyncPrefix,
+            pattern: self.root.clone(),
+            origin: BUILT_IN.to_owned(),
+        });
+        all
     }
 
     pub(super) fn span(&self, path: &str) -> Span {

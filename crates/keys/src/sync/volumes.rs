@@ -1,7 +1,7 @@
-//! Keeps a bound PersistentVolume off the target unless its claim is there to stay.
+//! Keeps a PersistentVolume off the target unless its claim is there to stay.
 //!
-//! The Standby's controller would otherwise reclaim storage that the Active uses. Removing a volume from etcd
-//! reclaims nothing, so a volume leaves before its claim does.
+//! The Standby's controller would otherwise reclaim storage that the Active uses, or give it to another claim.
+//! Removing a volume from etcd reclaims nothing, so a volume leaves before its claim does.
 
 mod stored;
 
@@ -13,6 +13,8 @@ use prost::Message;
 use serde::de::DeserializeOwned;
 
 use super::batch::Change;
+use super::diff::Entry;
+use super::gate::Gate;
 use super::withheld::Waiting;
 use super::writer::Writer;
 use super::{Error, Link, Side, printable};
@@ -35,6 +37,32 @@ fn claim_key(link: &Link, claim: &Claim) -> Bytes {
     link.key(&format!("{CLAIMS}{}/{}", claim.namespace, claim.name))
 }
 
+/// Whether only one site has this volume, for a claim that only a Pod owns. Each site creates its own.
+pub(super) async fn is_ephemeral(link: &Link, gate: &Gate, entry: &Entry) -> Result<bool, Error> {
+    let (side, item) = match entry {
+        Entry::Missed(item) if is_volume(link, &item.key) => (Side::Source, item),
+        Entry::Surplus(item) if is_volume(link, &item.key) => (Side::Target, item),
+        _ => return Ok(false),
+    };
+    let volume = parse::<Volume>(link, gate, &item.key, &item.value);
+    serves_pod(link, gate, side, volume.as_ref()).await
+}
+
+async fn serves_pod(link: &Link, gate: &Gate, side: Side, volume: Option<&Volume>) -> Result<bool, Error> {
+    let Some(wanted) = volume.and_then(Volume::claim) else { return Ok(false) };
+    let Some(item) = link.get(side, claim_key(link, wanted)).await? else { return Ok(false) };
+    let claim = parse::<Object>(link, gate, &item.key, &item.value);
+    Ok(claim.is_some_and(|claim| claim.metadata.uid == wanted.uid && claim.metadata.is_owned_by_pods()))
+}
+
+fn parse<T>(link: &Link, gate: &Gate, key: &[u8], value: &[u8]) -> Option<T>
+where
+    T: Message + Default + DeserializeOwned,
+{
+    let plain = gate.decrypt(link, key, value);
+    stored::parse(plain.as_ref().map_or(value, |plain| plain.expose()))
+}
+
 /// The guard around the transactions of a writer.
 pub(super) struct Volumes<'a>(pub(super) &'a Writer<'a>);
 
@@ -53,7 +81,7 @@ impl Volumes<'_> {
                 || leaving.contains(&link.key(&format!("{NAMESPACES}{}", claim.namespace)))
         };
         if !leaving.is_empty() {
-            for (key, volume) in self.bound_on_target().await? {
+            for (key, volume) in self.unreleased_on_target().await? {
                 if volume.claim().is_some_and(loses) {
                     self.evict(key).await?;
                 }
@@ -66,7 +94,7 @@ impl Volumes<'_> {
             if volume.as_ref().and_then(Volume::claim).is_some_and(loses)
                 || !self.is_safe(volume.as_ref()).await?
             {
-                self.withhold(change, volume.as_ref());
+                self.withhold(change, volume.as_ref()).await?;
                 change.value = None;
             }
         }
@@ -101,7 +129,7 @@ impl Volumes<'_> {
 
     /// Removes the source's volumes that an earlier run left on the target without their claims.
     pub(super) async fn sweep(&self, was_replicated: impl Fn(&[u8]) -> bool) -> Result<(), Error> {
-        for (key, volume) in self.bound_on_target().await? {
+        for (key, volume) in self.unreleased_on_target().await? {
             if was_replicated(&key)
                 && !self.is_safe(Some(&volume)).await?
                 && self
@@ -135,7 +163,7 @@ impl Volumes<'_> {
 
     async fn is_safe(&self, volume: Option<&Volume>) -> Result<bool, Error> {
         let Some(volume) = volume else { return Ok(false) };
-        let Some(wanted) = volume.claim() else { return Ok(true) };
+        let Some(wanted) = volume.claim() else { return Ok(volume.is_released()) };
         let link = self.0.link;
         let claim = self.metadata(Side::Target, claim_key(link, wanted)).await?;
         let Some(claim) = claim.filter(|claim| claim.uid == wanted.uid) else { return Ok(false) };
@@ -162,35 +190,44 @@ impl Volumes<'_> {
     }
 
     async fn evict(&self, key: Bytes) -> Result<(), Error> {
-        tracing::warn!("removing {} from the target, where it would lose its claim", printable(&key));
+        tracing::warn!("removing {} from the target, where it would have no claim", printable(&key));
         if self.0.rules.copies(&key)
             && let Some(item) = self.0.link.get(Side::Source, key.clone()).await?
         {
             let volume = self.parse(&key, &item.value).await?;
-            self.withhold(&Change::put(item), volume.as_ref());
+            self.withhold(&Change::put(item), volume.as_ref()).await?;
         }
         self.0.store(vec![Change { key, value: None, revision: 0 }], None).await
     }
 
-    fn withhold(&self, change: &Change, volume: Option<&Volume>) {
+    async fn withhold(&self, change: &Change, volume: Option<&Volume>) -> Result<(), Error> {
         let claim = volume.and_then(Volume::claim).map(|claim| claim_key(self.0.link, claim));
         // The claim will not come, so this is an omission that the rules explain.
-        if claim.as_ref().is_some_and(|key| !self.0.rules.copies(key)) {
-            return;
+        if volume.is_some_and(Volume::is_unbound)
+            || claim.as_ref().is_some_and(|key| !self.0.rules.copies(key))
+        {
+            return Ok(());
         }
+        let gate = self.0.gate().await?;
+        let ephemeral = serves_pod(self.0.link, &gate, Side::Source, volume).await?;
         let change = change.detached();
-        self.0.replicator.withheld.lock().volumes.insert(change.key.clone(), Waiting { change, claim });
+        self.0
+            .replicator
+            .withheld
+            .lock()
+            .volumes
+            .insert(change.key.clone(), Waiting { change, claim, ephemeral });
+        Ok(())
     }
 
-    async fn bound_on_target(&self) -> Result<Vec<(Bytes, Volume)>, Error> {
+    async fn unreleased_on_target(&self) -> Result<Vec<(Bytes, Volume)>, Error> {
         let (mut span, mut found) = (self.0.rules.span(VOLUMES), Vec::new());
         loop {
             let (start, end) = (span.start, span.end.clone());
             let request = RangeRequest { start, end, limit: PAGE, ..RangeRequest::default() };
             let page = self.0.link.range(Side::Target, request).await?;
             for KeyValue { key, value, .. } in &page.items {
-                let volume =
-                    self.parse::<Volume>(key, value).await?.filter(|volume| volume.claim().is_some());
+                let volume = self.parse::<Volume>(key, value).await?.filter(|volume| !volume.is_released());
                 found.extend(volume.map(|volume| (Bytes::copy_from_slice(key), volume)));
             }
             let Some(last) = page.items.last().filter(|_| page.more) else { return Ok(found) };
@@ -207,7 +244,7 @@ impl Volumes<'_> {
     where
         T: Message + Default + DeserializeOwned,
     {
-        let plain = self.0.gate().await?.decrypt(self.0.link, key, value);
-        Ok(stored::parse(plain.as_ref().map_or(value, |plain| plain.expose())))
+        let gate = self.0.gate().await?;
+        Ok(parse(self.0.link, &gate, key, value))
     }
 }

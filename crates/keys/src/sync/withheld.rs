@@ -17,6 +17,8 @@ pub(super) struct Waiting {
     pub(super) change: Change,
     /// The claim's key; `None` if the volume cannot be read.
     pub(super) claim: Option<Bytes>,
+    /// Whether only a Pod owns the claim, so that waiting is no problem.
+    pub(super) ephemeral: bool,
 }
 
 /// Outlives a connection. After a restart, the full copy finds the same values again.
@@ -33,8 +35,9 @@ impl Withheld {
     }
 
     pub(super) fn problem(&self) -> Option<Problem> {
+        let missed = self.volumes.iter().filter(|(_, waiting)| !waiting.ephemeral);
         oversized_problem(self.oversized.iter().cloned())
-            .or_else(|| volume_problem(self.volumes.keys().map(|key| printable(key))))
+            .or_else(|| volume_problem(missed.map(|(key, _)| printable(key))))
     }
 }
 

@@ -1,10 +1,11 @@
 //! Describes what a failover would lack although no rule ignores it.
 
-use coffer_store::kv::KeyValue;
+use coffer_store::kv::{KeyValue, RangeRequest};
 
 use super::super::diff::{Diff, Entry};
 use super::super::owners::Lineage;
-use super::super::{Error, Link, Rules};
+use super::super::pair::{Problem, Reason};
+use super::super::{Error, Link, Rules, Side, printable};
 
 const JOBS: &[&str] = &["cronjobs/", "jobs/"];
 /// The other kinds that people create and the first release copied.
@@ -53,7 +54,7 @@ pub(in crate::sync) async fn left_out(link: &Link, rules: &Rules) -> Result<Vec<
             format!("PersistentVolumes that are not replicated, because no sync prefix names them: {}.", volumes.source)
         }),
         (volumes.unclaimed > 0).then(|| {
-            format!("PersistentVolumes that are not replicated, because their claims are not: {}.", volumes.unclaimed)
+            format!("PersistentVolumes that are not replicated, because they are unbound or because their claims are not: {}.", volumes.unclaimed)
         }),
         (volumes.copies > 0).then(|| {
             format!(
@@ -71,6 +72,13 @@ pub(in crate::sync) async fn left_out(link: &Link, rules: &Rules) -> Result<Vec<
         }),
     ];
     let mut messages: Vec<String> = messages.into_iter().flatten().collect();
+    messages.extend(rules.ignored_but_fenced().map(|rule| {
+        format!(
+            "The fence also holds the Standby's own Jobs below {}, which {} ignores. \
+             To run them, add their namespace to --local-namespaces, which stops all its replication.",
+            rule.pattern, rule.origin
+        )
+    }));
     for path in OTHER_KINDS {
         let (root, keys) = (&link.root, count(link, rules, &[path]).await?.source);
         messages.extend((keys > 0).then(|| {
@@ -80,6 +88,36 @@ pub(in crate::sync) async fn left_out(link: &Link, rules: &Rules) -> Result<Vec<
         }));
     }
     Ok(messages)
+}
+
+/// The problem of an allow list that matches no key of the source and leaves some out, as after a typing error.
+pub(super) async fn nothing_selected(link: &Link, rules: &Rules) -> Result<Option<Problem>, Error> {
+    let Some(first) = rules.allow_list() else { return Ok(None) };
+    for rule in rules.restricting() {
+        let span = rules.span(&rule.pattern[link.root.len()..]);
+        let request = RangeRequest { start: span.start, end: span.end, limit: 1, ..RangeRequest::default() };
+        if !link.range(Side::Source, request).await?.items.is_empty() {
+            return Ok(None);
+        }
+    }
+    let all = rules.without_allow_list();
+    let is_left_out = |entry: &&Entry| !matches!(entry, Entry::Surplus(_)) && !rules.copies(entry.key());
+    for span in all.stages().concat() {
+        let mut diff = Diff::new(span, 0, 0);
+        while let Some(entries) = diff.next(link, &all).await? {
+            if let Some(entry) = entries.iter().find(is_left_out) {
+                let message = format!(
+                    "the allow list that begins with {} at {} matches no key of the source, and leaves out keys \
+                     such as {}; correct the prefix, or remove it",
+                    first.pattern,
+                    first.origin,
+                    printable(entry.key())
+                );
+                return Ok(Some(Problem { reason: Reason::NothingSelected, message }));
+            }
+        }
+    }
+    Ok(None)
 }
 
 /// The number of the source's Jobs and CronJobs that are left out for lack of the fence.

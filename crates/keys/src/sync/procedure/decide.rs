@@ -65,6 +65,8 @@ pub(super) struct Past {
     pub(super) reversed: bool,
     /// Whether the Active has ever been a replica of the Standby.
     pub(super) returning: bool,
+    /// Whether the Standby has been Active since its checkpoint.
+    pub(super) promoted: bool,
     /// Whether the Standby has a checkpoint that does not apply to this Active.
     pub(super) rejected: bool,
     /// The Standby's revision of its checkpoint; 0 if it has never been a replica.
@@ -81,6 +83,8 @@ pub(super) struct PairState {
     pub(super) confirmation: Option<String>,
     pub(super) lacks_root_file: bool,
     pub(super) lacks_root: Vec<Role>,
+    /// Whether a failover has paused the Active's rotation.
+    pub(super) abandoned_pause: bool,
     /// Whether this run has compared the sites.
     pub(super) verified: bool,
 }
@@ -213,6 +217,7 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
         add(site.fence == Fence::Outdated, Step::Fence(role));
     }
     add(is_new && !begun, Step::Mark(ground));
+    add(state.abandoned_pause, Step::EndPause);
     add(state.lacks_root_file, Step::SaveRoot);
     for ((role, _), derives) in sites.into_iter().zip(derives) {
         add(state.lacks_root.contains(&role), Step::InstallRoot(role));

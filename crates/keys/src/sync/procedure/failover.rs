@@ -9,13 +9,14 @@ use serde_json::json;
 
 use super::coverage::Coverage;
 use super::decide::{self, Departure, Facts, Past, Response};
+use super::secrets::Secrets;
 use super::site::{HANDOVER, Site, marker, standby_report};
 use super::step::Step;
 use super::{Entry, Procedure, Run, Stopped, fence, pause, stores};
 use crate::rotation::control;
-use crate::sync::pair::MarkerStatus;
+use crate::sync::pair::{DATA_KEY, MarkerStatus};
 use crate::sync::promotion::Promotion;
-use crate::sync::{Link, Rules, check};
+use crate::sync::{Link, Rules};
 
 /// The time that a lost Active gets to respond.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -149,7 +150,7 @@ impl Planned {
 
     async fn compare(&mut self, standby: &Site) -> Result<Option<String>, Stopped> {
         let coverage = self.coverage(standby).await?;
-        let found = check(&self.link, &coverage.rules, Duration::ZERO).await?;
+        let found = Secrets::new(&self.link, &coverage.rules, [&self.active, standby]).check().await?;
         let is_complete = found.consistent && !coverage.lacks_jobs(&self.link).await?;
         self.compared = is_complete.then_some(found.source_revision);
         Ok((!is_complete).then(|| format!("{found}The Active's rotation stays paused.")))
@@ -167,8 +168,13 @@ impl Planned {
             Step::Pause => pause::set(&self.active.api, true).await?,
             Step::Compare => return self.compare(standby).await,
             Step::HandOver(revision) => {
-                let content =
-                    json!({"metadata": {"annotations": {HANDOVER: format!("{}@{revision}", facts.uid)}}});
+                // The fence spares the namespaces that the marker lists.
+                let local_namespaces = self.coverage(standby).await?.rules.local_namespaces().to_vec();
+                let status = json!(MarkerStatus { local_namespaces, ..MarkerStatus::default() });
+                let content = json!({
+                    "metadata": {"annotations": {HANDOVER: format!("{}@{revision}", facts.uid)}},
+                    "data": {DATA_KEY: status.to_string()},
+                });
                 self.handed_over = true;
                 self.active.put(&marker(), content).await?;
             }
@@ -187,7 +193,8 @@ impl Planned {
         facts: &Facts,
     ) -> Result<Option<String>, Stopped> {
         let rules = self.coverage(standby).await?.rules;
-        let Some(key) = stores::late_change(&self.link, &rules, revision).await? else {
+        let Some(key) = stores::late_change(&self.link, &rules, [&self.active, standby], revision).await?
+        else {
             self.confirmed = true;
             return Ok(None);
         };

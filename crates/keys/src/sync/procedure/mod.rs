@@ -9,6 +9,7 @@ mod failover;
 mod fence;
 mod pairing;
 mod pause;
+mod secrets;
 mod site;
 mod step;
 mod stores;

@@ -1,7 +1,6 @@
 //! Performs the steps of `coffer sync pair`.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use coffer_runtime::api::CONFIG_MAPS;
 use coffer_types::SecretBytes;
@@ -10,15 +9,16 @@ use serde_json::{Value as Json, json};
 
 use super::coverage::Coverage;
 use super::decide::{self, PairState};
+use super::secrets::Secrets;
 use super::site::{HANDOVER, MANAGER, PAIRING, Site, marker, quote, standby_report};
 use super::step::Step;
-use super::{Entry, Procedure, Run, Stopped, fence, stores};
+use super::{Entry, Procedure, Run, Stopped, fence, pause, stores};
 use crate::rotation::agent::create_private;
 use crate::rotation::doctor::{self, Outcome, Subject};
 use crate::rotation::role::Role;
 use crate::rotation::{ROOT_SECRET, control, generate};
 use crate::sync::promotion::Promotion;
-use crate::sync::{Link, Options, Plan, Rules, check, load_rules, plan};
+use crate::sync::{Link, Options, Plan, Rules, load_rules, plan};
 
 /// The checks of the doctor that every working pair passes.
 const REQUIRED: [Subject; 8] = [
@@ -56,7 +56,8 @@ pub struct Pairing<'a> {
     rules: Rules,
     settings: PairSettings,
     random: &'a dyn Random,
-    is_failback: bool,
+    /// Whether the Standby may have keys from a time as an Active.
+    prunes: bool,
     /// The root that the file or a site has.
     root: Option<SecretBytes>,
     root_secret: String,
@@ -71,19 +72,8 @@ impl<'a> Pairing<'a> {
         settings: PairSettings,
         random: &'a dyn Random,
     ) -> Self {
-        let (is_failback, root, root_secret) = Default::default();
-        Self {
-            active,
-            standby,
-            link,
-            rules,
-            settings,
-            random,
-            is_failback,
-            root,
-            root_secret,
-            verified: false,
-        }
+        let (prunes, root, root_secret) = Default::default();
+        Self { active, standby, link, rules, settings, random, prunes, root, root_secret, verified: false }
     }
 
     /// Succeeds once the sites are consistent and all services work.
@@ -194,7 +184,7 @@ impl<'a> Pairing<'a> {
     /// The user approves a copy by starting the command that follows its plan.
     async fn describe_replicator(&self, entry: &mut Entry) -> Result<(), Stopped> {
         let mut options = Options::new(String::new());
-        options.prune = self.is_failback;
+        options.prune = self.prunes;
         let rules = load_rules(&self.standby.api, self.rules.clone()).await?;
         let plan = plan(&self.link, &rules, &options).await?;
         let flags = plan_flags(&plan, options.prune);
@@ -211,7 +201,7 @@ impl<'a> Pairing<'a> {
 
     async fn obstacle(&self) -> Result<Option<String>, Stopped> {
         let coverage = self.coverage().await?;
-        let found = check(&self.link, &coverage.rules, Duration::ZERO).await?;
+        let found = Secrets::new(&self.link, &coverage.rules, [&self.active, &self.standby]).check().await?;
         if !found.consistent {
             return Ok(Some(found.to_string()));
         }
@@ -267,7 +257,7 @@ impl Procedure for Pairing<'_> {
         let (active, standby) = (self.active.facts(clock).await?, self.standby.facts(clock).await?);
         decide::distinct(&active, &standby)?;
         let past = stores::past(&self.link, &self.rules, [&self.active, &self.standby]).await?;
-        self.is_failback = past.is_failback(&active, &standby);
+        self.prunes = past.promoted || past.is_failback(&active, &standby);
         let mut state = PairState {
             past,
             empty: standby.marker.is_none() && self.standby.is_empty().await?,
@@ -275,6 +265,7 @@ impl Procedure for Pairing<'_> {
             confirmation: self.settings.demote.clone(),
             lacks_root_file: self.settings.root.is_none(),
             lacks_root: Vec::new(),
+            abandoned_pause: pause::is_set(&self.active.api).await?,
             verified: self.verified,
         };
         // A wrong direction explains different roots, so it is reported first.
@@ -317,6 +308,7 @@ impl Procedure for Pairing<'_> {
                 self.standby.delete(&Promotion::key(), "").await?;
             }
             Step::Withdraw => self.standby.delete(&Promotion::key(), "").await?,
+            Step::EndPause => pause::end(&self.active.api).await?,
             Step::SaveRoot => self.save_root()?,
             Step::InstallRoot(role) => {
                 if let Some(root) = &self.root {

@@ -20,8 +20,12 @@ pub(super) async fn set(api: &Api, paused: bool) -> Result<(), ApiError> {
     api.merge_patch::<Json>(&CONFIGS, &key(), "", &patch, MANAGER).await.map(drop)
 }
 
+pub(super) async fn is_set(api: &Api) -> Result<bool, ApiError> {
+    let config = api.get::<Json>(&CONFIGS, &key()).await?.unwrap_or_default();
+    Ok(config["metadata"]["annotations"][PAUSE] == FAILOVER)
+}
+
 /// Clears the pause only if a failover has set it.
 pub(super) async fn end(api: &Api) -> Result<(), ApiError> {
-    let config = api.get::<Json>(&CONFIGS, &key()).await?.unwrap_or_default();
-    if config["metadata"]["annotations"][PAUSE] == FAILOVER { set(api, false).await } else { Ok(()) }
+    if is_set(api).await? { set(api, false).await } else { Ok(()) }
 }

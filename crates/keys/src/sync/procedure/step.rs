@@ -10,6 +10,7 @@ use crate::rotation::role::Role;
 pub(super) enum Step {
     Fence(Role),
     Mark(Demotable),
+    EndPause,
     SaveRoot,
     InstallRoot(Role),
     Configure(Role),
@@ -54,6 +55,7 @@ impl fmt::Display for Step {
         match self {
             Self::Fence(site) => write!(out, "Apply the fence on the {site:?}."),
             Self::Mark(ground) => write!(out, "Mark the Standby, {}.", ground.reason()),
+            Self::EndPause => write!(out, "End the pause that an abandoned failover set on the Active."),
             Self::SaveRoot => write!(out, "Write the root file. Back it up outside both clusters."),
             Self::InstallRoot(site) => write!(out, "Install the root on the {site:?}."),
             Self::Configure(site) => write!(out, "Set up derived keys on the {site:?}."),

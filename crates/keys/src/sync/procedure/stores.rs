@@ -3,13 +3,15 @@
 use coffer_store::kv::Revision;
 
 use super::decide::Past;
+use super::secrets::Secrets;
 use super::site::Site;
 use crate::sync::checkpoint::Checkpoint;
 use crate::sync::cluster::{verify, verify_target};
 use crate::sync::diff::{Diff, Entry};
 use crate::sync::footing::Footing;
+use crate::sync::gate::Gate;
 use crate::sync::rules::BUNDLES;
-use crate::sync::{Error, Link, Rules, Side, printable};
+use crate::sync::{Error, Link, Rules, Side, printable, volumes};
 
 /// Also checks that each kubeconfig selects the cluster of its etcd.
 pub(super) async fn past(link: &Link, rules: &Rules, [active, standby]: [&Site; 2]) -> Result<Past, Error> {
@@ -17,16 +19,20 @@ pub(super) async fn past(link: &Link, rules: &Rules, [active, standby]: [&Site; 
     verify(link, &active.api, Side::Source, "--source-kubeconfig and --source-etcd-servers").await?;
     let footing = Footing::read(link, rules, false).await?;
     // A checkpoint records the other site's, which orders the two. An unknown order proves nothing.
-    let is_older = match Checkpoint::read(link).await {
-        Ok((None, _)) => true,
-        Ok((Some(own), _)) => own.record.is_some_and(|record| record.peer_at < footing.carried.peer_at),
-        Err(Error::NewSource(_)) => false,
+    let (is_older, promoted) = match Checkpoint::read(link).await {
+        Ok((None, _)) => (true, false),
+        Ok((Some(own), _)) => (
+            own.record.as_ref().is_some_and(|record| record.peer_at < footing.carried.peer_at),
+            own.precedes_promotion(link).await?,
+        ),
+        Err(Error::NewSource(_)) => (false, false),
         Err(error) => return Err(error),
     };
     Ok(Past {
         established: footing.established.is_some(),
         reversed: footing.reversed && is_older,
         returning: footing.reversed,
+        promoted,
         rejected: footing.rejected.is_some(),
         copied_at: footing.stored_at,
     })
@@ -36,6 +42,7 @@ pub(super) async fn past(link: &Link, rules: &Rules, [active, standby]: [&Site; 
 pub(super) async fn late_change(
     link: &Link,
     rules: &Rules,
+    sites: [&Site; 2],
     compared: Revision,
 ) -> Result<Option<String>, Error> {
     let (footing, latest) = (Footing::read(link, rules, false).await?, link.source_revision(0).await?);
@@ -47,11 +54,16 @@ pub(super) async fn late_change(
         };
         differs && !footing.rules.left_to_controllers(entry)
     };
+    let (gate, mut secrets) = (Gate::read(link).await?, Secrets::new(link, &footing.rules, sites));
     for span in footing.rules.stages().concat() {
         let mut diff = Diff::new(span, latest, footing.target_revision);
         while let Some(entries) = diff.next(link, &footing.rules).await? {
-            if let Some(entry) = entries.iter().find(is_late) {
-                return Ok(Some(printable(entry.key())));
+            for entry in entries.iter().filter(is_late) {
+                let key = printable(entry.key());
+                let agrees = matches!(entry, Entry::Both { .. }) && secrets.agree(&key).await?;
+                if !agrees && !volumes::is_ephemeral(link, &gate, entry).await? {
+                    return Ok(Some(key));
+                }
             }
         }
     }

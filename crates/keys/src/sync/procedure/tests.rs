@@ -12,8 +12,14 @@ use crate::rotation::role::Role;
 use crate::sync::promotion::Promotion;
 use crate::sync::{Harm, Plan, Rules};
 
-const ESTABLISHED: Past =
-    Past { established: true, reversed: false, returning: false, rejected: false, copied_at: 7 };
+const ESTABLISHED: Past = Past {
+    established: true,
+    reversed: false,
+    returning: false,
+    promoted: false,
+    rejected: false,
+    copied_at: 7,
+};
 const LOST: Departure<'_> = Departure::Lost { response: Response::None, forced: false };
 
 /// `expected` is the names of the steps, or `!` and a part of the refusal.

@@ -23,6 +23,7 @@ const PHASE: Field = Field("phase", 1);
 const CLAIM: Field = Field("claimRef", 4);
 const CLAIM_NAMESPACE: Field = Field("namespace", 2);
 const CLAIM_NAME: Field = Field("name", 3);
+const CLAIM_UID: Field = Field("uid", 4);
 
 const CONTROLLER_MANAGER: &str = "kube-controller-manager";
 /// Prefixes of the control plane's field managers, which are named after the program's file.
@@ -68,9 +69,9 @@ impl Rules {
             Entry::Missed(item) => {
                 self.object(&item.key, &item.value).is_some_and(|(_, it)| is_collected(&it.metadata))
             }
-            Entry::Surplus(item) => {
-                self.object(&item.key, &item.value).is_some_and(|(path, it)| is_generated(path, &it))
-            }
+            Entry::Surplus(item) => self
+                .object(&item.key, &item.value)
+                .is_some_and(|(path, it)| is_generated(path, &it) || is_ephemeral(path, &it)),
             Entry::Both { source, target } => {
                 self.differ_by_controllers(&source.key, &source.value, &target.value)
             }
@@ -80,28 +81,33 @@ impl Rules {
     /// The same for two values that are not encrypted, or were decrypted.
     pub(in crate::sync) fn differ_by_controllers(&self, key: &[u8], source: &[u8], target: &[u8]) -> bool {
         let both = self.object(key, source).zip(Object::parse(target));
-        both.is_some_and(|((path, source), target)| is_equivalent(path, source, target))
-    }
-
-    /// Whether each site has installed the same definition. The target's stays, because it may own local objects.
-    pub(in crate::sync) fn is_twin(&self, source: &KeyValue, target: &KeyValue) -> bool {
-        let both = self.object(&source.key, &source.value).zip(Object::parse(&target.value));
         both.is_some_and(|((path, source), target)| {
-            is_definition(path)
-                && source.metadata.uid != target.metadata.uid
-                && is_equivalent(path, source, target)
+            are_ephemeral(path, &source, &target) || is_equivalent(path, source, target)
         })
     }
 
-    /// Whether this is a PersistentVolume whose claim is deleted or not replicated, so that a copy would be reclaimed.
+    /// Whether each site has installed the same definition, or has a Pod's claim of this name.
+    ///
+    /// The target's stays, because local objects may depend on it.
+    pub(in crate::sync) fn is_twin(&self, source: &KeyValue, target: &KeyValue) -> bool {
+        let both = self.object(&source.key, &source.value).zip(Object::parse(&target.value));
+        both.is_some_and(|((path, source), target)| {
+            source.metadata.uid != target.metadata.uid
+                && (are_ephemeral(path, &source, &target)
+                    || (is_definition(path) && is_equivalent(path, source, target)))
+        })
+    }
+
+    /// Whether this is a PersistentVolume that is unbound, or whose claim is deleted or not replicated.
     pub(in crate::sync) fn lacks_claim(&self, item: &KeyValue) -> bool {
         let volume =
             self.object(&item.key, &item.value).filter(|(path, _)| path.starts_with("persistentvolumes/"));
         let Some((_, Object { mut body, .. })) = volume else { return false };
-        let Some(claim) = body.remove(SPEC).and_then(|mut spec| spec.remove(CLAIM)) else { return false };
-        let [namespace, name] =
-            [CLAIM_NAMESPACE, CLAIM_NAME].map(|field| claim.string(field).unwrap_or_default());
+        let Some(claim) = body.remove(SPEC).and_then(|mut spec| spec.remove(CLAIM)) else { return true };
+        let [namespace, name, uid] =
+            [CLAIM_NAMESPACE, CLAIM_NAME, CLAIM_UID].map(|field| claim.string(field).unwrap_or_default());
         body.remove(STATUS).is_some_and(|status| matches!(status.string(PHASE), Some("Released" | "Failed")))
+            || uid.is_empty()
             || !self.copies(format!("{}persistentvolumeclaims/{namespace}/{name}", self.root).as_bytes())
     }
 
@@ -115,6 +121,18 @@ impl Rules {
 
 fn is_definition(path: &str) -> bool {
     DEFINITIONS.iter().any(|prefix| path.starts_with(prefix))
+}
+
+/// Whether this is the claim of a generic ephemeral volume, which belongs to the site of its Pod.
+fn is_ephemeral(path: &str, object: &Object<'_>) -> bool {
+    let owners = &object.metadata.owner_references;
+    path.starts_with("persistentvolumeclaims/")
+        && !owners.is_empty()
+        && owners.iter().all(|owner| owner.api_version == "v1" && owner.kind == "Pod")
+}
+
+fn are_ephemeral(path: &str, source: &Object<'_>, target: &Object<'_>) -> bool {
+    is_ephemeral(path, source) && is_ephemeral(path, target)
 }
 
 /// Whether controllers delete a copy at once: its owners exist on one site only, or its deletion waits only for them.
@@ -144,7 +162,6 @@ fn is_generated(path: &str, Object { metadata, body }: &Object<'_>) -> bool {
         && match path.split_once('/').unwrap_or_default() {
             ("serviceaccounts", _) => metadata.name == "default" && is_bare && body.is_empty(),
             ("namespaces", name) => is_bare && (name == "default" || SYSTEM_NAMESPACES.contains(&name)),
-            ("services", "specs/default/kubernetes") => true,
             ("priorityclasses", "system-cluster-critical" | "system-node-critical") => true,
             ("clusterroles", _) => is_default_rbac,
             ("clusterrolebindings", _) => is_default_rbac && body.count(SUBJECTS) == 1,

@@ -5,7 +5,7 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 
 use super::super::pair;
-use super::{Defaults, Rules};
+use super::{Defaults, Rule, RuleKind, Rules};
 
 const PROBE: &str = "coffer-standby-probe";
 const DENIAL: &str = "ValidatingAdmissionPolicy 'coffer-standby'";
@@ -47,6 +47,17 @@ impl Rules {
     pub(in crate::sync) async fn with_fence_of(self, api: &Api) -> Result<Self, ApiError> {
         let defaults = if Self::is_fenced(api).await? { Defaults::Fenced } else { Defaults::Unfenced };
         Ok(Self { defaults, ..self })
+    }
+
+    /// The ignore prefixes for Jobs or CronJobs in namespaces where the fence holds the Standby's own.
+    pub(in crate::sync) fn ignored_but_fenced(&self) -> impl Iterator<Item = &Rule> {
+        self.rules.iter().filter(|rule| {
+            let path = &rule.pattern[self.root.len()..];
+            self.defaults == Defaults::Fenced
+                && rule.kind == RuleKind::IgnorePrefix
+                && matches!(path.split('/').next(), Some("jobs" | "cronjobs"))
+                && self.local_namespace(rule.pattern.as_bytes()).is_none()
+        })
     }
 
     /// The same rules, but with every kind that is left out only to protect the Active.

@@ -38,6 +38,13 @@ pub(super) struct Metadata {
     pub(super) owner_references: Vec<Owner>,
 }
 
+impl Metadata {
+    pub(super) fn is_owned_by_pods(&self) -> bool {
+        let is_pod = |owner: &Owner| owner.api_version == "v1" && owner.kind == "Pod";
+        !self.owner_references.is_empty() && self.owner_references.iter().all(is_pod)
+    }
+}
+
 fn presence<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Option<()>, D::Error> {
     Ok(Option::<String>::deserialize(input)?.map(drop))
 }
@@ -84,8 +91,16 @@ pub(super) struct Volume {
 impl Volume {
     /// The claim without which a controller would reclaim the volume, unless that has already begun.
     pub(super) fn claim(&self) -> Option<&Claim> {
-        let released = matches!(&*self.status.phase, "Released" | "Failed");
-        self.spec.claim_ref.as_ref().filter(|claim| !claim.uid.is_empty() && !released)
+        self.spec.claim_ref.as_ref().filter(|claim| !claim.uid.is_empty() && !self.is_released())
+    }
+
+    /// Whether a controller could bind the volume to a claim of its own site.
+    pub(super) fn is_unbound(&self) -> bool {
+        self.claim().is_none() && !self.is_released()
+    }
+
+    pub(super) fn is_released(&self) -> bool {
+        matches!(&*self.status.phase, "Released" | "Failed")
     }
 }
 

@@ -153,3 +153,27 @@ fn conflicting_providers_are_named() {
         [format!("/registry/x is synced by a/{SYNC}:1 and ignored by b/{IGNORE}:1")]
     );
 }
+
+#[test]
+fn the_service_of_the_api_server_is_always_local() {
+    let rules = Rules::new(ROOT, std::iter::empty());
+    let copies = |name| rules.copies(&key(&format!("services/specs/default/{name}")));
+    assert_eq!(["kubernetes", "kubernetes-dashboard"].map(copies), [false, true]);
+}
+
+#[test]
+fn an_allow_list_that_matches_nothing_is_a_problem_if_it_leaves_keys_out() {
+    for (lines, path, consistent) in [
+        ("/registry/secret/", "secrets/shop/db", false),
+        ("/registry/secret/", "secrets/default/db", true),
+        ("/registry/roles/\n/registry/secrets/", "secrets/shop/db", true),
+    ] {
+        let mut sites = memory::Sites::new();
+        sites.rule(SYNC, lines);
+        sites.source.put(path, "{}");
+        sites.synced();
+        let found = sites.check();
+        assert_eq!(found.consistent, consistent, "{found}");
+        assert_eq!(found.to_string().contains("NothingSelected"), !consistent);
+    }
+}

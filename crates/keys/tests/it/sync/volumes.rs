@@ -76,7 +76,7 @@ fn a_volume_is_withheld_and_reported_unless_its_claim_stays() {
     for (volume, path, claim, arrives) in [
         (&*bound, CLAIM, object("another"), false),
         (&bound, CLAIM, TERMINATING.to_owned(), false),
-        (&bound, CLAIM, owned_claim("v1", "Pod"), false),
+        (&bound, CLAIM, owned_claim("z.io/v1", "Database"), false),
         (&bound, CLAIM, "k8s:enc:aesgcm:v1:key_1:".to_owned(), false),
         ("k8s:enc:aesgcm:v1:key_1:", CLAIM, object("c"), false),
         (protobuf, CLAIM, object("another"), false),
@@ -154,4 +154,42 @@ fn a_volume_that_the_first_release_copied_without_its_claim_is_removed() {
     });
     sites.synced();
     assert!(sites.target.value(VOLUME).is_none() && sites.target.value("persistentvolumes/own").is_some());
+}
+
+#[test]
+fn an_unbound_volume_stays_behind_and_is_not_missed() {
+    for spec in [json!({}), json!({"claimRef": {"namespace": "shop", "name": "db"}})] {
+        let unbound = json!({"metadata": {"uid": "v"}, "spec": spec, "status": {"phase": "Available"}});
+        let sites = with_volumes();
+        sites.source.put(VOLUME, unbound.to_string());
+        let mut process = sites.synced();
+        assert!(sites.target.value(VOLUME).is_none() && process.problem().is_empty());
+        assert!(sites.check().consistent);
+        sites.source.put(VOLUME, volume("shop", "Bound"));
+        sites.source.put(CLAIM, object("c"));
+        process.settle();
+        assert!(sites.target.value(VOLUME).is_some());
+        sites.source.put(VOLUME, unbound.to_string());
+        process.settle();
+        assert!(sites.target.value(VOLUME).is_none() && sites.check().consistent);
+    }
+}
+
+#[test]
+fn ephemeral_volumes_and_their_claims_belong_to_one_site() {
+    let sites = with_volumes();
+    sites.source.put(CLAIM, owned_claim("v1", "Pod"));
+    assert_eq!(sites.synced().problem(), "");
+    assert_eq!(sites.target.value(VOLUME), None);
+    let own = |text: String| text.replace(r#""c""#, r#""own""#);
+    for path in [CLAIM, "persistentvolumeclaims/shop/other"] {
+        sites.target.put(path, own(owned_claim("v1", "Pod")));
+    }
+    sites.target.put("persistentvolumes/own", own(volume("shop", "Bound")));
+    let claim = sites.target.value(CLAIM);
+    assert_eq!(sites.synced().problem(), "");
+    let found = sites.check();
+    assert!(found.consistent && sites.target.value(CLAIM) == claim, "{found}");
+    sites.target.put(CLAIM, object("own"));
+    assert_eq!(sites.check().surplus.keys, ["/registry/persistentvolumes/own"]);
 }

@@ -100,7 +100,7 @@ async fn a_volume_is_missed_only_if_its_claim_is_replicated() {
         [("shop", "Bound", true), ("default", "Bound", false), ("shop", "Released", false)]
     {
         let pair = Pair::new().await;
-        let claim = json!({"namespace": namespace, "name": "db"});
+        let claim = json!({"namespace": namespace, "name": "db", "uid": "c"});
         let volume = json!({"metadata": {}, "spec": {"claimRef": claim}, "status": {"phase": phase}});
         pair.source.put("persistentvolumes/pv", volume.to_string()).await;
         let lines = "/registry/persistentvolumes/\n/registry/persistentvolumeclaims/";

@@ -118,3 +118,16 @@ async fn a_check_names_each_kind_of_a_persons_objects_that_the_first_release_cop
     });
     assert_eq!(found.left_out, expected);
 }
+
+#[tokio::test]
+async fn a_check_warns_that_ignored_jobs_are_fenced_too() {
+    let pair = Pair::new().await;
+    for (line, code, warns) in
+        [("jobs/shop/", 403, true), ("jobs/default/", 403, false), ("jobs/shop/", 201, false)]
+    {
+        let rules = pair.rules.clone().with("test", IGNORE, &format!("{ROOT}{line}")).expect("valid");
+        let rules = load_rules(&api(code, DENIED), rules).await.expect("loaded");
+        let found = coffer_keys::sync::check(&pair.link(), &rules, Duration::ZERO).await.expect("compared");
+        assert_eq!(found.to_string().contains("The fence also holds"), warns, "{found}");
+    }
+}

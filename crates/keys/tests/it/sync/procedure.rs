@@ -1,0 +1,166 @@
+//! Pairing and failover, with API servers that only store objects.
+
+use std::convert::Infallible;
+
+use coffer_keys::sync::procedure::{Entry, Failover, PairSettings, Pairing, Run, Site};
+use coffer_runtime::api::Api;
+use coffer_sim::SeededRandom;
+use kube::client::Body;
+use parking_lot::Mutex;
+use serde_json::{Value as Json, json};
+
+use super::*;
+
+const MARKER: &str = "/api/v1/namespaces/kube-public/configmaps/etcd-sync";
+const STORED_MARKER: &str = "configmaps/kube-public/etcd-sync";
+const CONFIG: &str = "/apis/cluster.alauda.io/v1alpha1/etcdencryptionconfigs/default";
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Objects by their paths, and the number of requests for the token. A patch replaces the top-level fields that it has.
+#[derive(Clone, Default)]
+struct Objects(Arc<Mutex<BTreeMap<String, Json>>>, Arc<Mutex<usize>>);
+
+impl Objects {
+    fn put(&self, path: &str, object: Json) {
+        self.0.lock().insert(path.to_owned(), object);
+    }
+
+    fn get(&self, path: &str) -> Option<Json> {
+        self.0.lock().get(path).cloned()
+    }
+
+    async fn respond(self, request: http::Request<Body>) -> Result<http::Response<Body>, Infallible> {
+        let (head, body) = request.into_parts();
+        let sent: Json =
+            serde_json::from_slice(&body.collect_bytes().await.expect("a body")).unwrap_or_default();
+        let path = head.uri.path();
+        *self.1.lock() += usize::from(path.ends_with("/secrets/token"));
+        let found = match head.method.as_str() {
+            "POST" => {
+                self.put(
+                    &format!("{path}/{}", sent["metadata"]["name"].as_str().expect("a name")),
+                    sent.clone(),
+                );
+                Some(sent)
+            }
+            "PATCH" => self.0.lock().get_mut(path).map(|object| {
+                object.as_object_mut().expect("an object").extend(sent.as_object().expect("a patch").clone());
+                object.clone()
+            }),
+            "DELETE" => self.0.lock().remove(path),
+            _ if path.ends_with("/configmaps") => Some(json!({"items": []})),
+            _ => self.get(path),
+        };
+        let missing = json!({"status": "Failure", "code": 404, "reason": "NotFound", "message": "missing"});
+        let (code, body) = found.map_or((404, missing), |object| (200, object));
+        Ok(http::Response::builder()
+            .status(code)
+            .body(body.to_string().into_bytes().into())
+            .expect("a response"))
+    }
+
+    fn site(&self) -> Site {
+        let objects = self.clone();
+        let service = tower::service_fn(move |request| objects.clone().respond(request));
+        Site::new(Api::new(kube::Client::new(service, "default")))
+    }
+}
+
+/// An established pair whose replicator has stopped, with the objects of the Active and the Standby.
+async fn established() -> (Pair, [Objects; 2]) {
+    let (mut pair, apis) = (Pair::new().await, [Objects::default(), Objects::default()]);
+    for (api, uid) in apis.iter().zip(["active", "standby"]) {
+        api.put("/api/v1/namespaces/kube-system", json!({"metadata": {"uid": uid}}));
+    }
+    apis[1].put(MARKER, json!({"metadata": {"uid": "m"}}));
+    pair.target.put("namespaces/kube-system", r#"{"metadata":{"uid":"standby"}}"#).await;
+    pair.target.put(STORED_MARKER, "").await;
+    (pair.proof, pair.rules) = (KeyProof::Assumed, Rules::new(ROOT, ["site"].into_iter()));
+    pair.source.put("secrets/shop/token", "k8s:enc:aesgcm:v1:key_1:one").await;
+    let running = pair.synced().await;
+    running.task.abort();
+    running.task.await.expect_err("stopped");
+    (pair, apis)
+}
+
+/// The steps of a pairing that cannot write its root file.
+async fn pairing(pair: &Pair, apis: &[Objects; 2], dry_run: bool) -> Vec<Entry> {
+    let (random, clock, mut shown) = (SeededRandom::new(1), SystemClock::new(), Vec::new());
+    let (directory, mut settings) = (tempfile::tempdir().expect("a directory"), PairSettings::default());
+    let checkpoint =
+        RangeRequest { start: "coffer-sync/registry/checkpoint".into(), ..RangeRequest::default() };
+    let copied_at = pair.target.inner.range(checkpoint).await.expect("read").items[0].mod_revision;
+    settings.demote = Some(format!("standby@{copied_at}"));
+    std::fs::write(directory.path().join("file"), "").expect("written");
+    settings.root_file = directory.path().join("file/root.key");
+    let mut show = |entry: &Entry| shown.push(entry.clone());
+    let mut run = Run::new(&clock, TIMEOUT, &mut show);
+    run.dry_run = dry_run;
+    let pairing = Pairing::new(
+        apis.each_ref().map(Objects::site),
+        (pair.link(), pair.rules.clone()),
+        settings,
+        &random,
+    );
+    match Box::pin(pairing.run(run)).await {
+        Ok(()) => assert!(dry_run),
+        Err(error) => assert!(error.to_string().contains("cannot create"), "{error}"),
+    }
+    shown
+}
+
+#[tokio::test]
+async fn a_failover_accepts_only_another_ca_in_an_encrypted_token_and_spares_local_namespaces() {
+    for (token, promotes) in [("YQ==", true), ("Yg==", false)] {
+        let (pair, apis) = established().await;
+        pair.target.put("secrets/shop/token", "k8s:enc:aesgcm:v1:key_1:other").await;
+        for (api, (ca, token)) in apis.iter().zip([("YQ==", "YQ=="), ("Yg==", token)]) {
+            let (kind, data) = ("kubernetes.io/service-account-token", json!({"ca.crt": ca, "token": token}));
+            api.put(
+                "/api/v1/namespaces/shop/secrets/token",
+                json!({"metadata": {}, "type": kind, "data": data}),
+            );
+        }
+        let found =
+            coffer_keys::sync::check(&pair.link(), &pair.rules, Duration::ZERO).await.expect("compared");
+        assert!(found.to_string().contains("add --encryption-provider-config"), "{found}");
+
+        let (clock, mut show) = (SystemClock::new(), |_: &Entry| {});
+        let failover =
+            Failover::planned(apis.each_ref().map(Objects::site), pair.link(), Rules::builtin(ROOT));
+        let second_round =
+            until("a second comparison", async || 1 < *apis[1].1.lock() && apis[0].get(MARKER).is_none());
+        tokio::select! {
+            result = Box::pin(failover.run(Run::new(&clock, TIMEOUT, &mut show))) => result.expect("promoted"),
+            () = second_round => {}
+        }
+        assert_eq!(apis[1].get(MARKER).is_none(), promotes);
+        let marker = apis[0].get(MARKER).unwrap_or_default();
+        let status = marker["data"]["status.json"].as_str().unwrap_or_default();
+        assert_eq!(status.contains(r#""site""#), promotes, "{status}");
+    }
+}
+
+#[tokio::test]
+async fn a_pairing_ends_only_the_pause_of_a_failover() {
+    for (pause, left) in [("failover", Json::Null), ("true", json!("true"))] {
+        let (pair, apis) = established().await;
+        let metadata = json!({"name": "default", "annotations": {"coffer.dev/pause": pause}});
+        apis[0].put(CONFIG, json!({"metadata": metadata, "spec": {}}));
+        pairing(&pair, &apis, false).await;
+        assert_eq!(apis[0].get(CONFIG).expect("kept")["metadata"]["annotations"]["coffer.dev/pause"], left);
+    }
+}
+
+#[tokio::test]
+async fn the_replicator_prunes_a_standby_that_was_promoted_in_a_drill() {
+    let (pair, apis) = established().await;
+    let prunes = async || {
+        let steps = pairing(&pair, &apis, true).await;
+        steps.iter().flat_map(|step| &step.commands).any(|command| command.contains(" --prune"))
+    };
+    assert!(!prunes().await);
+    pair.target.delete(STORED_MARKER).await;
+    pair.target.put(STORED_MARKER, "").await;
+    assert!(prunes().await);
+}

@@ -378,5 +378,7 @@ fn subtract(spans: Vec<Span>, hole: &Span) -> Vec<Span> {
 fn stored_spelling(path: &str) -> Option<String> {
     let (first, rest) = path.split_once('/').unwrap_or((path, ""));
     let (plural, group) = first.split_once('.')?;
-    group.contains('.').then(|| format!("{group}/{plural}/{rest}"))
+    let mut known = KINDS.iter().map(|kind| kind.path).chain([BUNDLES]);
+    let is_group = known.any(|path| path.split('/').next() == Some(first));
+    (group.contains('.') && !is_group).then(|| format!("{group}/{plural}/{rest}"))
 }

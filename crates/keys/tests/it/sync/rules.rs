@@ -177,3 +177,11 @@ fn an_allow_list_that_matches_nothing_is_a_problem_if_it_leaves_keys_out() {
         assert_eq!(found.to_string().contains("NothingSelected"), !consistent);
     }
 }
+
+#[test]
+fn a_prefix_that_only_adds_starts_no_allow_list_in_its_stored_spelling() {
+    for path in ["snapshot.storage.k8s.io/volumesnapshots/", "cluster.alauda.io/etcdkeyseedbundles/"] {
+        let rules = Rules::builtin(ROOT).with("test", SYNC, &format!("{ROOT}{path}")).expect("valid");
+        assert!(rules.copies(&key("secrets/shop/db")), "{path}");
+    }
+}

@@ -77,7 +77,8 @@ impl Survey {
             && is_readable(link, id.revision).await?
         {
             let survey = Self::at(link, judge, id.revision).await?;
-            if survey.id == *id {
+            // An empty plan is never used up. Left in a Deployment, it would replay old changes after a restore.
+            if survey.id == *id && !survey.endangered.is_empty() {
                 return Ok(survey);
             }
             judge = survey.judge;

@@ -13,6 +13,8 @@ use serde_json::Value as Json;
 use super::memory::{CHECKPOINT, Data, MARKER, Memory, Process, Sites};
 use super::{ROOT, key};
 
+/// Seeds in which the source is restored while the flags of an empty plan are still set.
+const STALE_APPROVALS: [u64; 2] = [2376, 9556];
 const PATHS: [&str; 8] = [
     "roles/shop/a",
     "roles/shop/b",
@@ -73,7 +75,7 @@ struct World {
 fn nothing_is_lost_without_approval_and_ordinary_events_need_none() {
     let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
     let first: u64 = number("COFFER_SEED", 0);
-    for seed in first..first + number("COFFER_SEEDS", 40) {
+    for seed in (first..first + number("COFFER_SEEDS", 40)).chain(STALE_APPROVALS) {
         let mut world = World::new(seed);
         for _ in 0..EVENTS {
             world.event();

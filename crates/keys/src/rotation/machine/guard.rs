@@ -17,6 +17,8 @@ use super::{Concern, Counts, Machine, Members, Problem, Step, View, Wait};
 
 /// The time that the agent of a new or restarted server has for its first report.
 const AGENT_GRACE: Duration = Duration::from_secs(30);
+/// A list of Secrets that fails for less than this time says nothing about their keys.
+const LIST_GRACE: Duration = Duration::from_secs(60);
 
 /// The machine of one manager process, with its knowledge of the servers. Losing it only repeats work.
 #[derive(Debug, Clone, Default)]
@@ -33,6 +35,8 @@ pub struct Guard {
     scope: Vec<String>,
     /// The time since which a running server has had no agent.
     unattended_since: Option<Duration>,
+    /// The time since which Secrets have been unreadable.
+    unlisted_since: Option<Duration>,
     /// The time at which `sources`, `doubted` or `scope` last changed, or the state went back.
     disturbed_at: Duration,
     /// The start of the last audit since then.
@@ -54,6 +58,7 @@ impl Guard {
     /// Decides the next action. `unlisted` is the reason for which `view` has no Secrets and bundles.
     pub fn step(&mut self, view: &View<'_>, members: &Members, unlisted: Option<&Problem>) -> Cleared {
         self.observe(view, members);
+        self.unlisted_since = unlisted.map(|_| self.unlisted_since.unwrap_or(view.monotonic));
         let step = self
             .audit(view)
             .or_else(|| self.repair(view, members, unlisted))
@@ -173,7 +178,11 @@ impl Guard {
         let spread = if view.state.plan.generation == 0 {
             None
         } else {
-            survey.reclaim_rules().or_else(|| survey.spread_keys())
+            let lasting = self.unlisted_since.is_some_and(|since| since + LIST_GRACE <= view.monotonic);
+            survey
+                .reclaim_rules()
+                .or_else(|| survey.spread_keys())
+                .or_else(|| lasting.then(|| survey.spread_namesakes())?)
         };
         match unlisted {
             Some(problem) => {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | a rule that the plan does not cover holds a key of the manager | add its resources to the plan |
 //! | a stored value needs a key that some file lacks, and every node can get it | add the key for reading |
+//! | Secrets stay unreadable, and every history has another key of a name in use | add that key for reading |
 //! | a node has had a later key than the state records | rotate, because etcd was restored |
 //! | an unused key of the plan has no Secret and no bundle | drop it from the plan; files keep it |
 
@@ -88,10 +89,26 @@ impl Survey<'_> {
     }
 
     pub(super) fn spread_keys(&self) -> Option<Step> {
-        let mut keys = self.stray_keys();
+        self.spread(self.stray_keys())
+    }
+
+    fn spread(&self, mut keys: Vec<KeyId>) -> Option<Step> {
         keys.retain(|key| !self.view.state.plan.keys.contains(key) && self.deprived(key).is_empty());
         (!keys.is_empty())
             .then(|| self.view.save(Event::Added(keys.clone()), |state| state.add_for_reading(&keys, &[])))
+    }
+
+    /// A file's key can hide the loss of another key of its name, which then shows only as a failing list.
+    ///
+    /// Adopted keys are left out: with AES-CBC, the wrong key of a name can appear to decrypt a value.
+    pub(super) fn spread_namesakes(&self) -> Option<Step> {
+        let mut keys = distinct(self.members.reports.iter().flat_map(|(_, report)| report.known()));
+        keys.retain(|key| {
+            key.revision().is_some()
+                && self.used().any(|(_, prefix)| prefix == key.prefix)
+                && !self.view.managed_rules().all(|rule| rule.keys.contains(key))
+        });
+        self.spread(keys)
     }
 
     /// Whether the Active's state is older than the nodes' keys.

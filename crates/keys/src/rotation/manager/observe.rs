@@ -82,7 +82,10 @@ impl Observed {
         let ((secrets, derivation), unlisted) = match read_keys(api, &config).await {
             Ok(keys) => (keys, None),
             Err(error) => {
-                let message = format!("cannot read the key Secrets or seed bundles: {error}");
+                let message = format!(
+                    "cannot read the key Secrets or seed bundles: {error}; if the API server cannot decrypt a \
+                     Secret, append a history file that has its key to the history file on each node"
+                );
                 (Default::default(), Some(Problem::new("SecretsUnreadable", message)))
             }
         };

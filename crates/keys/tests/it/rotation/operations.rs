@@ -82,7 +82,9 @@ impl Site {
 
     /// Follows the advice to supply keys, if the status gives it.
     pub(super) fn follow_advice(&mut self) {
-        let asked = self.concerns().iter().any(|reason| matches!(*reason, "KeyNotShared" | "KeyMissing"));
+        // `SecretsUnreadable` gives the same advice.
+        let asked = !self.lists_secrets()
+            || self.concerns().iter().any(|reason| matches!(*reason, "KeyNotShared" | "KeyMissing"));
         for server in self.servers.iter_mut().filter(|server| asked || server.failing) {
             server.record(self.exported.iter());
         }

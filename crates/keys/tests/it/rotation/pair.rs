@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
-use coffer_keys::rotation::machine::{Approval, Strategy, Wait};
+use coffer_keys::rotation::machine::{Approval, Request, Strategy, Wait};
 use coffer_keys::rotation::role::Role;
-use coffer_keys::sync::pair::{Keyring, admit};
+use coffer_keys::sync::pair::{Keyring, Reason, admit};
 
 use super::site::{Mistake, REPLICATED, Site, Value};
 
@@ -100,6 +100,18 @@ impl Pair {
             && self.active.state.plan.write == self.other.state.plan.write)
     }
 
+    /// Whether the replicator holds a value back with the advice to rotate on the Active.
+    fn advises_rotation(&self) -> bool {
+        self.backlog.front().is_some_and(|(_, Value { key, .. })| {
+            admit(key.prefix.as_bytes(), &self.active.keyring(), &self.other.keyring()).is_err_and(
+                |problem| {
+                    problem.reason == Reason::KeyCheckMismatch
+                        && problem.message.contains("rotate on the Active")
+                },
+            )
+        })
+    }
+
     /// The liveness property.
     pub(super) fn converge(&mut self) -> Result<(), String> {
         for round in 1..=400 {
@@ -107,6 +119,10 @@ impl Pair {
                 self.active.exported.extend(self.other.exported.clone());
                 self.other.exported.clone_from(&self.active.exported);
                 [&mut self.active, &mut self.other].into_iter().for_each(Site::follow_advice);
+                // Only a restore can leave the Active with a key that no bundle yields.
+                if self.active.damaged && self.advises_rotation() {
+                    self.active.request(Request::Rotate);
+                }
             }
             if self.round()? {
                 return Ok(());

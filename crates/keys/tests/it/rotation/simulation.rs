@@ -40,6 +40,18 @@ fn no_value_becomes_unreadable_and_the_sites_converge() {
 }
 
 #[test]
+fn a_rotation_resumes_replication_after_a_restore_has_reused_a_revision() {
+    for seed in [1151, 1779, 2341, 2863, 3749, 4779] {
+        assert_eq!(simulate(seed, None).err(), None, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_lost_key_returns_although_another_key_has_its_name() {
+    assert_eq!(simulate(1923, None).err(), None);
+}
+
+#[test]
 fn every_planted_mistake_is_caught() {
     // Each search starts at a seed that is known to catch the mistake.
     for (mistake, first, expected) in [

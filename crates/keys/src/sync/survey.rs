@@ -15,7 +15,7 @@ use super::history::{History, Witnesses, is_readable};
 use super::owners::Lineage;
 use super::plan::{Harm, Plan, PlanId};
 use super::rules::{BUNDLES, Scope};
-use super::volumes::is_volume;
+use super::volumes::{is_ephemeral, is_volume};
 use super::{Error, Link, Options, Rules, printable};
 
 /// Each compaction that interrupts a copy adds a mark. Without its mark, a value needs approval.
@@ -102,7 +102,9 @@ impl Survey {
                             intact = target.mod_revision.max(intact);
                         }
                     }
-                    if let Verdict::Unproven(harm) = judge.verdict(link, &entry) {
+                    if let Verdict::Unproven(harm) = judge.verdict(link, &entry)
+                        && !is_ephemeral(link, &judge.gate, &entry).await?
+                    {
                         // A clone would keep the whole page in memory.
                         let key = Bytes::copy_from_slice(entry.key());
                         if let (Harm::RollBack, Entry::Both { target, .. }) = (harm, &entry)
@@ -281,7 +283,10 @@ impl Judge {
             Entry::Both { source, target } => {
                 let [one, other] =
                     [source, target].map(|item| self.gate.decrypt(link, &item.key, &item.value));
-                let is_generated = || rules.left_to_controllers(&Entry::Surplus(target.clone()));
+                // A volume without a replicated claim belongs to its site, but a person may have made it.
+                let is_generated = || {
+                    !rules.lacks_claim(target) && rules.left_to_controllers(&Entry::Surplus(target.clone()))
+                };
                 if (one.is_some() && one == other) || rules.left_to_controllers(entry) || is_generated() {
                     return Verdict::Harmless;
                 }

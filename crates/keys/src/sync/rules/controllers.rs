@@ -65,7 +65,7 @@ impl Rules {
     /// overwriting it loses anything, pass it as `Entry::Surplus`.
     pub(in crate::sync) fn left_to_controllers(&self, entry: &Entry) -> bool {
         match entry {
-            Entry::Missed(item) if self.lacks_claim(item) => true,
+            Entry::Missed(item) | Entry::Surplus(item) if self.lacks_claim(item) => true,
             Entry::Missed(item) => {
                 self.object(&item.key, &item.value).is_some_and(|(_, it)| is_collected(&it.metadata))
             }

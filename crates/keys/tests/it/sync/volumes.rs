@@ -176,8 +176,22 @@ fn an_unbound_volume_stays_behind_and_is_not_missed() {
 }
 
 #[test]
+fn a_sites_own_spare_volume_is_neither_pruned_nor_overwritten_unasked() {
+    let spare = json!({"metadata": {"uid": "own"}, "spec": {}, "status": {"phase": "Available"}}).to_string();
+    let mut sites = with_volumes();
+    sites.options.prune = true;
+    sites.target.put(VOLUME, &spare);
+    sites.source.put(CLAIM, object("c"));
+    sites.source.put(VOLUME, volume("shop", "Bound"));
+    assert!(sites.plan().needs_approval());
+    sites.source.delete(VOLUME);
+    sites.synced();
+    assert!(sites.check().consistent && sites.target.value(VOLUME).is_some_and(|value| value == spare));
+}
+
+#[test]
 fn ephemeral_volumes_and_their_claims_belong_to_one_site() {
-    let sites = with_volumes();
+    let mut sites = with_volumes();
     sites.source.put(CLAIM, owned_claim("v1", "Pod"));
     assert_eq!(sites.synced().problem(), "");
     assert_eq!(sites.target.value(VOLUME), None);
@@ -190,6 +204,8 @@ fn ephemeral_volumes_and_their_claims_belong_to_one_site() {
     assert_eq!(sites.synced().problem(), "");
     let found = sites.check();
     assert!(found.consistent && sites.target.value(CLAIM) == claim, "{found}");
+    sites.options.prune = true;
+    assert!(!sites.plan().needs_approval());
     sites.target.put(CLAIM, object("own"));
     assert_eq!(sites.check().surplus.keys, ["/registry/persistentvolumes/own"]);
 }

@@ -222,12 +222,13 @@ pub async fn confirm_readable(api: &Api, conditions: &mut Vec<Condition>, now: T
     let is_blocked = conditions.iter().any(|it| it.kind == "Reconciled" && it.status == "False");
     if !is_blocked
         && let Err(error) = list(api, &SECRETS, "coffer.dev/matches-nothing").await
-        && error.code == 500
+        && matches!(error.code, 429 | 500)
     {
         conditions.retain(|condition| condition.kind != "Reconciled");
         conditions.push(Condition {
             kind: "Reconciled".to_owned(),
-            status: "False".to_owned(),
+            // kube-apiserver responds with 429 until it has filled its cache, which one unreadable Secret prevents.
+            status: if error.code == 500 { "False" } else { "Unknown" }.to_owned(),
             reason: "SecretsUnreadable".to_owned(),
             message: format!("the API server cannot list the Secrets of kube-system: {error}"),
             last_transition_time: now,

@@ -168,7 +168,7 @@ impl Agent {
         };
         let written = tokio::task::spawn_blocking(write).await.map_err(Error::rejected)?;
         let file = written.map_err(|error| match unlisted {
-            Some(cause) if cause.code == 500 => Error::Rejected(format!(
+            Some(cause) if matches!(cause.code, 429 | 500) => Error::Rejected(format!(
                 "cannot list the key Secrets: {cause}; {error}. If this node's API server cannot decrypt them, \
                  append another node's history file to this node's, or restart the agent with another server's \
                  address in its kubeconfig and this node's server as --apiserver-url"

@@ -59,7 +59,8 @@ pub(super) async fn rollback(cluster: &Cluster<'_>, flags: &Rollback) -> Result<
         }
         None => loaded()
             .filter(|revision| *revision < limit && !was_cancelled(&report, *revision))
-            .max()
+            // A former Standby has recorded promotions, but no start.
+            .max_by_key(|revision| (is_recorded(&report, "Promoted", *revision), *revision))
             .ok_or("no earlier revision has been the write key; --to selects any loaded one".to_owned()),
     };
     let revision =
@@ -69,9 +70,11 @@ pub(super) async fn rollback(cluster: &Cluster<'_>, flags: &Rollback) -> Result<
 
 /// Whether the rotation to `revision` began and never promoted it, so that it may lack approval.
 fn was_cancelled(report: &Report, revision: u64) -> bool {
-    let key = format!("key_{revision}");
-    let happened = |event: &str| report.history.iter().any(|it| it.event == event && it.keys == key);
-    happened("Started") && !happened("Promoted")
+    is_recorded(report, "Started", revision) && !is_recorded(report, "Promoted", revision)
+}
+
+fn is_recorded(report: &Report, event: &str, revision: u64) -> bool {
+    report.history.iter().any(|entry| entry.event == event && entry.keys == format!("key_{revision}"))
 }
 
 pub(super) async fn approve(cluster: &Cluster<'_>, flags: &Approve) -> Result<Exit, Failure> {

@@ -175,10 +175,10 @@ impl Guard {
     fn repair(&self, view: &View<'_>, members: &Members, unlisted: Option<&Problem>) -> Option<Step> {
         let survey = self.survey(view, members);
         let planned = view.state.plan.generation != 0 && view.state.role == Some(view.role);
+        let lasting = self.unlisted_since.is_some_and(|since| since + LIST_GRACE <= view.monotonic);
         let spread = if view.state.plan.generation == 0 {
-            None
+            lasting.then(|| survey.start_plan()).flatten()
         } else {
-            let lasting = self.unlisted_since.is_some_and(|since| since + LIST_GRACE <= view.monotonic);
             survey
                 .reclaim_rules()
                 .or_else(|| survey.spread_keys())

@@ -2,6 +2,7 @@
 //!
 //! | Condition | Action |
 //! |---|---|
+//! | Secrets stay unreadable, and there is no plan yet | start one without keys, so that these rules apply |
 //! | a rule that the plan does not cover holds a key of the manager | add its resources to the plan |
 //! | a stored value needs a key that some file lacks, and every node can get it | add the key for reading |
 //! | Secrets stay unreadable, and every history has another key of a name in use | add that key for reading |
@@ -86,6 +87,13 @@ impl Survey<'_> {
         let resources = distinct(lost.flat_map(|rule| &rule.resources));
         (!resources.is_empty())
             .then(|| view.save(Event::Observed, |state| state.add_for_reading(&[], &resources)))
+    }
+
+    /// The files are adopted under the same conditions as for a first rotation.
+    pub(super) fn start_plan(&self) -> Option<Step> {
+        let view = self.view;
+        (!view.policy.paused && adopt(view).is_none())
+            .then(|| view.save(Event::Observed, |state| state.add_for_reading(&[], &view.policy.resources)))
     }
 
     pub(super) fn spread_keys(&self) -> Option<Step> {

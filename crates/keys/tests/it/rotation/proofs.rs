@@ -42,6 +42,16 @@ fn what_a_node_wrote_with_the_original_file_is_kept() {
     assert_repaired(&mut site, "key_1");
 }
 
+#[test]
+fn plaintext_from_before_the_first_plan_becomes_readable() {
+    let mut site = Site::new("east", Role::Active, Strategy::Random);
+    site.restart(0, false);
+    site.write(0, 0, 0);
+    site.restart(0, true);
+    assert!(!site.lists_secrets());
+    assert_repaired(&mut site, "key_1 aescbc/key1");
+}
+
 /// Random runs seldom reach the states in which these two matter.
 #[test]
 fn a_hidden_history_and_a_partial_audit_are_caught() {

@@ -52,6 +52,11 @@ fn a_lost_key_returns_although_another_key_has_its_name() {
 }
 
 #[test]
+fn a_standby_without_a_plan_repairs_itself() {
+    assert_eq!(simulate(9085, None).err(), None);
+}
+
+#[test]
 fn every_planted_mistake_is_caught() {
     // Each search starts at a seed that is known to catch the mistake.
     for (mistake, first, expected) in [

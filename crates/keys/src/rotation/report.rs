@@ -222,7 +222,7 @@ pub async fn confirm_readable(api: &Api, conditions: &mut Vec<Condition>, now: T
     let is_blocked = conditions.iter().any(|it| it.kind == "Reconciled" && it.status == "False");
     if !is_blocked
         && let Err(error) = list(api, &SECRETS, "coffer.dev/matches-nothing").await
-        && matches!(error.code, 429 | 500)
+        && error.code != 403
     {
         conditions.retain(|condition| condition.kind != "Reconciled");
         conditions.push(Condition {

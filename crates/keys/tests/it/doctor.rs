@@ -5,11 +5,12 @@ use base64::engine::general_purpose::STANDARD;
 use coffer_keys::rotation::doctor::{
     Diagnosis, Outcome, Site, distribution_warning, evaluate, evaluate_pair,
 };
+use coffer_keys::rotation::report::confirm_readable;
 use coffer_sim::SimClock;
 use coffer_types::time::Timestamp;
 use serde_json::{Value as Json, json};
 
-use crate::fake_api::{CONFIG, FakeApi};
+use crate::fake_api::{CONFIG, FakeApi, SECRETS};
 
 const NOW: &str = "1970-01-01T00:00:00Z";
 const EARLIER: &str = "1969-12-31T23:00:00Z";
@@ -56,7 +57,7 @@ fn active() -> FakeApi {
         PODS: {"items": [{"metadata": {"name": "kube-apiserver-cp-1"}, "spec": {"containers": [container]}}]},
         LEASES: {"items": [{"spec": {"renewTime": NOW}}]}, REVIEWS: {"status": {"allowed": true}},
         ROOT: {"data": {"root-key": STANDARD.encode([1; 32])}}, SYSTEM: {"metadata": {"uid": "a"}}, CONFIG: config,
-        REPORT: {"data": {"status.json": json!({"observedAt": NOW}).to_string()}},
+        REPORT: {"data": {"status.json": json!({"observedAt": NOW}).to_string()}}, SECRETS: {"items": []},
     });
     for plural in ["etcdencryptionconfigs", "etcdkeyseedbundles", "etcdkeyseedbundlestates"] {
         pages[format!("{CRDS}/{plural}.cluster.alauda.io")] = json!({});
@@ -277,4 +278,22 @@ async fn each_fault_of_a_pair_fails_its_own_check() {
         assert_eq!(pair(active(), changed(standby(), &[change])).await, expected);
     }
     assert_eq!(pair(changed(active(), &[(REPORT, "", Json::Null)]), standby()).await, "StandbyReport Failed");
+}
+
+#[tokio::test]
+async fn only_a_list_of_secrets_that_succeeds_or_is_forbidden_leaves_the_status_as_it_is() {
+    let listed = json!({"items": []});
+    for (response, status) in [
+        (listed, None),
+        (json!(403), None),
+        (json!(500), Some("False")),
+        (json!(429), Some("Unknown")),
+        (json!(503), Some("Unknown")),
+        (json!(504), Some("Unknown")),
+    ] {
+        let (mut server, mut conditions) = (FakeApi::default(), Vec::new());
+        *server.page(SECRETS) = response.clone();
+        confirm_readable(&server.api(), &mut conditions, Timestamp::UNIX_EPOCH).await;
+        assert_eq!(conditions.first().map(|it| it.status.as_str()), status, "{response}");
+    }
 }

@@ -67,6 +67,8 @@ pub(super) struct Past {
     pub(super) returning: bool,
     /// Whether the Standby has been Active since its checkpoint.
     pub(super) promoted: bool,
+    /// Whether a copy that may delete surplus keys has begun and not ended.
+    pub(super) pruning: bool,
     /// Whether the Standby has a checkpoint that does not apply to this Active.
     pub(super) rejected: bool,
     /// The Standby's revision of its checkpoint; 0 if it has never been a replica.

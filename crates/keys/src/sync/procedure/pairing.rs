@@ -257,7 +257,7 @@ impl Procedure for Pairing<'_> {
         let (active, standby) = (self.active.facts(clock).await?, self.standby.facts(clock).await?);
         decide::distinct(&active, &standby)?;
         let past = stores::past(&self.link, &self.rules, [&self.active, &self.standby]).await?;
-        self.prunes = past.promoted || past.is_failback(&active, &standby);
+        self.prunes = past.promoted || past.pruning || past.is_failback(&active, &standby);
         let mut state = PairState {
             past,
             empty: standby.marker.is_none() && self.standby.is_empty().await?,

@@ -28,11 +28,13 @@ pub(super) async fn past(link: &Link, rules: &Rules, [active, standby]: [&Site; 
         Err(Error::NewSource(_)) => (false, false),
         Err(error) => return Err(error),
     };
+    let record = footing.established.as_ref().and_then(|pair| pair.checkpoint.record.as_ref());
     Ok(Past {
         established: footing.established.is_some(),
         reversed: footing.reversed && is_older,
         returning: footing.reversed,
         promoted,
+        pruning: record.is_some_and(|record| record.prunable != 0),
         rejected: footing.rejected.is_some(),
         copied_at: footing.stored_at,
     })

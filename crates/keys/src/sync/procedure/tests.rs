@@ -17,6 +17,7 @@ const ESTABLISHED: Past = Past {
     reversed: false,
     returning: false,
     promoted: false,
+    pruning: false,
     rejected: false,
     copied_at: 7,
 };

@@ -163,4 +163,11 @@ async fn the_replicator_prunes_a_standby_that_was_promoted_in_a_drill() {
     pair.target.delete(STORED_MARKER).await;
     pair.target.put(STORED_MARKER, "").await;
     assert!(prunes().await);
+
+    // The replicator began the approved copy, and was stopped.
+    let interrupted =
+        json!({"source": "", "revision": 1, "complete": false, "marked": true, "record": {"prunable": 1}});
+    let value = SharedValue(interrupted.to_string().into());
+    pair.target.write(vec![Op::Put { key: "coffer-sync/registry/checkpoint".into(), value, lease: 0 }]).await;
+    assert!(prunes().await);
 }

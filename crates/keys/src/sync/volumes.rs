@@ -68,13 +68,17 @@ pub(super) struct Volumes<'a>(pub(super) &'a Writer<'a>);
 
 impl Volumes<'_> {
     /// Removes the volumes whose claims the changes take away, and replaces those that must wait by deletions.
-    pub(super) async fn screen(&self, changes: &mut [Change]) -> Result<(), Error> {
+    pub(super) async fn screen(&self, received: &[Change]) -> Result<Vec<Change>, Error> {
         let Writer { link, replicator, .. } = self.0;
-        let mut leaving = HashSet::new();
-        for change in changes.iter() {
+        let (mut changes, mut leaving) = (Vec::with_capacity(received.len()), HashSet::new());
+        for change in received {
+            if self.hits_ephemeral_claim(change).await? {
+                continue;
+            }
             if self.takes_claims_away(change).await? {
                 leaving.insert(change.key.clone());
             }
+            changes.push(change.clone());
         }
         let loses = |claim: &Claim| {
             leaving.contains(&claim_key(link, claim))
@@ -98,7 +102,7 @@ impl Volumes<'_> {
                 change.value = None;
             }
         }
-        Ok(())
+        Ok(changes)
     }
 
     /// Writes the waiting volumes whose claims are among `written`; with `None`, tries all.
@@ -141,6 +145,18 @@ impl Volumes<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Whether the change concerns the source's Pod, while a Pod of the target has a claim of the same name.
+    async fn hits_ephemeral_claim(&self, change: &Change) -> Result<bool, Error> {
+        if below(self.0.link, &change.key, CLAIMS).is_none() {
+            return Ok(false);
+        }
+        let own = self.metadata(Side::Target, change.key.clone()).await?;
+        let Some(own) = own.filter(Metadata::is_owned_by_pods) else { return Ok(false) };
+        let Some(value) = &change.value else { return Ok(true) };
+        let new = self.parse::<Object>(&change.key, value).await?;
+        Ok(new.is_some_and(|new| new.metadata.is_owned_by_pods() && new.metadata.uid != own.uid))
     }
 
     async fn takes_claims_away(&self, change: &Change) -> Result<bool, Error> {

@@ -89,8 +89,7 @@ impl<'a> Writer<'a> {
     ///
     /// Volumes without their claims and oversized values are withheld.
     pub(super) async fn commit(&self, changes: &[Change], checkpoint: &Checkpoint) -> Result<(), Error> {
-        let mut screened = changes.to_vec();
-        Volumes(self).screen(&mut screened).await?;
+        let screened = Volumes(self).screen(changes).await?;
         self.store(screened, Some(checkpoint)).await?;
         self.replicator.metrics.written(changes);
         Volumes(self).admit(Some(changes)).await

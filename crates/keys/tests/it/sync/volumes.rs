@@ -209,3 +209,20 @@ fn ephemeral_volumes_and_their_claims_belong_to_one_site() {
     sites.target.put(CLAIM, object("own"));
     assert_eq!(sites.check().surplus.keys, ["/registry/persistentvolumes/own"]);
 }
+
+#[test]
+fn the_watch_leaves_the_claim_and_the_volume_of_a_pod_of_the_standby() {
+    let sites = with_volumes();
+    let mut process = sites.synced();
+    let own = |text: String| text.replace(r#""c""#, r#""own""#);
+    sites.target.put(CLAIM, own(owned_claim("v1", "Pod")));
+    sites.target.put("persistentvolumes/own", own(volume("shop", "Bound")));
+    let state = || [CLAIM, "persistentvolumes/own"].map(|path| sites.target.value(path));
+    let before = state();
+    sites.source.put(CLAIM, owned_claim("v1", "Pod"));
+    process.settle();
+    assert_eq!(state(), before);
+    sites.source.delete(CLAIM);
+    process.settle();
+    assert_eq!(state(), before);
+}

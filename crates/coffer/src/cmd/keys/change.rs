@@ -50,6 +50,9 @@ pub(super) async fn rollback(cluster: &Cluster<'_>, flags: &Rollback) -> Result<
     let report = active_report(cluster).await?;
     let loaded = || report.keys.iter().filter(|key| key.loaded).filter_map(|key| key.revision);
     let limit = report.revision + u64::from(report.target_revision.is_some());
+    let is_recorded = |event: &str, revision| {
+        report.history.iter().any(|entry| entry.event == event && entry.keys == format!("key_{revision}"))
+    };
     let revision = match flags.to {
         Some(to) if report.keys.iter().all(|key| key.revision != Some(to)) => {
             Err(format!("no node has key_{to}"))
@@ -57,10 +60,7 @@ pub(super) async fn rollback(cluster: &Cluster<'_>, flags: &Rollback) -> Result<
         Some(to) => {
             loaded().find(|revision| *revision == to).ok_or(format!("key_{to} is not loaded on every node"))
         }
-        None => loaded()
-            .filter(|revision| *revision < limit && !was_cancelled(&report, *revision))
-            // A former Standby has recorded promotions, but no start.
-            .max_by_key(|revision| (is_recorded(&report, "Promoted", *revision), *revision))
+        None => last_writer(loaded().filter(|revision| *revision < limit), is_recorded)
             .ok_or("no earlier revision has been the write key; --to selects any loaded one".to_owned()),
     };
     let revision =
@@ -68,13 +68,12 @@ pub(super) async fn rollback(cluster: &Cluster<'_>, flags: &Rollback) -> Result<
     submit(cluster, &report, Request::Rollback(revision), &flags.change).await
 }
 
-/// Whether the rotation to `revision` began and never promoted it, so that it may lack approval.
-fn was_cancelled(report: &Report, revision: u64) -> bool {
-    is_recorded(report, "Started", revision) && !is_recorded(report, "Promoted", revision)
-}
-
-fn is_recorded(report: &Report, event: &str, revision: u64) -> bool {
-    report.history.iter().any(|entry| entry.event == event && entry.keys == format!("key_{revision}"))
+/// The newest revision that has been the write key. One that was started and never promoted may lack approval.
+fn last_writer(revisions: impl Iterator<Item = u64>, is_recorded: impl Fn(&str, u64) -> bool) -> Option<u64> {
+    revisions
+        .filter(|revision| is_recorded("Promoted", *revision) || !is_recorded("Started", *revision))
+        // A former Standby has recorded promotions, but no start.
+        .max_by_key(|revision| (is_recorded("Promoted", *revision), *revision))
 }
 
 pub(super) async fn approve(cluster: &Cluster<'_>, flags: &Approve) -> Result<Exit, Failure> {
@@ -151,4 +150,20 @@ async fn conclude(
         if flags.wait { cluster.wait(flags.timeout, request).await? } else { cluster.report().await? };
     print::status(cluster.global, &report, cluster.clock.now())?;
     Ok(if flags.wait { exit_code(&report, cluster.clock.now()) } else { Exit::Done })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::last_writer;
+
+    #[test]
+    fn a_rollback_skips_a_key_that_never_wrote() {
+        let choose =
+            |history: &[(&str, u64)]| last_writer(1..3, |event, key| history.contains(&(event, key)));
+        assert_eq!(choose(&[]), Some(2));
+        assert_eq!(choose(&[("Started", 2)]), Some(1));
+        assert_eq!(choose(&[("Promoted", 1)]), Some(1));
+        assert_eq!(choose(&[("Promoted", 1), ("Started", 2), ("Promoted", 2)]), Some(2));
+        assert_eq!(choose(&[("Started", 1), ("Started", 2)]), None);
+    }
 }

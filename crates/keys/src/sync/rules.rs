@@ -4,7 +4,6 @@ mod controllers;
 mod fence;
 mod inherit;
 mod kinds;
-mod object;
 mod scope;
 
 use bytes::Bytes;

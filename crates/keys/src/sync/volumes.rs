@@ -15,10 +15,11 @@ use serde::de::DeserializeOwned;
 use super::batch::Change;
 use super::diff::Entry;
 use super::gate::Gate;
+use super::object::Metadata;
 use super::withheld::Waiting;
 use super::writer::Writer;
 use super::{Error, Link, Side, printable};
-use stored::{Claim, Metadata, Object, Volume};
+use stored::{Claim, Object, Volume};
 
 const VOLUMES: &str = "persistentvolumes/";
 const CLAIMS: &str = "persistentvolumeclaims/";

@@ -3,8 +3,8 @@
 use coffer_store::kv::KeyValue;
 
 use super::super::diff::Entry;
+use super::super::object::{Body, Field, Metadata, Object, Owner};
 use super::kinds::Kind;
-use super::object::{Body, Field, Metadata, Object, Owner};
 use super::{BUNDLES, Rules, SYSTEM_NAMESPACES};
 
 const SPEC: Field = Field("spec", 2);
@@ -125,10 +125,7 @@ fn is_definition(path: &str) -> bool {
 
 /// Whether this is the claim of a generic ephemeral volume, which belongs to the site of its Pod.
 fn is_ephemeral(path: &str, object: &Object<'_>) -> bool {
-    let owners = &object.metadata.owner_references;
-    path.starts_with("persistentvolumeclaims/")
-        && !owners.is_empty()
-        && owners.iter().all(|owner| owner.api_version == "v1" && owner.kind == "Pod")
+    path.starts_with("persistentvolumeclaims/") && object.metadata.is_owned_by_pods()
 }
 
 fn are_ephemeral(path: &str, source: &Object<'_>, target: &Object<'_>) -> bool {

@@ -4,6 +4,8 @@ use prost::Message;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use crate::sync::object::{Metadata, Owner};
+
 /// `runtime.Unknown`.
 #[derive(Message)]
 struct Envelope {
@@ -24,42 +26,6 @@ pub(super) struct Object {
     #[prost(message, required, tag = "1")]
     #[serde(default)]
     pub(super) metadata: Metadata,
-}
-
-#[derive(Message, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct Metadata {
-    #[prost(string, tag = "5")]
-    pub(super) uid: String,
-    #[prost(message, optional, tag = "9")]
-    #[serde(deserialize_with = "presence")]
-    pub(super) deletion_timestamp: Option<()>,
-    #[prost(message, repeated, tag = "13")]
-    pub(super) owner_references: Vec<Owner>,
-}
-
-impl Metadata {
-    pub(super) fn is_owned_by_pods(&self) -> bool {
-        let is_pod = |owner: &Owner| owner.api_version == "v1" && owner.kind == "Pod";
-        !self.owner_references.is_empty() && self.owner_references.iter().all(is_pod)
-    }
-}
-
-fn presence<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Option<()>, D::Error> {
-    Ok(Option::<String>::deserialize(input)?.map(drop))
-}
-
-#[derive(Message, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct Owner {
-    #[prost(string, tag = "1")]
-    kind: String,
-    #[prost(string, tag = "3")]
-    name: String,
-    #[prost(string, tag = "4")]
-    pub(super) uid: String,
-    #[prost(string, tag = "5")]
-    api_version: String,
 }
 
 impl Owner {

@@ -37,13 +37,22 @@ pub(super) struct Metadata {
     pub(super) managed_fields: Vec<Manager>,
 }
 
+impl Metadata {
+    pub(super) fn is_owned_by_pods(&self) -> bool {
+        let is_pod = |owner: &Owner| owner.api_version == "v1" && owner.kind == "Pod";
+        !self.owner_references.is_empty() && self.owner_references.iter().all(is_pod)
+    }
+}
+
 #[derive(PartialEq, prost::Message, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Owner {
     #[prost(string, tag = "1")]
     pub(super) kind: String,
+    #[prost(string, tag = "3")]
+    pub(super) name: String,
     #[prost(string, tag = "4")]
-    uid: String,
+    pub(super) uid: String,
     #[prost(string, tag = "5")]
     pub(super) api_version: String,
     #[prost(bool, tag = "6")]

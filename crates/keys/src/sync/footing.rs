@@ -35,6 +35,8 @@ pub(super) struct Footing {
     pub(super) reversed: bool,
     /// Whether the source was a Standby whose rules were not recorded.
     pub(super) rules_unknown: bool,
+    /// What the last start's flags selected, and this one's do not. Empty unless [`Self::starting`] has run.
+    pub(super) dropped: Vec<String>,
     /// What a new checkpoint keeps of the stored one, even a rejected one.
     pub(super) carried: Record,
 }
@@ -84,6 +86,7 @@ impl Footing {
             before,
             rules: effective,
             rules_unknown,
+            dropped: Vec::new(),
             marked: checkpoint::has_marker(link, Side::Target).await?,
             established,
             rejected,
@@ -94,6 +97,20 @@ impl Footing {
             reversed,
             carried,
         })
+    }
+
+    /// Compares the flags of a new process with those that the target recorded, even before a promotion.
+    pub(super) async fn starting(mut self, link: &Link) -> Result<Self, Error> {
+        let stored = match Checkpoint::read(link).await {
+            Err(Error::NewSource(_)) => None,
+            other => other?.0,
+        };
+        if let Some(stored) = stored
+            && let Some(scope) = stored.scope(link, Side::Target).await?
+        {
+            self.dropped = self.rules.dropped_since(&scope);
+        }
+        Ok(self)
     }
 
     /// Describes what the source received as a Standby, but the rules leave out.

@@ -65,6 +65,8 @@ pub enum Harm {
     Revert,
     /// A later copy deletes a key that the source lacks.
     Prune,
+    /// A namespace, key or prefix goes out of date, because a flag of the last start is omitted.
+    Abandon,
 }
 
 impl Harm {
@@ -78,6 +80,7 @@ impl Harm {
             Self::Overwrite | Self::RollBack | Self::Revert => "overwrite",
             Self::Delete | Self::Prune => "delete",
             Self::Demote => "keep",
+            Self::Abandon => "abandon",
         }
     }
 
@@ -87,6 +90,7 @@ impl Harm {
             Self::RollBack => "Would overwrite keys that may be newer than the source's; was it restored?",
             Self::Delete | Self::Prune => "Would delete keys that only the target has",
             Self::Demote => "Would make a Standby of a cluster that has keys of its own",
+            Self::Abandon => "Would stop replicating what the last start's flags selected",
             Self::Revert => "Would overwrite keys that were edited on the target",
         }
     }
@@ -126,7 +130,7 @@ pub struct Plan {
 pub async fn plan(link: &Link, rules: &Rules, options: &Options) -> Result<Plan, Error> {
     require_data(link).await?;
     require_active(link).await?;
-    let footing = Footing::read(link, rules, options.drop_inherited_rules).await?;
+    let footing = Footing::read(link, rules, options.drop_inherited_rules).await?.starting(link).await?;
     Ok(Survey::run(link, footing, options, Approved::default()).await?.plan())
 }
 
@@ -159,6 +163,10 @@ impl Plan {
     /// Whether `--approve` changes what the replicator does.
     pub fn needs_approval(&self) -> bool {
         self.stops || !self.endangered.is_empty()
+    }
+
+    pub(super) fn lacks_flags(&self) -> bool {
+        self.endangered.contains_key(&Harm::Abandon)
     }
 
     /// One line for the log, the status and the check.
@@ -198,6 +206,14 @@ impl fmt::Display for Plan {
         self.endangered.iter().try_for_each(|(harm, keys)| list(out, harm.heading(), keys))?;
         if !self.needs_approval() {
             return write!(out, "Nothing needs approval.");
+        }
+        if self.lacks_flags() {
+            let id = &self.id;
+            return write!(
+                out,
+                "Repeat the command with the --local-namespaces and --rules-dir of the last replicator.\n\
+                 If you removed them on purpose, take a snapshot of the target and run with --approve {id}"
+            );
         }
         let otherwise = if self.stops {
             "Check that source and target are not swapped. Nothing is copied without approval."

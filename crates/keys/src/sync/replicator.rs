@@ -83,8 +83,8 @@ pub(super) struct Progress {
     claim: Revision,
     /// The survey from before the claim, and the rules that it had.
     surveyed: Option<(Permit, Arc<Rules>)>,
-    /// Whether a checkpoint that does not apply may still be discarded.
-    accepting: bool,
+    /// Whether this process has yet to store a checkpoint.
+    starting: bool,
     /// The approval of a copy that is not complete yet.
     approved: Approved,
     /// The rules of the last full copy, without and with the inherited ones.
@@ -171,12 +171,12 @@ impl Replicator {
         checkpoint::require_data(&self.link).await?;
         checkpoint::require_active(&self.link).await?;
         // A rejected start must not displace a replicator that works.
-        let (rules, accepting) = (self.given(), self.options.accept_new_source);
-        let permit = self.survey(&rules, accepting, Approved::default()).await?;
+        let rules = self.given();
+        let permit = self.survey(&rules, true, Approved::default()).await?;
         Ok(Progress {
             claim: self.claim().await?,
             surveyed: Some((permit, rules)),
-            accepting,
+            starting: true,
             approved: Approved::default(),
             copied: None,
         })
@@ -186,8 +186,12 @@ impl Replicator {
         checkpoint::claim(&self.link, &self.options.identity).await
     }
 
-    async fn survey(&self, rules: &Rules, accepting: bool, earlier: Approved) -> Result<Permit, Error> {
-        let footing = Footing::read(&self.link, rules, self.options.drop_inherited_rules).await?;
+    async fn survey(&self, rules: &Rules, starting: bool, earlier: Approved) -> Result<Permit, Error> {
+        let mut footing = Footing::read(&self.link, rules, self.options.drop_inherited_rules).await?;
+        if starting {
+            footing = footing.starting(&self.link).await?;
+        }
+        let accepting = starting && self.options.accept_new_source;
         if let Some(cause) = footing.rejected.clone().filter(|_| !accepting) {
             return Err(Error::NewSource(cause));
         }
@@ -272,7 +276,7 @@ impl Replicator {
         // The previous leader may have gone on writing until the claim.
         let permit = match surveyed {
             Some((permit, given)) if given == *rules && permit.footing().stored_at == stored_at => permit,
-            _ => self.survey(rules, progress.accepting, progress.approved.clone()).await?,
+            _ => self.survey(rules, progress.starting, progress.approved.clone()).await?,
         };
         *self.refused.lock() = None;
         let footing = permit.footing();
@@ -280,7 +284,7 @@ impl Replicator {
         let writer = Writer::new(self, &footing.rules, claim, 0).await?;
         (progress.copied, progress.approved) = (None, permit.approval());
         let checkpoint = copy::begin(&writer, &permit).await?;
-        progress.accepting = false;
+        progress.starting = false;
         let checkpoint = copy::run(&writer, &permit, checkpoint).await?;
         progress.copied = Some((rules.clone(), footing.rules.clone()));
         progress.approved = Approved::default();

@@ -17,7 +17,11 @@ const CONFIGS: Resource =
 ///
 /// # Errors
 /// A request failed, or any rule is invalid.
-pub async fn load_rules(api: &Api, mut rules: Rules) -> Result<Rules, Error> {
+pub async fn load_rules(api: &Api, rules: Rules) -> Result<Rules, Error> {
+    Ok(add_maps(api, rules).await?.with_fence_of(api).await?)
+}
+
+pub(super) async fn add_maps(api: &Api, mut rules: Rules) -> Result<Rules, Error> {
     let config: Json = api.get(&CONFIGS, &ObjectKey::new("", "default")).await?.unwrap_or_default();
     if let Some(name) = config["spec"]["deterministic"]["rootSecretRef"]["name"].as_str() {
         rules.protect_root_secret(name);
@@ -40,8 +44,8 @@ pub async fn load_rules(api: &Api, mut rules: Rules) -> Result<Rules, Error> {
     }
     for ((_, name), data) in providers {
         for (file, text) in data.as_object().into_iter().flatten() {
-            rules = rules.with(&name, file, text.as_str().unwrap_or_default())?;
+            rules = rules.with_mapped(&name, file, text.as_str().unwrap_or_default())?;
         }
     }
-    Ok(rules.with_fence_of(api).await?)
+    Ok(rules)
 }

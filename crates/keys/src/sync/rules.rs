@@ -93,9 +93,16 @@ pub struct Rule {
     pub pattern: String,
     /// The provider, file and line.
     pub origin: String,
+    /// Whether it is in a ConfigMap, and so needs no flag.
+    #[serde(skip)]
+    mapped: bool,
 }
 
 impl Rule {
+    fn new(kind: RuleKind, pattern: String, origin: &str) -> Self {
+        Self { kind, pattern, origin: origin.to_owned(), mapped: false }
+    }
+
     fn matches(&self, key: &[u8]) -> bool {
         match self.kind {
             RuleKind::IgnoreEqual | RuleKind::SyncEqual => key == self.pattern.as_bytes(),
@@ -222,12 +229,20 @@ impl Rules {
                 return Err(Error::Rules(format!("{origin}: the rules are longer than 1 MiB")));
             }
             let patterns = [line.to_owned()].into_iter().chain(stored);
-            self.rules.extend(patterns.map(|pattern| Rule { kind, pattern, origin: origin.clone() }));
+            self.rules.extend(patterns.map(|pattern| Rule::new(kind, pattern, &origin)));
             if self.rules.len() > MAX_RULES {
                 return Err(Error::Rules(format!("{origin}: there are more than {MAX_RULES} rules")));
             }
         }
         Ok(self)
+    }
+
+    /// The same for a file in a ConfigMap.
+    pub(super) fn with_mapped(self, provider: &str, file: &str, text: &str) -> Result<Self, Error> {
+        let given = self.rules.len();
+        let mut all = self.with(provider, file, text)?;
+        all.rules[given..].iter_mut().for_each(|rule| rule.mapped = true);
+        Ok(all)
     }
 
     /// The providers' rules, with both spellings of custom resources.
@@ -319,11 +334,7 @@ impl Rules {
     /// The same rules, with a sync prefix for everything that an allow list leaves out.
     pub(super) fn without_allow_list(&self) -> Self {
         let mut all = self.clone();
-        all.rules.push(Rule {
-            kind: RuleKind::SyncPrefix,
-            pattern: self.root.clone(),
-            origin: BUILT_IN.to_owned(),
-        });
+        all.rules.push(Rule::new(RuleKind::SyncPrefix, self.root.clone(), BUILT_IN));
         all
     }
 

@@ -123,6 +123,8 @@ impl Survey {
         if endangered.is_empty() && !footing.marked && footing.established.is_none() {
             endangered.extend(local_use(link, footing, revision).await?.map(|key| (key, Harm::Demote)));
         }
+        endangered
+            .extend(footing.dropped.iter().map(|pattern| (Bytes::from(pattern.clone()), Harm::Abandon)));
         // The number of earlier approvals makes an ID worthless once it has been used.
         let mut listed = format!("{} {:?} {:?}", footing.carried.approvals, footing.source, footing.target);
         listed.extend(endangered.iter().map(|(key, harm)| format!("\n{} {key:?}", harm.action())));

@@ -4,6 +4,7 @@ use super::Stopped;
 use super::site::Site;
 use crate::sync::check::{jobs_left_out, left_out};
 use crate::sync::footing::Footing;
+use crate::sync::rule_maps::add_maps;
 use crate::sync::{Link, Rules, load_rules};
 
 /// The rules with which the procedures compare the sites.
@@ -16,12 +17,18 @@ pub(super) struct Coverage {
 }
 
 impl Coverage {
-    /// The command's rules, `own`, apply only if no replicator has recorded any.
+    /// The command's rules, `own`, apply only if no replicator has recorded its flags.
     pub(super) async fn read(link: &Link, own: &Rules, standby: &Site) -> Result<Self, Stopped> {
         let footing = Footing::read(link, own, false).await?;
         let established = footing.established.is_some();
         if let Some(scope) = footing.established.and_then(|pair| pair.scope) {
-            return Ok(Self { rules: scope.rules().clone(), established, assumed: false });
+            // The replicator may have rejected the ConfigMaps as they are now, or may not have read them.
+            let own = add_maps(&standby.api, scope.flags()).await?;
+            return Ok(Self {
+                rules: Footing::read(link, &own, false).await?.rules,
+                established,
+                assumed: false,
+            });
         }
         if established && let Some(status) = standby.marker_status().await? {
             require_namespaces(own, &status.local_namespaces)?;

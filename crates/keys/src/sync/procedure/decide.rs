@@ -7,6 +7,10 @@ use super::step::Step;
 use crate::rotation::role::Role;
 use crate::sync::promotion::Promotion;
 
+const TWO_STANDBYS: &str = "if a failover was interrupted, repeat it with the sites in the same order; otherwise, \
+    promote the site with the newer data with `coffer sync failover --active-lost --force`. \
+    If one site was restored from a snapshot, the other has the newer data";
+
 /// What the API server of one site shows.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Facts {
@@ -198,6 +202,9 @@ pub(super) fn distinct(active: &Facts, standby: &Facts) -> Result<(), Stopped> {
 
 pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result<Vec<Step>, Stopped> {
     distinct(active, standby)?;
+    if active.marker.is_some() && standby.marker.is_some() {
+        return Err(Stopped::refused("both sites are Standby", TWO_STANDBYS));
+    }
     if active.marker.is_some() {
         return Err(Stopped::refused(
             "the cluster given as the Active is a Standby",
@@ -232,7 +239,7 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
     }
     add(is_new && theirs.paused, Step::Resume);
     add(is_new && !standby.replicating && !ours.settled, Step::AwaitDerivedKey);
-    add(!standby.replicating, Step::AwaitReplicator);
+    add(!standby.replicating || state.past.rejected, Step::AwaitReplicator);
     add(!state.verified, Step::Verify);
     add(true, Step::Review);
     add(is_new, Step::FinishPairing);
@@ -324,9 +331,7 @@ fn leave(standby: &Facts, departure: &Departure<'_>) -> Result<Vec<Step>, Stoppe
     distinct(active, standby)?;
     let handover = active.handover_to(standby);
     if active.marker.is_some() && handover.is_none() {
-        let advice =
-            "check the order of the sites; to promote this Standby anyway, add --active-lost --force";
-        return Err(Stopped::refused("the cluster given as the Active is a Standby", advice));
+        return Err(Stopped::refused("both sites are Standby", TWO_STANDBYS));
     }
     if !past.established {
         let advice = "complete the pair with: coffer sync pair";

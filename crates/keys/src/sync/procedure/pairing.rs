@@ -188,7 +188,10 @@ impl<'a> Pairing<'a> {
         let rules = load_rules(&self.standby.api, self.rules.clone()).await?;
         let plan = plan(&self.link, &rules, &options).await?;
         let flags = plan_flags(&plan, options.prune);
-        if !flags.is_empty() {
+        if self.standby.facts(&*self.link.clock).await?.replicating {
+            entry.notes.push("First stop the running replicator, whose copy does not apply.".to_owned());
+        }
+        if !flags.is_empty() || plan.stops {
             entry.notes.extend(plan.to_string().lines().map(str::to_owned));
         }
         entry.commands.push(format!("{}{flags}", self.settings.replicator_command));
@@ -243,10 +246,12 @@ impl<'a> Pairing<'a> {
 
 /// The flags with which the replicator carries out `plan`.
 pub(super) fn plan_flags(plan: &Plan, prune: bool) -> String {
+    // The command that was printed is started as it is, so it must not confirm what it has left out.
+    let approves = !plan.lacks_flags() && (plan.stops || (prune && plan.needs_approval()));
     let flags = [
         (plan.new_source.is_some(), " --accept-new-source".to_owned()),
         (prune, " --prune".to_owned()),
-        (plan.stops || (prune && plan.needs_approval()), format!(" --approve {}", plan.id)),
+        (approves, format!(" --approve {}", plan.id)),
     ];
     flags.into_iter().filter_map(|(needed, flag)| needed.then_some(flag)).collect()
 }

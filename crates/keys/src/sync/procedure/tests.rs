@@ -93,6 +93,13 @@ fn a_cluster_is_marked_only_with_a_proof() {
 }
 
 #[test]
+fn two_standbys_get_a_way_on() {
+    let (_, standby) = sites();
+    check(pair(&running("a", Role::Standby), &standby, &state(ESTABLISHED)), "!newer data");
+    check(planned(&running("a", Role::Standby), &standby, ESTABLISHED), "!newer data");
+}
+
+#[test]
 fn only_an_unfinished_pairing_changes_settings() {
     let (active, mut standby) = (running("a", Role::Active), running("b", Role::Standby));
     standby.rotation.as_mut().expect("set up").paused = true;
@@ -116,7 +123,7 @@ fn a_planned_failover_continues_from_each_state() {
         &format!("Pause Compare HandOver AwaitFence CompareAgain Announce AwaitLease Promote {END}"),
     );
     active.marker = Some(Marker { handover: Some(("c".into(), 5)), ..Marker::default() });
-    check(planned(&active, &standby, ESTABLISHED), "!Active is a Standby");
+    check(planned(&active, &standby, ESTABLISHED), "!both sites are Standby");
     active.marker = Some(Marker { handover: Some(("b".into(), 5)), ..Marker::default() });
     (active.fenced, standby.replicating, standby.promotion) = (true, false, Some(Promotion::default()));
     check(planned(&active, &standby, ESTABLISHED), &format!("CompareAgain Promote {END}"));
@@ -186,11 +193,12 @@ fn a_marker_does_not_give_up_the_copy_of_another_active() {
     standby.marker = Some(Marker { pairing: Some("lost".into()), ..Marker::default() });
     check(pair(&rebuilt, &standby, &state(past)), "!--demote b@7");
     let confirmed = PairState { confirmation: Some("b@7".into()), ..state(past) };
-    for state in [confirmed, state(Past { reversed: true, ..past }), state(Past::default())] {
-        check(pair(&rebuilt, &standby, &state), "Mark Verify Review FinishPairing");
+    for state in [confirmed, state(Past { reversed: true, ..past })] {
+        check(pair(&rebuilt, &standby, &state), "Mark AwaitReplicator Verify Review FinishPairing");
     }
+    check(pair(&rebuilt, &standby, &state(Past::default())), "Mark Verify Review FinishPairing");
     standby.marker = Some(Marker { pairing: Some("a".into()), ..Marker::default() });
-    check(pair(&rebuilt, &standby, &state(past)), "Verify Review FinishPairing");
+    check(pair(&rebuilt, &standby, &state(past)), "AwaitReplicator Verify Review FinishPairing");
 }
 
 #[test]

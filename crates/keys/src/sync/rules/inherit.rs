@@ -84,7 +84,7 @@ impl Rules {
         self.rules.retain(|rule| rule.origin != INHERITED);
         let rules: BTreeSet<_> = heritage.values().flat_map(|settings| &settings.rules).collect();
         for (kind, pattern) in rules.into_iter().filter(|(_, pattern)| pattern.starts_with(&self.root)) {
-            self.rules.push(Rule { kind: *kind, pattern: pattern.clone(), origin: INHERITED.to_owned() });
+            self.rules.push(Rule::new(*kind, pattern.clone(), INHERITED));
         }
         let lists: Vec<_> =
             heritage.values().filter_map(|settings| settings.local_namespaces.as_ref()).collect();
@@ -114,6 +114,25 @@ impl Rules {
         let shared = own.iter().filter(|name| !all.contains(name));
         let shared = shared.map(|name| format!("namespace {name} (replicated)"));
         rules.chain(local).chain(shared).collect()
+    }
+
+    /// The namespaces and patterns that only flags selected in this site's last `scope`, and that nothing selects now.
+    ///
+    /// An omitted flag is no decision, unlike an ignore rule or a list of namespaces.
+    pub(in crate::sync) fn dropped_since(&self, scope: &Scope) -> Vec<String> {
+        let (before, kept) = (scope.rules(), self.patterns());
+        let omitted = before.own_settings().local_namespaces.is_some()
+            && self.own_settings().local_namespaces.is_none();
+        let names =
+            self.local_namespaces.iter().filter(|name| omitted && !before.local_namespaces.contains(name));
+        let is_dropped = |rule: &&Rule| {
+            let key = rule.pattern.as_bytes();
+            (rule.kind.copies() && !rule.mapped && !kept.contains(&(rule.kind, rule.pattern.as_str())))
+                && (before.copies(key) && !self.copies(key))
+                && !self.rules.iter().any(|own| !own.kind.copies() && own.pattern == rule.pattern)
+        };
+        let patterns = before.own_rules().filter(is_dropped).map(|rule| rule.pattern.clone());
+        names.map(|name| format!("{}namespaces/{name}", self.root)).chain(patterns).collect()
     }
 
     /// One sentence for each setting that stops the replication of something in `scope`.

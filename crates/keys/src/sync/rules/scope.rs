@@ -8,9 +8,9 @@ use super::inherit::Heritage;
 use super::{Defaults, Rule, RuleKind, Rules};
 
 /// The origin of a recorded rule.
-const RECORDED: &str = "checkpoint";
+const RECORDED: &str = "a recorded rule";
 
-/// What a set of rules replicates, regardless of their order and of the files that they are in.
+/// What a set of rules replicates, regardless of their order and of the files or ConfigMaps that they are in.
 ///
 /// Its patterns take at most 1 MiB, and as much again for each scope that was inherited.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +25,9 @@ struct Record {
     local_namespaces: BTreeSet<String>,
     protected: BTreeSet<String>,
     rules: BTreeSet<(RuleKind, String)>,
+    /// Those of `rules` that are only in ConfigMaps.
+    #[serde(default)]
+    mapped: BTreeSet<(RuleKind, String)>,
     #[serde(default)]
     inherited: Heritage,
 }
@@ -38,6 +41,13 @@ impl Scope {
     /// Rules that replicate the same keys.
     pub(in crate::sync) fn rules(&self) -> &Rules {
         &self.0
+    }
+
+    /// The rules that the replicator's flags gave it.
+    pub(in crate::sync) fn flags(&self) -> Rules {
+        let mut rules = self.0.clone().with_heritage(Heritage::new());
+        rules.rules.retain(|rule| !rule.mapped);
+        rules
     }
 
     /// Whether the key is replicated.
@@ -54,8 +64,13 @@ impl Rules {
 
 impl From<Scope> for Record {
     fn from(Scope(rules): Scope) -> Self {
+        let [given, mapped]: [BTreeSet<_>; 2] = [false, true].map(|mapped| {
+            let own = rules.own_rules().filter(|rule| rule.mapped == mapped);
+            own.map(|rule| (rule.kind, rule.pattern.clone())).collect()
+        });
         Self {
-            rules: rules.own_rules().map(|rule| (rule.kind, rule.pattern.clone())).collect(),
+            rules: &given | &mapped,
+            mapped: &mapped - &given,
             root: rules.root,
             defaults: rules.defaults,
             local_namespaces: rules.own_namespaces.into_iter().collect(),
@@ -66,10 +81,14 @@ impl From<Scope> for Record {
 }
 
 impl From<Record> for Scope {
-    fn from(Record { root, defaults, local_namespaces, protected, rules, inherited }: Record) -> Self {
+    fn from(
+        Record { root, defaults, local_namespaces, protected, rules, mapped, inherited }: Record,
+    ) -> Self {
         let rules = rules.into_iter().filter(|(_, pattern)| pattern.starts_with(&root));
+        let rule =
+            |it: (RuleKind, String)| Rule { mapped: mapped.contains(&it), ..Rule::new(it.0, it.1, RECORDED) };
         let own = Rules {
-            rules: rules.map(|(kind, pattern)| Rule { kind, pattern, origin: RECORDED.to_owned() }).collect(),
+            rules: rules.map(rule).collect(),
             local_namespaces: Vec::new(),
             own_namespaces: local_namespaces.into_iter().collect(),
             heritage: Heritage::new(),
@@ -97,6 +116,17 @@ mod tests {
         let stored: Scope = serde_json::from_slice(&serde_json::to_vec(&scope).unwrap()).unwrap();
         assert_eq!(stored, scope);
         assert!(!stored.copies(b"/registry/roles/a/x") && stored.copies(b"/registry/roles/a/z"));
+    }
+
+    #[test]
+    fn a_rule_that_was_deleted_from_a_config_map_is_no_omitted_flag() {
+        let (key, plain) = ("/registry/secrets/default/a", Rules::builtin(ROOT));
+        let given = plain.clone().with("directory", "sync-equal.txt", key).unwrap();
+        for (rules, dropped) in [(&plain, vec![]), (&given, vec![key])] {
+            let scope = rules.clone().with_mapped("map", "sync-equal.txt", key).unwrap().scope();
+            assert_eq!(plain.dropped_since(&scope), dropped);
+            assert_eq!(scope.flags().scope(), rules.scope());
+        }
     }
 
     #[test]

@@ -94,6 +94,43 @@ fn a_setting_ends_when_it_is_deleted_where_it_was_written() {
 }
 
 #[test]
+fn a_start_that_lacks_a_flag_of_the_last_one_needs_approval_to_copy_less() {
+    let cases = [
+        (local("site"), "/registry/namespaces/default"),
+        (rule("sync-equal.txt", KEYS[0]), KEYS[0]),
+        (rule("sync-prefix-file.txt", "snapshot.storage.k8s.io/volumesnapshots/"), "volumesnapshots/"),
+    ];
+    for ((rules, named), round_trip) in cases.iter().flat_map(|case| [(case, false), (case, true)]) {
+        let mut sites = paired(rules.clone());
+        replicated(&mut sites);
+        if round_trip {
+            let mut back = reverse(&sites, Rules::builtin(ROOT));
+            replicated(&mut back);
+            sites = reverse(&back, Rules::builtin(ROOT));
+        }
+        sites.rules = Rules::builtin(ROOT);
+        let refusal = sites.refusal();
+        assert!(refusal.contains("Would stop replicating") && refusal.contains(named), "{refusal}");
+        assert!(!replicated(&mut sites).contains(&KEYS[0]));
+        assert!(!sites.plan().needs_approval());
+    }
+}
+
+#[test]
+fn a_setting_that_is_written_down_needs_no_approval_to_copy_less() {
+    for (old, new) in [
+        (local("site"), local("site,default")),
+        (rule("sync-equal.txt", KEYS[0]), rule("ignore-equal.txt", KEYS[0])),
+        (rule("sync-prefix-file.txt", "secrets/shop/"), Rules::builtin(ROOT)),
+    ] {
+        let mut sites = paired(old);
+        replicated(&mut sites);
+        sites.rules = new;
+        assert!(!sites.plan().needs_approval(), "{}", sites.plan());
+    }
+}
+
+#[test]
 fn a_conflict_keeps_the_key_local_and_is_reported() {
     for (old, new, key, named) in [
         (local("site"), local("default,coffer"), KEYS[0], "default"),

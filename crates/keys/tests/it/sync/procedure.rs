@@ -142,6 +142,33 @@ async fn a_failover_accepts_only_another_ca_in_an_encrypted_token_and_spares_loc
 }
 
 #[tokio::test]
+async fn a_failover_does_not_hand_over_while_a_rule_is_invalid_or_not_applied() {
+    for (file, expected) in [("ignore-prefix.txt", "RulesInvalid"), ("sync-equal.txt", "timed out")] {
+        let (pair, apis) = established().await;
+        pair.source.put("secrets/site/db", "k8s:enc:aesgcm:v1:key_1:one").await;
+        let map = json!({"metadata": {"name": "rules"}, "data": {file: "/registry/secrets/site/db"}});
+        apis[1].put("/api/v1/namespaces/kube-system/configmaps/etcd-sync-ignore-text", map);
+        let (clock, mut show) = (SystemClock::new(), |_: &Entry| {});
+        let failover =
+            Failover::planned(apis.each_ref().map(Objects::site), pair.link(), Rules::builtin(ROOT));
+        // A comparison waits 3 s for the stopped replicator.
+        let stopped = Box::pin(failover.run(Run::new(&clock, Duration::from_secs(8), &mut show))).await;
+        let error = stopped.expect_err("not promoted").to_string();
+        assert!(error.contains(expected), "{error}");
+        assert!(apis[0].get(MARKER).is_none() && apis[1].get(MARKER).is_some());
+    }
+}
+
+#[tokio::test]
+async fn a_pairing_does_not_approve_the_loss_of_the_replicators_flags() {
+    let (mut pair, apis) = established().await;
+    pair.rules = Rules::builtin(ROOT);
+    let steps = pairing(&pair, &apis, true).await;
+    let step = steps.iter().find(|step| step.notes.iter().any(|it| it.contains("Would stop replicating")));
+    assert_eq!(step.expect("a plan").commands, [""]);
+}
+
+#[tokio::test]
 async fn a_pairing_ends_only_the_pause_of_a_failover() {
     for (pause, left) in [("failover", Json::Null), ("true", json!("true"))] {
         let (pair, apis) = established().await;

@@ -75,17 +75,10 @@ impl Config {
         !matches!(annotation(&self.object, PAUSE), "" | "false")
     }
 
-    /// The request annotation: `rotate/ID`, `emergency/ID` or `rollback/REVISION/ID`.
+    /// The request annotation.
     pub(super) fn request(&self) -> Option<(&str, Request)> {
         let id = annotation(&self.object, REQUEST);
-        let mut parts = id.split('/');
-        let request = match parts.next()? {
-            "rotate" => Request::Rotate,
-            "emergency" => Request::Emergency,
-            "rollback" => Request::Rollback(parts.next()?.parse().ok()?),
-            _ => return None,
-        };
-        Some((id, request))
+        Some((id, Request::parse(id)?))
     }
 
     /// Merges into the status, unless the object has changed since it was read.

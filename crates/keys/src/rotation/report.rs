@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::Error;
 use super::kinds::{Config, annotation, list};
 use super::layout::{KeyId, distinct, names};
-use super::machine::{Approval, Strategy};
+use super::machine::{Approval, Request, Strategy};
 use super::role::{self, Role};
 use super::spec::format_millis;
 use super::status::{Condition, DeployState, HistoryEntry, NodeStatus, STALE_AFTER, is_recent};
@@ -97,6 +97,8 @@ pub struct Report {
     pub last_request: String,
     /// The reason for rejecting that request.
     pub rejection: Option<String>,
+    #[serde(skip)]
+    rollback: Option<u64>,
 }
 
 /// The settings and measurements of derived keys.
@@ -277,12 +279,26 @@ impl Report {
             pending_request,
             last_request: state.request.clone(),
             rejection: state.rejection.clone(),
+            rollback: state.rollback(),
         }
     }
 
     /// Whether the request was accepted and all work is done.
     pub fn finished(&self, request: &str) -> bool {
         self.last_request == request && self.rejection.is_none() && self.phase == Phase::Idle
+    }
+
+    /// The request that the manager has not taken up yet.
+    pub fn queued(&self) -> Option<Request> {
+        Request::parse(self.pending_request.as_deref()?)
+    }
+
+    /// The revision of a rollback that is requested or under way.
+    pub fn unfinished_rollback(&self) -> Option<u64> {
+        match self.queued() {
+            Some(Request::Rollback(revision)) => Some(revision),
+            _ => self.rollback,
+        }
     }
 
     /// Whether a manager has written the status in the last five minutes.
@@ -292,7 +308,8 @@ impl Report {
 
     /// Previews the next rotation, or a rollback to a revision.
     pub fn preview(&self, rollback: Option<u64>) -> Preview {
-        let revision = rollback.or(self.target_revision).unwrap_or(self.next_revision);
+        let joins = self.rollback.is_none() && self.queued() != Some(Request::Emergency);
+        let revision = rollback.or(self.target_revision.filter(|_| joins)).unwrap_or(self.next_revision);
         let key = format!("key_{revision}");
         let mut prepared: Vec<String> = self.keys.iter().map(|key| key.name.clone()).collect();
         if !prepared.contains(&key) {

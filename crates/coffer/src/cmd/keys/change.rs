@@ -49,7 +49,7 @@ async fn set_up(cluster: &Cluster<'_>, flags: &Change) -> Result<Exit, Failure> 
 pub(super) async fn rollback(cluster: &Cluster<'_>, flags: &Rollback) -> Result<Exit, Failure> {
     let report = active_report(cluster).await?;
     let loaded = || report.keys.iter().filter(|key| key.loaded).filter_map(|key| key.revision);
-    let limit = report.revision + u64::from(report.target_revision.is_some());
+    let limit = report.revision + u64::from(report.target_revision.is_some() || report.queued().is_some());
     let is_recorded = |event: &str, revision| {
         report.history.iter().any(|entry| entry.event == event && entry.keys == format!("key_{revision}"))
     };
@@ -60,7 +60,9 @@ pub(super) async fn rollback(cluster: &Cluster<'_>, flags: &Rollback) -> Result<
         Some(to) => {
             loaded().find(|revision| *revision == to).ok_or(format!("key_{to} is not loaded on every node"))
         }
-        None => last_writer(loaded().filter(|revision| *revision < limit), is_recorded)
+        None => report
+            .unfinished_rollback()
+            .or_else(|| last_writer(loaded().filter(|revision| *revision < limit), is_recorded))
             .ok_or("no earlier revision has been the write key; --to selects any loaded one".to_owned()),
     };
     let revision =
@@ -127,7 +129,13 @@ async fn submit(
     if report.paused {
         return Err(paused());
     }
-    let id = cluster.check(control::request(&cluster.api, request, &SystemRandom::new()).await)?;
+    // A new request would replace the queued one, which does all that this one asks for.
+    let joins =
+        request == Request::Rotate && matches!(report.queued(), Some(Request::Rotate | Request::Emergency));
+    let id = match report.pending_request.clone().filter(|_| joins) {
+        Some(queued) => queued,
+        None => cluster.check(control::request(&cluster.api, request, &SystemRandom::new()).await)?,
+    };
     conclude(cluster, &flags.wait, Some(&id), &format!("Requested {} as the write key.", preview.key)).await
 }
 

@@ -128,6 +128,34 @@ fn a_rollback_passes_over_a_key_that_was_cancelled() {
     assert_eq!(cluster.settle(), "key_1 key_3 key_2 aescbc/key1");
 }
 
+#[test]
+fn a_request_that_follows_another_before_the_manager_acts_does_what_was_asked() {
+    let mut cluster = Cluster::start(1, false);
+    cluster.keys("init --prune-delay=0s --rate=1000", 0);
+    cluster.settle();
+    cluster.keys("rotate --wait", 0);
+    for (commands, key) in [
+        (["rotate", "rollback"], "key_2"),
+        (["rollback", "rollback"], "key_1"),
+        (["rotate --emergency", "rotate"], "key_3"),
+    ] {
+        cluster.kill_managers();
+        for command in commands {
+            cluster.keys(command, 0);
+        }
+        cluster.managers.push(cluster.manager(""));
+        assert!(cluster.settle().starts_with(key), "{commands:?}");
+    }
+    assert!(cluster.keys("history", 0).contains("emergency"));
+
+    // The manager has taken the rollback up, and waits for the agent.
+    cluster.agents.drain(..).for_each(|mut agent| agent.kill());
+    cluster.keys("rollback --to=1", 0);
+    cluster.status("the rollback", |status| status["rotation"]["request"].to_string().contains("rollback"));
+    assert!(cluster.keys("rollback", 0).contains("Requested key_1"));
+    assert!(cluster.keys("rotate", 0).contains("Requested key_4"));
+}
+
 /// Denies updates of one key Secret, and quotes the key in its message.
 const DENY: &str = "
 apiVersion: admissionregistration.k8s.io/v1

@@ -65,6 +65,7 @@ impl Machine {
         let (target, cause) = match request {
             _ if view.policy.paused => return reject("rotation is paused; run: coffer keys resume"),
             _ if view.policy.strategy == Strategy::Plaintext => return reject("spec.type is identity"),
+            Request::Rotate if view.state.rollback().is_some() => return None,
             Request::Rotate if view.state.target.is_some() => return Some(acknowledge(view, id, None)),
             Request::Rotate if view.state.unmigrated && view.state.plan.write.is_some() => return None,
             Request::Rotate if self.can_audit && self.counts.is_none() => return Some(Step::Audit),
@@ -131,7 +132,14 @@ impl Machine {
                     None => Step::Wait(Wait::Approval),
                 }
             }
-            _ => view.save(Event::Promoted(key.clone()), |state| state.promote(key)),
+            _ => view.save(Event::Promoted(key.clone()), |state| {
+                // A cancellation leaves the write key its age, unless that would start the rotation again.
+                let is_kept = state.plan.write.as_ref() == Some(key);
+                let kept_since =
+                    state.rotated_at.filter(|at| is_kept && view.since(*at) < view.policy.interval);
+                state.promote(key);
+                state.rotated_at = kept_since;
+            }),
         }
     }
 }

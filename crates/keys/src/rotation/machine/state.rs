@@ -3,7 +3,7 @@
 use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::Node;
+use super::{Node, Request};
 use crate::rotation::layout::{KeyId, Plan, distinct};
 use crate::rotation::role::Role;
 use crate::sync::pair::PublishedKey;
@@ -59,6 +59,17 @@ impl State {
             check_value: key.check_value,
         };
         keys.into_iter().map(publish).collect()
+    }
+
+    /// The revision of a rollback that has been accepted, and has not finished its migration.
+    pub(crate) fn rollback(&self) -> Option<u64> {
+        let requested = |revision| Request::parse(&self.request) == Some(Request::Rollback(revision));
+        match &self.target {
+            Some(Target { revision, approved, .. }) => {
+                (*approved && (requested(*revision) || *revision <= self.revision)).then_some(*revision)
+            }
+            None => (self.unmigrated && requested(self.revision)).then_some(self.revision),
+        }
     }
 
     /// Starts the next generation of the plan.

@@ -78,6 +78,19 @@ pub enum Request {
     Rollback(u64),
 }
 
+impl Request {
+    /// Reads the ID of a request: `rotate/…`, `emergency/…` or `rollback/REVISION/…`.
+    pub(crate) fn parse(id: &str) -> Option<Self> {
+        let mut parts = id.split('/');
+        match parts.next()? {
+            "rotate" => Some(Self::Rotate),
+            "emergency" => Some(Self::Emergency),
+            "rollback" => parts.next()?.parse().ok().map(Self::Rollback),
+            _ => None,
+        }
+    }
+}
+
 /// One observation of the cluster.
 #[derive(Debug, Clone, Copy)]
 pub struct View<'a> {

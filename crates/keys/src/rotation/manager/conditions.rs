@@ -100,7 +100,10 @@ pub(super) fn root_problem(observed: &Observed) -> Option<Problem> {
         .as_ref()
         .err()
         .filter(|problem| problem.reason == "KeyCheckMismatch")
-        .cloned()
+        .map(|Problem { reason, message }| {
+            let advice = "put that root back, or keep this one with: coffer keys init --dimension NEW";
+            Problem::new(reason, format!("{message}; {advice}"))
+        })
 }
 
 /// The reason for which no revision may be chosen. A restored etcd has old reports, which lack later revisions.

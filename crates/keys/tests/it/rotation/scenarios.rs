@@ -157,6 +157,38 @@ fn requests_join_replace_or_cancel_a_pending_rotation() {
 }
 
 #[test]
+fn a_rotation_follows_a_pending_rollback_instead_of_joining_it() {
+    let mut site = installed(Strategy::Random);
+    expect(&mut site, Some(Request::Rotate), "Idle", "key_2 key_1 aescbc/key1");
+    // Back, and then forward to a key that has written before.
+    for revision in [1, 2] {
+        let mut blocked = site.clone();
+        blocked.restart(1, false);
+        blocked.request(Request::Rollback(revision));
+        run(&mut blocked);
+        assert!(blocked.state.target.is_some());
+        blocked.request(Request::Rotate);
+        run(&mut blocked);
+        blocked.restart(1, true);
+        assert_eq!((run(&mut blocked).as_str(), blocked.state.revision), ("Idle", 3));
+        expect(&mut site, Some(Request::Rollback(1)), "Idle", "key_1 key_2 aescbc/key1");
+    }
+}
+
+#[test]
+fn a_cancelled_rotation_postpones_the_next_only_if_that_is_due() {
+    let mut site = installed(Strategy::Deterministic(Approval::Manual));
+    let rotated_at = site.state.rotated_at;
+    expect(&mut site, Some(Request::Rotate), "Approval", "key_1 key_2 aescbc/key1");
+    expect(&mut site, Some(Request::Rollback(1)), "Idle", "key_1 key_2 aescbc/key1");
+    assert_eq!(site.state.rotated_at, rotated_at);
+    site.wall_offset = 8 * DAY;
+    assert_eq!(run(&mut site), "Approval");
+    site.request(Request::Rollback(1));
+    assert_eq!(run(&mut site), "Idle");
+}
+
+#[test]
 fn weeks_of_pause_cause_one_rotation() {
     let mut site = installed(Strategy::Random);
     (site.policy.paused, site.wall_offset) = (true, 50 * DAY);

@@ -136,7 +136,12 @@ impl Site {
     }
 
     pub(super) fn request(&mut self, request: Request) {
-        self.request = Some((format!("{}/{}", self.state.serial, self.seconds), request));
+        let verb = match request {
+            Request::Rotate => "rotate".to_owned(),
+            Request::Emergency => "emergency".to_owned(),
+            Request::Rollback(revision) => format!("rollback/{revision}"),
+        };
+        self.request = Some((format!("{verb}/{}/{}", self.state.serial, self.seconds), request));
     }
 
     pub(super) fn crash_manager(&mut self) {

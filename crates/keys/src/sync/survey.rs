@@ -297,7 +297,7 @@ impl Judge {
             // Backups of the target may need the key that such a bundle yields.
             Entry::Surplus(item) if item.key.starts_with(&link.key(BUNDLES)) => Verdict::Settled,
             Entry::Surplus(_) if rules.left_to_controllers(entry) => Verdict::Settled,
-            Entry::Surplus(item) => self.surplus(item),
+            Entry::Surplus(item) => self.surplus(link, item),
         }
     }
 
@@ -349,13 +349,16 @@ impl Judge {
         }
     }
 
-    fn surplus(&self, item: &KeyValue) -> Verdict {
+    fn surplus(&self, link: &Link, item: &KeyValue) -> Verdict {
         let footing = &self.footing;
         match self.tracking(&item.key) {
             _ if !self.prune && (footing.marked || footing.established.is_some()) => Verdict::Settled,
             _ if !self.prune => Verdict::Unproven(Harm::Demote),
+            // The approved plan did not list the volumes of the target's Pods.
             Some((Checkpoint { record: Some(record), .. }, history))
-                if item.mod_revision <= record.prunable && history != History::Unknown =>
+                if item.mod_revision <= record.prunable
+                    && history != History::Unknown
+                    && !is_volume(link, &item.key) =>
             {
                 Verdict::Harmless
             }

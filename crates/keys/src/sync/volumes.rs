@@ -73,7 +73,7 @@ impl Volumes<'_> {
         let Writer { link, replicator, .. } = self.0;
         let (mut changes, mut leaving) = (Vec::with_capacity(received.len()), HashSet::new());
         for change in received {
-            if self.hits_ephemeral_claim(change).await? {
+            if self.hits_ephemeral_claim(change).await? && !leaving.contains(&change.key) {
                 continue;
             }
             if self.takes_claims_away(change).await? {

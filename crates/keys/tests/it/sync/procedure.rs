@@ -14,6 +14,7 @@ use super::*;
 const MARKER: &str = "/api/v1/namespaces/kube-public/configmaps/etcd-sync";
 const STORED_MARKER: &str = "configmaps/kube-public/etcd-sync";
 const CONFIG: &str = "/apis/cluster.alauda.io/v1alpha1/etcdencryptionconfigs/default";
+const RULES: &str = "/api/v1/namespaces/kube-system/configmaps/etcd-sync-ignore-text";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Objects by their paths, and the number of requests for the token. A patch replaces the top-level fields that it has.
@@ -111,8 +112,13 @@ async fn pairing(pair: &Pair, apis: &[Objects; 2], dry_run: bool) -> Vec<Entry> 
 
 #[tokio::test]
 async fn a_failover_accepts_only_another_ca_in_an_encrypted_token_and_spares_local_namespaces() {
-    for (token, promotes) in [("YQ==", true), ("Yg==", false)] {
+    // The last case has a rule that the stopped replicator has not applied.
+    for (token, rule, promotes) in
+        [("YQ==", "", true), ("Yg==", "", false), ("YQ==", "/registry/secrets/site/db", false)]
+    {
         let (pair, apis) = established().await;
+        pair.source.put("secrets/site/db", "k8s:enc:aesgcm:v1:key_1:one").await;
+        apis[1].put(RULES, json!({"metadata": {"name": "rules"}, "data": {"sync-equal.txt": rule}}));
         pair.target.put("secrets/shop/token", "k8s:enc:aesgcm:v1:key_1:other").await;
         for (api, (ca, token)) in apis.iter().zip([("YQ==", "YQ=="), ("Yg==", token)]) {
             let (kind, data) = ("kubernetes.io/service-account-token", json!({"ca.crt": ca, "token": token}));
@@ -142,21 +148,13 @@ async fn a_failover_accepts_only_another_ca_in_an_encrypted_token_and_spares_loc
 }
 
 #[tokio::test]
-async fn a_failover_does_not_hand_over_while_a_rule_is_invalid_or_not_applied() {
-    for (file, expected) in [("ignore-prefix.txt", "RulesInvalid"), ("sync-equal.txt", "timed out")] {
-        let (pair, apis) = established().await;
-        pair.source.put("secrets/site/db", "k8s:enc:aesgcm:v1:key_1:one").await;
-        let map = json!({"metadata": {"name": "rules"}, "data": {file: "/registry/secrets/site/db"}});
-        apis[1].put("/api/v1/namespaces/kube-system/configmaps/etcd-sync-ignore-text", map);
-        let (clock, mut show) = (SystemClock::new(), |_: &Entry| {});
-        let failover =
-            Failover::planned(apis.each_ref().map(Objects::site), pair.link(), Rules::builtin(ROOT));
-        // A comparison waits 3 s for the stopped replicator.
-        let stopped = Box::pin(failover.run(Run::new(&clock, Duration::from_secs(8), &mut show))).await;
-        let error = stopped.expect_err("not promoted").to_string();
-        assert!(error.contains(expected), "{error}");
-        assert!(apis[0].get(MARKER).is_none() && apis[1].get(MARKER).is_some());
-    }
+async fn a_failover_does_not_hand_over_while_a_rule_is_invalid() {
+    let (pair, apis) = established().await;
+    apis[1].put(RULES, json!({"metadata": {"name": "rules"}, "data": {"ignore-prefix.txt": ""}}));
+    let (clock, mut show) = (SystemClock::new(), |_: &Entry| {});
+    let failover = Failover::planned(apis.each_ref().map(Objects::site), pair.link(), Rules::builtin(ROOT));
+    let error = Box::pin(failover.run(Run::new(&clock, TIMEOUT, &mut show))).await.expect_err("not promoted");
+    assert!(error.to_string().contains("RulesInvalid") && apis[0].get(MARKER).is_none(), "{error}");
 }
 
 #[tokio::test]

@@ -226,3 +226,33 @@ fn the_watch_leaves_the_claim_and_the_volume_of_a_pod_of_the_standby() {
     process.settle();
     assert_eq!(state(), before);
 }
+
+#[test]
+fn a_resumed_prune_leaves_the_volume_of_a_pod_of_the_standby() {
+    let mut sites = with_volumes();
+    sites.source.delete(VOLUME);
+    sites.target.put(CLAIM, owned_claim("v1", "Pod"));
+    sites.target.put(VOLUME, volume("shop", "Bound"));
+    sites.target.put("secrets/shop/surplus", "old");
+    sites.options.prune = true;
+    sites.approve();
+    let mut process = sites.start();
+    while sites.target.snapshot().get(CHECKPOINT, i64::MAX).is_none() {
+        process.step().expect("approved");
+    }
+    drop(process);
+    assert!(sites.target.value("secrets/shop/surplus").is_some(), "the copy was not interrupted");
+    sites.synced();
+    assert!(sites.target.value(VOLUME).is_some() && sites.target.value("secrets/shop/surplus").is_none());
+}
+
+#[test]
+fn a_claim_that_replaces_the_one_of_a_pod_is_deleted_with_its_original() {
+    let sites = with_volumes();
+    let mut process = sites.synced();
+    sites.target.put(CLAIM, owned_claim("v1", "Pod"));
+    sites.source.put(CLAIM, object("other"));
+    sites.source.delete(CLAIM);
+    process.settle();
+    assert_eq!(sites.target.value(CLAIM), None);
+}

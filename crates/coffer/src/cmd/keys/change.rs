@@ -25,6 +25,9 @@ pub(super) async fn rotate(cluster: &Cluster<'_>, flags: &Rotate) -> Result<Exit
         return set_up(cluster, &flags.change).await;
     }
     let mut report = active_report(cluster).await?;
+    if !flags.emergency && !flags.change.dry_run {
+        report = cluster.after_queued_rollback(report, flags.change.wait.timeout).await?;
+    }
     if flags.emergency {
         (report.target_revision, report.deterministic) = (None, None);
     }
@@ -129,14 +132,25 @@ async fn submit(
     if report.paused {
         return Err(paused());
     }
-    // A new request would replace the queued one, which does all that this one asks for.
-    let joins =
-        request == Request::Rotate && matches!(report.queued(), Some(Request::Rotate | Request::Emergency));
-    let id = match report.pending_request.clone().filter(|_| joins) {
-        Some(queued) => queued,
+    let id = match joined(report, request) {
+        Some(id) => id.to_owned(),
         None => cluster.check(control::request(&cluster.api, request, &SystemRandom::new()).await)?,
     };
     conclude(cluster, &flags.wait, Some(&id), &format!("Requested {} as the write key.", preview.key)).await
+}
+
+/// The ID of an unfinished request that does all that `request` asks for. A new one would replace it.
+fn joined(report: &Report, request: Request) -> Option<&str> {
+    match (request, report.queued()) {
+        (Request::Rotate, Some(Request::Rotate | Request::Emergency)) => report.pending_request.as_deref(),
+        (Request::Rollback(_), Some(queued)) if queued == request => report.pending_request.as_deref(),
+        (Request::Rollback(revision), None)
+            if report.unfinished_rollback() == Some(revision) && report.rejection.is_none() =>
+        {
+            Some(&report.last_request)
+        }
+        _ => None,
+    }
 }
 
 fn warn(report: &Report) {

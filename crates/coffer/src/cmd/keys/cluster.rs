@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use coffer_keys::rotation::Error;
+use coffer_keys::rotation::control::Request;
 use coffer_keys::rotation::report::{self, Phase, Report};
 use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
@@ -114,6 +115,26 @@ impl<'a> Cluster<'a> {
                 .sleep(((now - started) / 5).clamp(Duration::from_millis(200), Duration::from_secs(1)))
                 .await;
         }
+    }
+
+    /// Waits until the manager has taken up a rollback, which the next request would otherwise replace.
+    pub(super) async fn after_queued_rollback(
+        &self,
+        mut report: Report,
+        timeout: Option<Duration>,
+    ) -> Result<Report, Failure> {
+        let deadline = self.clock.monotonic().saturating_add(timeout.unwrap_or(PROBLEM_TIMEOUT));
+        while matches!(report.queued(), Some(Request::Rollback(_))) {
+            if deadline <= self.clock.monotonic() {
+                return Err(Failure::timed_out(
+                    "the manager has not taken up the rollback; nothing was requested",
+                )
+                .next("make sure that coffer keys run is running, and repeat the command"));
+            }
+            self.clock.sleep(Duration::from_millis(200)).await;
+            report = self.report().await?;
+        }
+        Ok(report)
     }
 
     /// A reason to stop waiting, and how long it is tolerated.

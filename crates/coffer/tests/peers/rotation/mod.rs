@@ -152,8 +152,17 @@ fn a_request_that_follows_another_before_the_manager_acts_does_what_was_asked() 
     cluster.agents.drain(..).for_each(|mut agent| agent.kill());
     cluster.keys("rollback --to=1", 0);
     cluster.status("the rollback", |status| status["rotation"]["request"].to_string().contains("rollback"));
+    let request = || {
+        cluster.get(&format!("{GROUP_PATH}/etcdencryptionconfigs/default"))["metadata"]["annotations"].take()
+    };
+    let first = request();
     assert!(cluster.keys("rollback", 0).contains("Requested key_1"));
+    assert_eq!(request(), first);
     assert!(cluster.keys("rotate", 0).contains("Requested key_4"));
+
+    cluster.kill_managers();
+    cluster.keys("rollback --to=2", 0);
+    assert!(cluster.keys("rotate --wait --timeout=1s", 124).contains("has not taken up the rollback"));
 }
 
 /// Denies updates of one key Secret, and quotes the key in its message.

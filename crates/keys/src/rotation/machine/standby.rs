@@ -3,6 +3,7 @@
 //! | Condition | Action |
 //! |---|---|
 //! | a bundle is among the newest, or the Active lists its key | add the key for reading, even when paused |
+//! | the Active writes with an earlier key, and does not have this site's derived write key | keep that |
 //! | the Active writes with a key that every server here has loaded | make it the write key |
 //! | the Active's keys are unknown, and a stored value uses a newer key | make that the write key |
 
@@ -21,6 +22,13 @@ impl Machine {
         }
         let plan = &view.state.plan;
         let key = self.active_write_key(view).filter(|key| plan.write.as_ref() != Some(key))?;
+        // After a rollback, the Active still has the later key. A restored status does not know it.
+        let is_forgotten = |own: &KeyId| {
+            key.revision() < own.revision() && !view.peer_lists(own) && view.derivable().any(|it| it == own)
+        };
+        if plan.write.as_ref().is_some_and(is_forgotten) {
+            return None;
+        }
         (view.converged() && plan.keys.contains(&key)).then(|| {
             view.save(Event::Promoted(key.clone()), |state| {
                 state.promote(&key);

@@ -4,7 +4,7 @@ use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::{Node, Request};
-use crate::rotation::layout::{KeyId, Plan, distinct};
+use crate::rotation::layout::{KeyId, Plan, distinct, managed};
 use crate::rotation::role::Role;
 use crate::sync::pair::PublishedKey;
 
@@ -59,6 +59,16 @@ impl State {
             check_value: key.check_value,
         };
         keys.into_iter().map(publish).collect()
+    }
+
+    /// The prefix of the write key. After a restore, the nodes keep a later one than the plan has.
+    pub fn published_writer(&self, nodes: &[Node]) -> String {
+        let Some(planned) = &self.plan.write else { return String::new() };
+        let rules = nodes.iter().flat_map(|node| managed(&node.rules, &self.plan.resources));
+        let later = rules
+            .filter_map(|rule| rule.keys.first())
+            .filter(|key| planned.revision().is_some_and(|revision| Some(revision) < key.revision()));
+        later.max_by_key(|key| key.revision()).unwrap_or(planned).prefix.clone()
     }
 
     /// The revision of a rollback that has been accepted, and has not finished its migration.

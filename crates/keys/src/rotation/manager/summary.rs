@@ -130,7 +130,7 @@ fn keyring(observed: &Observed, view: &View<'_>) -> Keyring {
         dimension: settings.map(|settings| settings.dimension.clone()).unwrap_or_default(),
         resources: state.loaded_resources.clone(),
         keys: state.published_keys(view.nodes),
-        write_prefix: state.plan.write.as_ref().map(|key| key.prefix.clone()).unwrap_or_default(),
+        write_prefix: state.published_writer(view.nodes),
         nodes_loaded: loaded.count().try_into().unwrap_or(u32::MAX),
         nodes_total: view.nodes.len().try_into().unwrap_or(u32::MAX),
     }

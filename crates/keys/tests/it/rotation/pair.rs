@@ -90,14 +90,21 @@ impl Pair {
         }
     }
 
-    /// Every part acts once. Returns whether both sites are idle with equal data and write keys.
+    /// Every part acts once. Returns whether both sites are idle with equal data and agreed write keys.
     pub(super) fn round(&mut self) -> Result<bool, String> {
         self.replicate(usize::MAX, true);
         let waits = [self.active.round()?, self.other.round()?];
         Ok(waits.iter().all(|wait| *wait == Some(Wait::Idle))
             && self.active.unreadable().or(self.other.unreadable()).is_none()
             && self.active.store[..REPLICATED] == self.other.store[..REPLICATED]
-            && self.active.state.plan.write == self.other.state.plan.write)
+            && (self.active.state.plan.write == self.other.state.plan.write || self.is_standby_ahead()))
+    }
+
+    /// Whether the Standby writes with a later key that the Active has never had, or has lost.
+    fn is_standby_ahead(&self) -> bool {
+        let is_unknown = |key| !self.active.servers.iter().flat_map(|it| it.file.keys()).any(|it| it == key);
+        self.active.state.revision < self.other.state.revision
+            && self.other.state.plan.write.as_ref().is_some_and(is_unknown)
     }
 
     /// Whether the replicator holds a value back with the advice to rotate on the Active.

@@ -198,6 +198,29 @@ fn weeks_of_pause_cause_one_rotation() {
 }
 
 #[test]
+fn a_standby_follows_a_rollback_of_the_active_but_not_a_restore() {
+    let mut pair = paired(timed(0));
+    let backup = pair.active.clone();
+    pair.active.request(Request::Emergency);
+    pair.converge().expect("the rotation");
+
+    let mut rolled_back = Pair::new(timed(0));
+    (rolled_back.active, rolled_back.other) = (pair.active.clone(), pair.other.clone());
+    rolled_back.active.request(Request::Rollback(1));
+    rolled_back.converge().expect("the rollback");
+    assert_eq!(rolled_back.other.state.revision, 1);
+
+    // The replicator copies nothing more, but it still passes the Active's keys on.
+    pair.active.restore(&backup);
+    pair.active.policy.strategy = Strategy::Deterministic(Approval::Manual);
+    for _ in 0..60 {
+        pair.other.peer = Some(pair.active.keyring());
+        pair.other.round().and(pair.active.round()).expect("safety");
+        assert_eq!(pair.other.state.revision, 2);
+    }
+}
+
+#[test]
 fn two_actives_with_one_revision_keep_both_keys_after_joining() {
     let mut pair = paired(timed(0));
     pair.split();

@@ -329,7 +329,7 @@ impl Site {
         Keyring {
             resources: self.state.loaded_resources.clone(),
             keys: self.state.published_keys(&nodes),
-            write_prefix: plan.write.clone().unwrap_or_default().prefix,
+            write_prefix: self.state.published_writer(&nodes),
             nodes_loaded: nodes.iter().map(|node| u32::from(node.loaded == Some(plan.generation))).sum(),
             nodes_total: nodes.len() as u32,
             ..Keyring::default()

@@ -21,6 +21,7 @@ const REVIEWS: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
 const MIRROR: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/etcd-sync-mirror";
 const ROOT: &str = "/api/v1/namespaces/kube-system/secrets/etcd-derivation-root";
+const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
 const SYSTEM: &str = "/api/v1/namespaces/kube-system";
 const MARKER: &str = "/api/v1/namespaces/kube-public/configmaps/etcd-sync";
 const REPORT: &str = "/api/v1/namespaces/kube-public/configmaps/etcd-encryption-standby-status";
@@ -57,7 +58,7 @@ fn active() -> FakeApi {
         PODS: {"items": [{"metadata": {"name": "kube-apiserver-cp-1"}, "spec": {"containers": [container]}}]},
         LEASES: {"items": [{"spec": {"renewTime": NOW}}]}, REVIEWS: {"status": {"allowed": true}},
         ROOT: {"data": {"root-key": STANDARD.encode([1; 32])}}, SYSTEM: {"metadata": {"uid": "a"}}, CONFIG: config,
-        REPORT: {"data": {"status.json": json!({"observedAt": NOW}).to_string()}}, SECRETS: {"items": []},
+        REPORT: {"data": {"status.json": json!({"observedAt": NOW}).to_string()}}, SECRETS: {"items": []}, CONFIG_MAPS: {"items": []},
     });
     for plural in ["etcdencryptionconfigs", "etcdkeyseedbundles", "etcdkeyseedbundlestates"] {
         pages[format!("{CRDS}/{plural}.cluster.alauda.io")] = json!({});
@@ -281,7 +282,7 @@ async fn each_fault_of_a_pair_fails_its_own_check() {
 }
 
 #[tokio::test]
-async fn only_a_list_of_secrets_that_succeeds_or_is_forbidden_leaves_the_status_as_it_is() {
+async fn only_a_list_that_succeeds_or_is_forbidden_leaves_the_status_as_it_is() {
     let listed = json!({"items": []});
     for (response, status) in [
         (listed, None),
@@ -291,9 +292,19 @@ async fn only_a_list_of_secrets_that_succeeds_or_is_forbidden_leaves_the_status_
         (json!(503), Some("Unknown")),
         (json!(504), Some("Unknown")),
     ] {
-        let (mut server, mut conditions) = (FakeApi::default(), Vec::new());
-        *server.page(SECRETS) = response.clone();
-        confirm_readable(&server.api(), &mut conditions, Timestamp::UNIX_EPOCH).await;
-        assert_eq!(conditions.first().map(|it| it.status.as_str()), status, "{response}");
+        for list in [SECRETS, CONFIG_MAPS] {
+            let (server, mut conditions) = (changed(active(), &[(list, "", response.clone())]), Vec::new());
+            confirm_readable(&server.api(), &mut conditions, Timestamp::UNIX_EPOCH).await;
+            assert_eq!(conditions.first().map(|it| it.status.as_str()), status, "{list}: {response}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_restore_to_before_the_first_rotation_is_named() {
+    for (list, is_named) in [(json!({"items": []}), false), (json!(403), false), (json!(500), true)] {
+        let restored = changed(active(), &[(CONFIG, "", Json::Null), (CONFIG_MAPS, "", list)]);
+        let shown = json!(evaluate(&site(&restored).await)).to_string();
+        assert_eq!(shown.contains("was restored"), is_named, "{shown}");
     }
 }

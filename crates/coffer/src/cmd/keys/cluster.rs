@@ -59,7 +59,13 @@ impl<'a> Cluster<'a> {
     }
 
     pub(super) async fn report(&self) -> Result<Report, Failure> {
-        let mut report = self.check(self.report_if_set_up().await?.ok_or(Error::NotConfigured))?;
+        let found = self.report_if_set_up().await?;
+        if found.is_none()
+            && let Some((cause, remedy)) = report::orphaned_file(&self.api).await
+        {
+            return Err(Failure::problem(cause).next(remedy));
+        }
+        let mut report = self.check(found.ok_or(Error::NotConfigured))?;
         report::confirm_readable(&self.api, &mut report.conditions, self.clock.now()).await;
         Ok(report)
     }

@@ -54,7 +54,9 @@ fn crds(site: &Site) -> Finding {
 
 fn settings(site: &Site) -> Finding {
     let Some(config) = known(&site.config)? else {
-        return Err(failed("key rotation is not set up", INIT));
+        let (message, fix) =
+            site.unreadable.clone().unwrap_or(("key rotation is not set up".to_owned(), INIT));
+        return Err(failed(message, fix));
     };
     config.spec.policy(false).map_err(|rule| failed(rule, "correct it with: kubectl edit eec default"))?;
     if config.paused() {

@@ -16,7 +16,7 @@ use crate::rotation::kinds::{
 };
 use crate::rotation::machine::Problem;
 use crate::rotation::material::read_root;
-use crate::rotation::report::confirm_readable;
+use crate::rotation::report::{confirm_readable, orphaned_file};
 use crate::rotation::role::{self, Role};
 use crate::sync::pair;
 
@@ -62,6 +62,8 @@ pub struct Site {
     pub(super) running_servers: Fact<usize>,
     pub(super) missing_crds: Fact<Vec<String>>,
     pub(super) config: Fact<Option<Config>>,
+    /// Without a config: the failure to read stored values, and its remedy.
+    pub(super) unreadable: Option<(String, &'static str)>,
     pub(super) root: Fact<Result<SecretBytes, Problem>>,
     /// The UID of `kube-system`.
     pub(super) uid: Fact<String>,
@@ -119,8 +121,13 @@ impl Site {
             get("the Standby's report", &CONFIG_MAPS, pair::NAMESPACE, pair::REPORT),
             get("the admission policy bindings", &BINDINGS, "", FENCE),
         );
+        let unreadable = match config {
+            Ok(None) => fact(clock, "", async { Ok(orphaned_file(api).await) }).await.ok().flatten(),
+            _ => None,
+        };
         Self {
             now: clock.now(),
+            unreadable,
             platform,
             denied_for_rotation,
             denied_for_pair,

@@ -37,6 +37,8 @@ pub(super) struct Footing {
     pub(super) rules_unknown: bool,
     /// What the last start's flags selected, and this one's do not. Empty unless [`Self::starting`] has run.
     pub(super) dropped: Vec<String>,
+    /// Those flags, in words.
+    pub(super) last_flags: String,
     /// What a new checkpoint keeps of the stored one, even a rejected one.
     pub(super) carried: Record,
 }
@@ -87,6 +89,7 @@ impl Footing {
             rules: effective,
             rules_unknown,
             dropped: Vec::new(),
+            last_flags: String::new(),
             marked: checkpoint::has_marker(link, Side::Target).await?,
             established,
             rejected,
@@ -108,7 +111,8 @@ impl Footing {
         if let Some(stored) = stored
             && let Some(scope) = stored.scope(link, Side::Target).await?
         {
-            self.dropped = self.rules.dropped_since(&scope);
+            (self.dropped, self.last_flags) =
+                (self.rules.dropped_since(&scope), scope.rules().describe_flags());
         }
         Ok(self)
     }

@@ -25,6 +25,7 @@ mod replicator;
 mod report;
 mod rule_maps;
 mod rules;
+mod shell;
 mod survey;
 mod volumes;
 mod withheld;

@@ -121,6 +121,8 @@ pub struct Plan {
     pub no_longer_replicated: Vec<String>,
     /// Whether the source was a Standby whose rules were not recorded.
     pub rules_unknown: bool,
+    #[serde(skip)]
+    pub(super) last_flags: String,
 }
 
 /// Finds what a replicator with these rules and options would overwrite or delete. Writes nothing.
@@ -157,6 +159,7 @@ impl Plan {
             inherited: footing.rules.inherited(),
             no_longer_replicated: footing.lost(),
             rules_unknown: footing.rules_unknown && footing.established.is_none(),
+            last_flags: footing.last_flags.clone(),
         }
     }
 
@@ -208,10 +211,10 @@ impl fmt::Display for Plan {
             return write!(out, "Nothing needs approval.");
         }
         if self.lacks_flags() {
-            let id = &self.id;
+            let Self { id, last_flags, .. } = self;
             return write!(
                 out,
-                "Repeat the command with the --local-namespaces and --rules-dir of the last replicator.\n\
+                "The last replicator had {last_flags}. Repeat the command with the same flags.\n\
                  If you removed them on purpose, take a snapshot of the target and run with --approve {id}"
             );
         }

@@ -22,6 +22,7 @@ const RETRY: Duration = Duration::from_millis(500);
 /// A store cannot be read, or the source is empty or a Standby.
 pub async fn check(link: &Link, rules: &Rules, wait: Duration) -> Result<Differences, Error> {
     let deadline = link.clock.monotonic().saturating_add(wait);
+    let given = rules.scope().rules().describe_flags();
     loop {
         let mut footing = Footing::read(link, rules, false).await?;
         let mut found = check::check(link, &footing.rules).await?;
@@ -31,6 +32,8 @@ pub async fn check(link: &Link, rules: &Rules, wait: Duration) -> Result<Differe
             found = Differences { recorded_rules: true, ..check::check(link, &footing.rules).await? };
         }
         found.left_out.extend(footing.lost());
+        let flags = recorded.map(|scope| scope.rules().describe_flags()).filter(|it| *it != given);
+        found.left_out.extend(flags.iter().map(|it| format!("Unlike this check, the replicator has {it}.")));
         if let Some(cause) = footing.rejected.clone() {
             (found.consistent, found.problem) = (false, refusal(&Error::NewSource(cause)));
         }
@@ -38,7 +41,8 @@ pub async fn check(link: &Link, rules: &Rules, wait: Duration) -> Result<Differe
             return Ok(found);
         }
         if deadline <= link.clock.monotonic() {
-            if found.problem.is_none() {
+            // With other flags, a survey says nothing about the replicator.
+            if found.problem.is_none() && (flags.is_none() || found.recorded_rules) {
                 found.problem = explain(link, footing, &found).await?;
             }
             return Ok(found);

@@ -269,7 +269,8 @@ pub(super) fn failover(standby: &Facts, departure: &Departure<'_>) -> Result<Vec
     let mut steps = Vec::new();
     match (&standby.marker, &standby.promotion) {
         (None, None) => {
-            let advice = "select the Standby with --kubeconfig, and the Active with --source-kubeconfig";
+            let advice = "select the Standby with --kubeconfig, and the Active with --source-kubeconfig; \
+                          if neither site has the marker, run `coffer sync pair`";
             return Err(Stopped::refused("the cluster given as the Standby has no marker", advice));
         }
         (None, Some(promotion)) => {

@@ -23,10 +23,11 @@ use serde::Serialize;
 
 pub use failover::Failover;
 pub use pairing::{PairSettings, Pairing};
-pub use site::{Site, quote};
+pub use site::Site;
 use step::Step;
 
 use super::Error;
+pub use super::shell::quote;
 use crate::rotation;
 
 const POLL: Duration = Duration::from_millis(500);

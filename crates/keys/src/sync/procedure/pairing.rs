@@ -10,9 +10,9 @@ use serde_json::{Value as Json, json};
 use super::coverage::Coverage;
 use super::decide::{self, PairState};
 use super::secrets::Secrets;
-use super::site::{HANDOVER, MANAGER, PAIRING, Site, marker, quote, standby_report};
+use super::site::{HANDOVER, MANAGER, PAIRING, Site, marker, standby_report};
 use super::step::Step;
-use super::{Entry, Procedure, Run, Stopped, fence, pause, stores};
+use super::{Entry, Procedure, Run, Stopped, fence, pause, quote, stores};
 use crate::rotation::agent::create_private;
 use crate::rotation::doctor::{self, Outcome, Subject};
 use crate::rotation::role::Role;
@@ -177,6 +177,9 @@ impl<'a> Pairing<'a> {
         }
         if report.is_none_or(|report| !report.is_current(self.link.clock.now())) {
             entry.commands.push(site.manager_command());
+            let note =
+                "A manager that started before the marker exits within a minute, and must be restarted.";
+            entry.notes.extend(site.get(&marker()).await?.map(|_| note.to_owned()));
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use coffer_runtime::clock::SystemClock;
 use super::coverage::require_namespaces;
 use super::decide::{Departure, Facts, Fence, Marker, PairState, Past, Response, Rotation, failover, pair};
 use super::pairing::plan_flags;
-use super::site::quote;
+use super::quote;
 use super::step::Step;
 use super::{Entry, Procedure, Run, Stopped};
 use crate::rotation::role::Role;
@@ -221,6 +221,7 @@ fn a_failback_prunes_until_the_pairing_is_finished() {
         endangered,
         inherited,
         no_longer_replicated: Vec::new(),
+        last_flags: String::new(),
         rules_unknown,
     };
     assert_eq!(plan_flags(&plan, true), " --prune");

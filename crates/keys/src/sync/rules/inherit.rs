@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{Rule, RuleKind, Rules, SYSTEM_NAMESPACES, Scope, only_adds};
+use crate::sync::shell::quote;
 
 /// The origin of a rule that was written on another site.
 pub(super) const INHERITED: &str = "inherited";
@@ -133,6 +134,23 @@ impl Rules {
         };
         let patterns = before.own_rules().filter(is_dropped).map(|rule| rule.pattern.clone());
         names.map(|name| format!("{}namespaces/{name}", self.root)).chain(patterns).collect()
+    }
+
+    /// Names the flags that a replicator needs for these rules.
+    pub(in crate::sync) fn describe_flags(&self) -> String {
+        let names = self.own_settings().local_namespaces.map(|mut names| {
+            names.retain(|name| !SYSTEM_NAMESPACES.contains(&name.as_str()));
+            format!("--local-namespaces {}", quote(&Vec::from_iter(names).join(",")))
+        });
+        let mut given = self.own_rules().filter(|rule| !rule.mapped).map(Rule::describe);
+        let directory =
+            given.next().map(|first| format!("--rules-dir with {first} and {} more", given.count()));
+        let flags = Vec::from_iter(names.into_iter().chain(directory));
+        if flags.is_empty() {
+            "neither --local-namespaces nor --rules-dir".to_owned()
+        } else {
+            flags.join(", and ")
+        }
     }
 
     /// One sentence for each setting that stops the replication of something in `scope`.

@@ -111,6 +111,8 @@ fn a_start_that_lacks_a_flag_of_the_last_one_needs_approval_to_copy_less() {
         sites.rules = Rules::builtin(ROOT);
         let refusal = sites.refusal();
         assert!(refusal.contains("Would stop replicating") && refusal.contains(named), "{refusal}");
+        let flag = if rules.provided().is_empty() { "--local-namespaces site" } else { "--rules-dir" };
+        assert!(refusal.contains(&format!("last replicator had {flag}")), "{refusal}");
         assert!(!replicated(&mut sites).contains(&KEYS[0]));
         assert!(!sites.plan().needs_approval());
     }
@@ -183,6 +185,16 @@ fn a_check_with_other_flags_compares_what_the_replicator_copies() {
     sites.source.put(KEYS[0], "not copied yet");
     let found = sites.check();
     assert!(!found.consistent && found.different.keys == [format!("{ROOT}{}", KEYS[0])], "{found}");
+}
+
+#[test]
+fn a_check_without_the_replicators_flags_names_them_and_reports_no_stop() {
+    let mut sites = paired(local("site"));
+    replicated(&mut sites);
+    sites.target.put(KEYS[4], "own");
+    sites.rules = Rules::builtin(ROOT);
+    let found = sites.check();
+    assert!(found.problem.is_none() && found.to_string().contains("--local-namespaces site"), "{found}");
 }
 
 #[test]

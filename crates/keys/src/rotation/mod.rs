@@ -6,6 +6,7 @@
 
 pub mod agent;
 mod changes;
+mod confirm;
 pub mod control;
 pub mod doctor;
 pub mod export;

@@ -1,11 +1,13 @@
 //! The state of key rotation, for people and programs. It needs no access to Secrets.
 
-use coffer_runtime::api::{Api, CONFIG_MAPS, SECRETS};
+use coffer_runtime::api::Api;
 use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::Error;
-use super::kinds::{Config, annotation, list};
+use super::confirm::doubt;
+pub use super::confirm::orphaned_file;
+use super::kinds::{Config, annotation};
 use super::layout::{KeyId, distinct, names};
 use super::machine::{Approval, Request, Strategy};
 use super::role::{self, Role};
@@ -99,6 +101,8 @@ pub struct Report {
     pub rejection: Option<String>,
     #[serde(skip)]
     rollback: Option<u64>,
+    #[serde(skip)]
+    servers: Option<Vec<i64>>,
 }
 
 /// The settings and measurements of derived keys.
@@ -217,48 +221,6 @@ pub async fn status(api: &Api) -> Result<Option<Report>, Error> {
     Ok(Some(report))
 }
 
-/// Marks `conditions` as unhealthy if the server fails to list Secrets or ConfigMaps now.
-///
-/// A restored etcd brings back the healthy status of its time.
-pub async fn confirm_readable(api: &Api, conditions: &mut Vec<Condition>, now: Timestamp) {
-    let is_blocked = conditions.iter().any(|it| it.kind == "Reconciled" && it.status == "False");
-    if !is_blocked && let Some((code, message)) = failing_list(api).await {
-        conditions.retain(|condition| condition.kind != "Reconciled");
-        conditions.push(Condition {
-            kind: "Reconciled".to_owned(),
-            // kube-apiserver responds with 429 until it has filled its cache, which one unreadable Secret prevents.
-            status: if code == 500 { "False" } else { "Unknown" }.to_owned(),
-            reason: "SecretsUnreadable".to_owned(),
-            message,
-            last_transition_time: now,
-        });
-    }
-}
-
-/// For a cluster without rotation: the failure that a restore to before `keys init` causes, and its remedy.
-pub async fn orphaned_file(api: &Api) -> Option<(String, &'static str)> {
-    let (_, failure) = failing_list(api).await.filter(|(code, _)| matches!(code, 429 | 500))?;
-    let remedy = "if etcd was restored to before coffer keys init, delete nothing: run that command again, which \
-                  brings the old keys back, or give the servers the file that coffer keys recover writes";
-    Some((format!("key rotation is not set up, and {failure}"), remedy))
-}
-
-/// The status code and description of a failure. The lists return no object, and may be forbidden.
-async fn failing_list(api: &Api) -> Option<(u16, String)> {
-    for resource in [SECRETS, CONFIG_MAPS] {
-        if let Err(error) = list(api, &resource, "coffer.dev/matches-nothing").await
-            && error.code != 403
-        {
-            let kind = resource.kind;
-            return Some((
-                error.code,
-                format!("the API server cannot list the {kind}s of kube-system: {error}"),
-            ));
-        }
-    }
-    None
-}
-
 impl Report {
     fn of(config: &Config) -> Self {
         let (spec, status, state) = (&config.spec, &config.status, &config.status.rotation);
@@ -301,6 +263,16 @@ impl Report {
             last_request: state.request.clone(),
             rejection: state.rejection.clone(),
             rollback: state.rollback(),
+            servers: status.servers().map(<[i64]>::to_vec),
+        }
+    }
+
+    /// Checks the stored status against the API server, because a restored etcd brings back the one of its time.
+    pub async fn confirm(&mut self, api: &Api, now: Timestamp) {
+        if let Some(message) = doubt(api, &mut self.conditions, self.servers.as_deref(), now).await
+            && self.phase == Phase::Idle
+        {
+            (self.phase, self.message) = (Phase::Pending, message.to_owned());
         }
     }
 

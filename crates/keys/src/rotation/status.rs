@@ -33,6 +33,10 @@ pub(super) struct Status {
     pub(super) message: String,
     pub(super) observed_generation: u64,
     pub(super) observed_at: Option<Timestamp>,
+    /// The starts of the server processes that the agents had reported, in Unix microseconds.
+    pub(super) server_starts: Vec<i64>,
+    /// The `observed_at` that was written with them. A manager of the first release renews only that.
+    pub(super) server_starts_at: Option<Timestamp>,
     pub(super) rotation: State,
     /// The token that agents repeat after they have checked their servers again.
     pub(super) challenge: String,
@@ -43,6 +47,13 @@ pub(super) struct Status {
     pub(super) migration: Option<Migration>,
     pub(super) conditions: Vec<Condition>,
     pub(super) history: Vec<HistoryEntry>,
+}
+
+impl Status {
+    /// The starts of the server processes that this status describes, if its manager records them.
+    pub(super) fn servers(&self) -> Option<&[i64]> {
+        self.server_starts_at.filter(|at| Some(*at) == self.observed_at).map(|_| &self.server_starts[..])
+    }
 }
 
 /// A key that cannot be derived, and that only one node has.

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use coffer_keys::rotation::doctor::{
     Diagnosis, Outcome, Site, distribution_warning, evaluate, evaluate_pair,
 };
-use coffer_keys::rotation::report::confirm_readable;
+use coffer_keys::rotation::report::{self, Phase};
 use coffer_sim::SimClock;
 use coffer_types::time::Timestamp;
 use serde_json::{Value as Json, json};
@@ -22,6 +22,8 @@ const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases
 const MIRROR: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/etcd-sync-mirror";
 const ROOT: &str = "/api/v1/namespaces/kube-system/secrets/etcd-derivation-root";
 const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
+const ACCOUNTS: &str = "/api/v1/namespaces/kube-system/serviceaccounts";
+const NAMESPACES: &str = "/api/v1/namespaces";
 const SYSTEM: &str = "/api/v1/namespaces/kube-system";
 const MARKER: &str = "/api/v1/namespaces/kube-public/configmaps/etcd-sync";
 const REPORT: &str = "/api/v1/namespaces/kube-public/configmaps/etcd-encryption-standby-status";
@@ -59,6 +61,7 @@ fn active() -> FakeApi {
         LEASES: {"items": [{"spec": {"renewTime": NOW}}]}, REVIEWS: {"status": {"allowed": true}},
         ROOT: {"data": {"root-key": STANDARD.encode([1; 32])}}, SYSTEM: {"metadata": {"uid": "a"}}, CONFIG: config,
         REPORT: {"data": {"status.json": json!({"observedAt": NOW}).to_string()}}, SECRETS: {"items": []}, CONFIG_MAPS: {"items": []},
+        ACCOUNTS: {"items": []}, NAMESPACES: {"items": []},
     });
     for plural in ["etcdencryptionconfigs", "etcdkeyseedbundles", "etcdkeyseedbundlestates"] {
         pages[format!("{CRDS}/{plural}.cluster.alauda.io")] = json!({});
@@ -292,11 +295,37 @@ async fn only_a_list_that_succeeds_or_is_forbidden_leaves_the_status_as_it_is() 
         (json!(503), Some("Unknown")),
         (json!(504), Some("Unknown")),
     ] {
-        for list in [SECRETS, CONFIG_MAPS] {
-            let (server, mut conditions) = (changed(active(), &[(list, "", response.clone())]), Vec::new());
-            confirm_readable(&server.api(), &mut conditions, Timestamp::UNIX_EPOCH).await;
+        for list in [SECRETS, CONFIG_MAPS, ACCOUNTS, NAMESPACES] {
+            let mut conditions =
+                confirmed(&changed(active(), &[(list, "", response.clone())])).await.conditions;
+            conditions.retain(|it| it.status != "True");
             assert_eq!(conditions.first().map(|it| it.status.as_str()), status, "{list}: {response}");
         }
+    }
+}
+
+async fn confirmed(fake: &FakeApi) -> report::Report {
+    let mut report = report::status(&fake.api()).await.expect("read").expect("set up");
+    report.confirm(&fake.api(), Timestamp::UNIX_EPOCH).await;
+    report
+}
+
+#[tokio::test]
+async fn a_status_from_before_the_start_of_the_server_is_unknown() {
+    // In the last case, a manager of the first release has written the status since.
+    for (known, written, phase) in
+        [(100, NOW, Phase::Idle), (50, NOW, Phase::Pending), (50, EARLIER, Phase::Idle)]
+    {
+        let changes = [
+            ("/metrics", "", json!("process_start_time_seconds 100.5\n")),
+            (CONFIG, "status/phase", json!("Idle")),
+            (CONFIG, "status/serverStarts", json!([1, known * 1_000_000])),
+            (CONFIG, "status/serverStartsAt", json!(written)),
+        ];
+        let server = changed(active(), &changes);
+        assert_eq!(confirmed(&server).await.phase, phase);
+        let found = concerns(&evaluate(&site(&server).await));
+        assert_eq!(found.contains("Conditions Unknown"), phase == Phase::Pending, "{found}");
     }
 }
 

@@ -66,7 +66,7 @@ impl<'a> Cluster<'a> {
             return Err(Failure::problem(cause).next(remedy));
         }
         let mut report = self.check(found.ok_or(Error::NotConfigured))?;
-        report::confirm_readable(&self.api, &mut report.conditions, self.clock.now()).await;
+        report.confirm(&self.api, self.clock.now()).await;
         Ok(report)
     }
 

@@ -55,7 +55,7 @@ fn crds(site: &Site) -> Finding {
 fn settings(site: &Site) -> Finding {
     let Some(config) = known(&site.config)? else {
         let (message, fix) =
-            site.unreadable.clone().unwrap_or(("key rotation is not set up".to_owned(), INIT));
+            site.unreadable.clone().unwrap_or(("key rotation is not set up".to_owned(), INIT.to_owned()));
         return Err(failed(message, fix));
     };
     config.spec.policy(false).map_err(|rule| failed(rule, "correct it with: kubectl edit eec default"))?;

@@ -10,13 +10,13 @@ use serde_json::{Value as Json, json};
 
 use super::{Fact, unknown};
 use crate::rotation::Error;
+use crate::rotation::confirm::{doubt, orphaned_file};
 use crate::rotation::identity;
 use crate::rotation::kinds::{
     BUNDLES, CONFIGS, Config, DEFINITIONS, NAMESPACE, ROOT_SECRET, STATES, get_request, list, text,
 };
 use crate::rotation::machine::Problem;
 use crate::rotation::material::read_root;
-use crate::rotation::report::{confirm_readable, orphaned_file};
 use crate::rotation::role::{self, Role};
 use crate::sync::pair;
 
@@ -63,7 +63,7 @@ pub struct Site {
     pub(super) missing_crds: Fact<Vec<String>>,
     pub(super) config: Fact<Option<Config>>,
     /// Without a config: the failure to read stored values, and its remedy.
-    pub(super) unreadable: Option<(String, &'static str)>,
+    pub(super) unreadable: Option<(String, String)>,
     pub(super) root: Fact<Result<SecretBytes, Problem>>,
     /// The UID of `kube-system`.
     pub(super) uid: Fact<String>,
@@ -188,7 +188,8 @@ async fn page(api: &Api, path: &str) -> Result<String, ApiError> {
 async fn config(api: &Api, clock: &dyn Clock) -> Result<Option<Config>, ApiError> {
     match Config::get(api).await {
         Ok(mut config) => {
-            confirm_readable(api, &mut config.status.conditions, clock.now()).await;
+            let servers = config.status.servers().map(<[i64]>::to_vec);
+            doubt(api, &mut config.status.conditions, servers.as_deref(), clock.now()).await;
             Ok(Some(config))
         }
         Err(Error::NotConfigured) => Ok(None),

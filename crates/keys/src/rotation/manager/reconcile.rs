@@ -199,7 +199,7 @@ impl<'a> Leader<'a> {
         let (before, now) = (&config.status, self.manager.clock.now());
         status.observed_generation = config.generation();
         if status != *before || !departed.is_empty() || !is_recent(before.observed_at, now, HEARTBEAT) {
-            status.observed_at = Some(now);
+            (status.observed_at, status.server_starts_at) = (Some(now), Some(now));
             let mut patch = json!(status);
             if let (Json::Object(fields), stored) = (&mut patch, json!(before)) {
                 fields

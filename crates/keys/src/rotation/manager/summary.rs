@@ -42,6 +42,8 @@ pub(super) fn status(observed: &Observed, guard: &Guard, cleared: &Cleared) -> S
     status.keyring = keyring(observed, &view);
     let rewriting = matches!(status.phase, Phase::Promoting | Phase::Migrating);
     status.keys = keys(observed, &view, machine.counts().filter(|_| !rewriting));
+    let processes = observed.members.reports.iter().filter_map(|(_, report)| report.process());
+    status.server_starts = processes.map(|(_, started)| started).collect();
     status.missing_nodes.clone_from(&observed.members.missing);
     status.conditions = conditions::all(observed, &view, &status, &conditions::Inputs { guard, step });
     status

@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
 use super::checkpoint::cluster_id;
-use super::pair::{self, MarkerStatus, StandbyReport};
+use super::pair::{self, MarkerStatus, Problem, Reason, StandbyReport};
 use super::promotion::Promotion;
 use super::{Error, Link, Replicator, Rules, Side, load_rules};
 
@@ -78,7 +78,14 @@ impl Standby<'_> {
         loop {
             replicator.link.clock.sleep(replicator.options.poll_interval * RULES_INTERVAL).await;
             let loaded = load_rules(&self.api, base.clone()).await.map(|rules| replicator.set_rules(rules));
-            replicator.metrics.rules_invalid.set(&[], f64::from(matches!(loaded, Err(Error::Rules(_)))));
+            let invalid = match &loaded {
+                Err(Error::Rules(cause)) => {
+                    Some(Problem { reason: Reason::RulesInvalid, message: cause.clone() })
+                }
+                _ => None,
+            };
+            replicator.metrics.rules_invalid.set(&[], f64::from(invalid.is_some()));
+            *replicator.invalid_rules.lock() = invalid;
             warning.update("keeping the previous rules", loaded);
         }
     }

@@ -80,8 +80,8 @@ impl Metrics {
         self.applied.set(&[], revision as f64);
     }
 
-    /// Updates the lag, which keeps growing while the source's revision is unknown.
-    pub(super) fn sample(&self, now: Duration, source: Option<Revision>) {
+    /// Updates the lag, which keeps growing while the source's revision is unknown, and returns it.
+    pub(super) fn sample(&self, now: Duration, source: Option<Revision>) -> Duration {
         let mut samples = self.samples.lock();
         if let Some(revision) = source {
             self.source.set(&[], revision as f64);
@@ -92,9 +92,10 @@ impl Metrics {
         while samples.get(1).is_some_and(|(_, revision)| *revision <= applied) {
             samples.pop_front();
         }
-        if let Some((reached, _)) = samples.front() {
-            self.lag.set(&[], now.saturating_sub(*reached).as_secs_f64());
-        }
+        let Some((reached, _)) = samples.front() else { return Duration::ZERO };
+        let lag = now.saturating_sub(*reached);
+        self.lag.set(&[], lag.as_secs_f64());
+        lag
     }
 
     pub(super) fn problem(&self, problem: Option<&Problem>) {

@@ -26,6 +26,7 @@ mod report;
 mod rule_maps;
 mod rules;
 mod shell;
+mod stall;
 mod survey;
 mod volumes;
 mod withheld;

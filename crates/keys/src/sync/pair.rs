@@ -81,6 +81,10 @@ pub enum Reason {
     ClaimMissing,
     /// An allow list selects no key of the source.
     NothingSelected,
+    /// Requests to a store fail, and the target is falling behind.
+    Stalled,
+    /// The rule ConfigMaps are rejected, and the previous rules apply.
+    RulesInvalid,
 }
 
 /// A reason with its details.

@@ -17,6 +17,7 @@ use super::history::History;
 use super::metrics::Metrics;
 use super::pair::{Problem, Reason};
 use super::report::refusal;
+use super::stall::Stall;
 use super::survey::{Approved, Permit, Survey};
 use super::withheld::Withheld;
 use super::writer::Writer;
@@ -101,6 +102,9 @@ pub struct Replicator {
     permitted: Mutex<Option<Rules>>,
     held: Mutex<Option<Problem>>,
     refused: Mutex<Option<Problem>>,
+    stall: Mutex<Stall>,
+    /// Why the rule ConfigMaps are rejected.
+    pub(super) invalid_rules: Mutex<Option<Problem>>,
     pub(super) withheld: Mutex<Withheld>,
     pub(super) observed: Mutex<Observation>,
 }
@@ -117,6 +121,8 @@ impl Replicator {
             permitted: Mutex::default(),
             held: Mutex::default(),
             refused: Mutex::default(),
+            stall: Mutex::default(),
+            invalid_rules: Mutex::default(),
             withheld: Mutex::default(),
             observed: Mutex::default(),
         }
@@ -239,6 +245,7 @@ impl Replicator {
             }
             tracing::warn!("{error}; retrying");
             self.metrics.errors.increment(&[]);
+            self.stall.lock().failed(&error);
             let brief = clock.monotonic() < began + self.options.stall_timeout;
             backoff = if brief { MAX_BACKOFF.min(backoff * 2) } else { 1 };
             clock.sleep(self.options.poll_interval * backoff).await;
@@ -311,31 +318,44 @@ impl Replicator {
     async fn observe(&self) -> Infallible {
         let mut suspected = None;
         loop {
-            let revision = self.link.source_revision(0).await.ok();
-            self.metrics.sample(self.link.clock.monotonic(), revision);
-            if self.observe_keys(&mut suspected).await.is_err() {
+            let (revision, clock) = (self.link.source_revision(0).await.ok(), &self.link.clock);
+            let lag = self.metrics.sample(clock.monotonic(), revision);
+            let stalled = self.stall.lock().observe(lag, self.options.poll_interval, clock.now());
+            if let Err(error) = self.observe_keys(&mut suspected, stalled.clone()).await {
+                self.stall.lock().failed(&error);
                 self.observed.lock().reachable = false;
+                self.set_problem(stalled.or_else(|| self.problem()));
             }
             self.pause().await;
         }
     }
 
-    async fn observe_keys(&self, suspected: &mut Option<Problem>) -> Result<(), Error> {
+    async fn observe_keys(
+        &self,
+        suspected: &mut Option<Problem>,
+        stalled: Option<Problem>,
+    ) -> Result<(), Error> {
         let gate = Gate::read(&self.link).await?;
         let foreseen = gate.foresee(&self.link).await?;
         // A bundle may just be in transit, so it must be missing twice.
         let repeated = std::mem::replace(suspected, foreseen.clone()) == foreseen;
         let foreseen = foreseen.filter(|problem| repeated || problem.reason != Reason::BundleMissing);
         let problem = self.refused.lock().clone().or(foreseen).or_else(|| self.held.lock().clone());
-        let problem = problem.or_else(|| self.withheld.lock().problem());
+        let problem = problem.or(stalled).or_else(|| self.withheld.lock().problem());
+        self.set_problem(problem.or_else(|| self.invalid_rules.lock().clone()));
+        let mut observed = self.observed.lock();
+        (observed.gate, observed.reachable) = (Some(Arc::new(gate)), true);
+        Ok(())
+    }
+
+    fn set_problem(&self, problem: Option<Problem>) {
         match (&problem, problem != self.problem()) {
             (Some(problem), true) => tracing::warn!("{problem}"),
             (None, true) => tracing::warn!("resolved: no value is held back"),
             (_, false) => {}
         }
         self.metrics.problem(problem.as_ref());
-        *self.observed.lock() = Observation { gate: Some(Arc::new(gate)), problem, reachable: true };
-        Ok(())
+        self.observed.lock().problem = problem;
     }
 
     async fn check_periodically(&self) -> Infallible {

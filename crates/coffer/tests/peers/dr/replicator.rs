@@ -63,6 +63,8 @@ fn replicas_take_turns_and_follow_rule_configmaps() {
         r#"{"data":{"ignore-equal.txt":"typo"}}"#,
     ]);
     until("rejected rules", || get("/metrics")?.contains("\ncoffer_sync_rules_invalid 1").then_some(()));
+    let problem = "coffer_sync_key_problem{reason=\"RulesInvalid\"} 1";
+    until("the published problem", || get("/metrics")?.contains(problem).then_some(()));
     for object in ["namespace shop", "configmap site", "secret generic db"] {
         active.kubectl.ok(&["-nshop", "create"].into_iter().chain(object.split(' ')).collect::<Vec<_>>());
     }

@@ -81,7 +81,7 @@ impl Failover {
             vec!["Changes that were not replicated are lost; their number is unknown.".to_owned()];
         match self.standby.marker_status().await? {
             Some(MarkerStatus { problem, local_namespaces, .. }) => {
-                notes.extend(problem.map(|problem| format!("Values were held back: {problem}")));
+                notes.extend(problem.map(|problem| format!("The replicator reported {problem}")));
                 notes.push(format!("These namespaces were not replicated: {}", local_namespaces.join(", ")));
             }
             None => {

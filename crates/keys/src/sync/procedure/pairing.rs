@@ -186,6 +186,8 @@ impl<'a> Pairing<'a> {
 
     /// The user approves a copy by starting the command that follows its plan.
     async fn describe_replicator(&self, entry: &mut Entry) -> Result<(), Stopped> {
+        // This refuses flags that would copy fewer namespaces than a replicator of the first release did.
+        self.coverage().await?;
         let mut options = Options::new(String::new());
         options.prune = self.prunes;
         let rules = load_rules(&self.standby.api, self.rules.clone()).await?;

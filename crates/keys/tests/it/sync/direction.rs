@@ -385,3 +385,21 @@ fn a_definition_that_both_sites_installed_needs_no_approval_and_keeps_its_uid() 
         assert!(has(&sites.target, path, &definition("2", "Cluster")));
     }
 }
+
+#[test]
+fn an_outage_of_either_store_is_a_problem_until_the_target_has_caught_up() {
+    let sites = paired();
+    let mut process = sites.synced();
+    for store in [&sites.source, &sites.target] {
+        store.0.lock().down = true;
+        sites.source.put(DB, format!("at {}", sites.source.revision()));
+        process.settle();
+        let problem = process.problem();
+        assert!(problem.starts_with("Stalled: the copy is known to be current only until"), "{problem}");
+        process.settle();
+        assert_eq!(process.problem(), problem);
+        store.0.lock().down = false;
+        process.settle();
+        assert_eq!((process.problem(), sites.target.value(DB)), (String::new(), sites.source.value(DB)));
+    }
+}

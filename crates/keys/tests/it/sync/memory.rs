@@ -67,6 +67,8 @@ pub(super) struct State {
     pub(super) data: Data,
     /// Requests and watches of an earlier connection fail.
     connection: u32,
+    /// Whether every request fails.
+    pub(super) down: bool,
     pub(super) max_request: Option<usize>,
     pub(super) items_read: usize,
 }
@@ -132,7 +134,8 @@ impl Memory {
             if std::mem::replace(&mut sent, true) { Poll::Ready(()) } else { Poll::Pending }
         };
         std::future::poll_fn(wait).await;
-        if connection == self.0.lock().connection { Ok(()) } else { Err(KvError::Timeout) }
+        let state = self.0.lock();
+        if connection == state.connection && !state.down { Ok(()) } else { Err(KvError::Timeout) }
     }
 }
 

@@ -269,7 +269,9 @@ impl Report {
 
     /// Checks the stored status against the API server, because a restored etcd brings back the one of its time.
     pub async fn confirm(&mut self, api: &Api, now: Timestamp) {
-        if let Some(message) = doubt(api, &mut self.conditions, self.servers.as_deref(), now).await
+        // The metrics are large, and a rotation is followed closely.
+        let servers = self.servers.as_deref().filter(|_| matches!(self.phase, Phase::Idle | Phase::Paused));
+        if let Some(message) = doubt(api, &mut self.conditions, servers, now).await
             && self.phase == Phase::Idle
         {
             (self.phase, self.message) = (Phase::Pending, message.to_owned());

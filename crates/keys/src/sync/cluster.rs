@@ -78,14 +78,15 @@ impl Standby<'_> {
         loop {
             replicator.link.clock.sleep(replicator.options.poll_interval * RULES_INTERVAL).await;
             let loaded = load_rules(&self.api, base.clone()).await.map(|rules| replicator.set_rules(rules));
-            let invalid = match &loaded {
+            let mut invalid = replicator.invalid_rules.lock();
+            match &loaded {
+                Ok(()) => *invalid = None,
                 Err(Error::Rules(cause)) => {
-                    Some(Problem { reason: Reason::RulesInvalid, message: cause.clone() })
+                    *invalid = Some(Problem { reason: Reason::RulesInvalid, message: cause.clone() })
                 }
-                _ => None,
-            };
+                Err(_) => {}
+            }
             replicator.metrics.rules_invalid.set(&[], f64::from(invalid.is_some()));
-            *replicator.invalid_rules.lock() = invalid;
             warning.update("keeping the previous rules", loaded);
         }
     }

@@ -119,6 +119,11 @@ impl Gate {
         (!unauthenticated || coffer_types::codec::identity::identity(plain.expose()).is_ok()).then_some(plain)
     }
 
+    /// The revision of the Active's write key.
+    pub(super) fn write_revision(&self) -> Option<u64> {
+        key_revision(self.active.as_ref()?.write_prefix.as_bytes())
+    }
+
     fn mismatch(&self) -> Option<Problem> {
         pair::mismatch(self.active.as_ref()?, self.standby.as_ref()?)
     }
@@ -129,7 +134,7 @@ impl Gate {
             return Ok(self.mismatch());
         };
         // An older key matters only while a stored value uses it, and that value is then held.
-        let written = key_revision(active.write_prefix.as_bytes());
+        let written = self.write_revision();
         for key in active.keys.iter().filter(|key| written <= key_revision(key.prefix.as_bytes())) {
             let prefix = key.prefix.as_bytes();
             let (Err(problem), Some(revision)) = (pair::admit(prefix, active, standby), key_revision(prefix))

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use super::Differences;
 use super::batch::Change;
 use super::pair::Problem;
+use super::stall::Lag;
 
 /// With more unapplied samples than this, the lag is overestimated.
 const MAX_SAMPLES: usize = 4096;
@@ -81,7 +82,7 @@ impl Metrics {
     }
 
     /// Updates the lag, which keeps growing while the source's revision is unknown, and returns it.
-    pub(super) fn sample(&self, now: Duration, source: Option<Revision>) -> Duration {
+    pub(super) fn sample(&self, now: Duration, source: Option<Revision>) -> Lag {
         let mut samples = self.samples.lock();
         if let Some(revision) = source {
             self.source.set(&[], revision as f64);
@@ -92,10 +93,10 @@ impl Metrics {
         while samples.get(1).is_some_and(|(_, revision)| *revision <= applied) {
             samples.pop_front();
         }
-        let Some((reached, _)) = samples.front() else { return Duration::ZERO };
-        let lag = now.saturating_sub(*reached);
-        self.lag.set(&[], lag.as_secs_f64());
-        lag
+        let Some((reached, revision)) = samples.front() else { return Lag::default() };
+        let age = now.saturating_sub(*reached);
+        self.lag.set(&[], age.as_secs_f64());
+        Lag { age, was_current: *revision <= applied }
     }
 
     pub(super) fn problem(&self, problem: Option<&Problem>) {

@@ -336,6 +336,15 @@ impl Replicator {
         stalled: Option<Problem>,
     ) -> Result<(), Error> {
         let gate = Gate::read(&self.link).await?;
+        // The Standby follows the source's write key, and must not take a restored status for a rollback.
+        let last = self.observed.lock().gate.clone();
+        if last.is_some_and(|last| gate.write_revision() < last.write_revision())
+            && let Some(cause) = Footing::read(&self.link, &self.given(), false).await?.rejected
+        {
+            self.observed.lock().reachable = true;
+            self.set_problem(refusal(&Error::NewSource(cause)));
+            return Ok(());
+        }
         let foreseen = gate.foresee(&self.link).await?;
         // A bundle may just be in transit, so it must be missing twice.
         let repeated = std::mem::replace(suspected, foreseen.clone()) == foreseen;

@@ -2,12 +2,15 @@
 
 use std::convert::Infallible;
 
+use coffer_keys::sync::Standby;
 use coffer_keys::sync::procedure::{Entry, Failover, PairSettings, Pairing, Run, Site};
 use coffer_runtime::api::Api;
 use coffer_sim::SeededRandom;
 use kube::client::Body;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
+
+use tokio_util::sync::CancellationToken;
 
 use super::*;
 
@@ -60,10 +63,14 @@ impl Objects {
             .expect("a response"))
     }
 
-    fn site(&self) -> Site {
+    fn api(&self) -> Api {
         let objects = self.clone();
         let service = tower::service_fn(move |request| objects.clone().respond(request));
-        Site::new(Api::new(kube::Client::new(service, "default")))
+        Api::new(kube::Client::new(service, "default"))
+    }
+
+    fn site(&self) -> Site {
+        Site::new(self.api())
     }
 }
 
@@ -195,4 +202,33 @@ async fn the_replicator_prunes_a_standby_that_was_promoted_in_a_drill() {
     let value = SharedValue(interrupted.to_string().into());
     pair.target.write(vec![Op::Put { key: "coffer-sync/registry/checkpoint".into(), value, lease: 0 }]).await;
     assert!(prunes().await);
+}
+
+#[tokio::test]
+async fn the_marker_names_an_earlier_write_key_only_of_the_source_that_was_copied() {
+    let (pair, apis) = established().await;
+    let write_with = async |revision: u64| {
+        let keyring = json!({"writePrefix": format!("k8s:enc:aesgcm:v1:key_{revision}:")});
+        let status = json!({"status": {"keyring": keyring}}).to_string();
+        pair.source.put("cluster.alauda.io/etcdencryptionconfigs/default", status).await;
+    };
+    let shows = |text: &str| apis[1].get(MARKER).unwrap_or_default().to_string().contains(text);
+    let replicator =
+        Replicator::new(pair.link(), pair.rules.clone(), pair.options.clone(), &Registry::default());
+    let standby = Standby { replicator: &replicator, api: apis[1].api(), active: None };
+    let events = async {
+        for revision in [3, 2] {
+            write_with(revision).await;
+            until("the key", async || shows(&format!("key_{revision}"))).await;
+        }
+        // Another history has the same effect as a restore.
+        pair.source.put("namespaces/kube-system", r#"{"metadata":{"uid":"other"}}"#).await;
+        write_with(1).await;
+        until("an observation", async || shows("SourceChanged") || shows("key_1")).await;
+        assert!(shows("key_2"));
+    };
+    tokio::select! {
+        result = Box::pin(standby.run(CancellationToken::new())) => panic!("{result:?}"),
+        () = events => {}
+    }
 }

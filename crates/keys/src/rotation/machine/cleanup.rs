@@ -134,6 +134,8 @@ impl View<'_> {
         });
         if self.role == Role::Standby {
             let expected = expected_keys(self);
+            // A node keeps a later write key after a restore, until the Active has overtaken it.
+            held.retain(|key| self.managed_rules().all(|rule| rule.keys.first() != Some(key)));
             // An adopted key cannot be derived again, so it stays until the Active is known to have removed it.
             held.retain(|key| {
                 !expected.contains(key)

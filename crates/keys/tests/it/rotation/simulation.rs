@@ -57,6 +57,11 @@ fn a_standby_without_a_plan_repairs_itself() {
 }
 
 #[test]
+fn a_standby_does_not_keep_pruning_the_write_key_of_one_node() {
+    assert_eq!(simulate(7207, None).err(), None);
+}
+
+#[test]
 fn every_planted_mistake_is_caught() {
     // Each search starts at a seed that is known to catch the mistake.
     for (mistake, first, expected) in [

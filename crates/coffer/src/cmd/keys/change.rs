@@ -58,7 +58,7 @@ pub(super) async fn rollback(cluster: &Cluster<'_>, flags: &Rollback) -> Result<
     };
     let revision = match flags.to {
         Some(to) if report.keys.iter().all(|key| key.revision != Some(to)) => {
-            Err(format!("no node has key_{to}"))
+            Err(format!("key_{to} is in no configuration; it was pruned, or never made"))
         }
         Some(to) => {
             loaded().find(|revision| *revision == to).ok_or(format!("key_{to} is not loaded on every node"))

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::history::{History, Witnesses};
 use super::owners::Lineage;
 use super::rules::{IDENTITY, MARKER, Scope};
-use super::{Error, Link, Side};
+use super::{Error, Link, Side, restored};
 
 /// How far the target is.
 #[derive(Clone, Serialize, Deserialize)]
@@ -116,11 +116,13 @@ impl Checkpoint {
         let latest = link.source_revision(0).await?;
         let cause = if !self.source.is_empty() && source != self.source {
             format!("the source is cluster {source:?}, but the target was copied from {:?}", self.source)
+        } else if let Some(cause) = restored::read(link, self.stored_at).await? {
+            cause
         } else if latest < self.revision {
             format!("the source is at revision {latest}, before the checkpoint {}", self.revision)
         } else {
             let witnesses = self.record.as_ref().map(|record| record.witnesses.clone()).unwrap_or_default();
-            return witnesses.verify(link, self.revision).await;
+            return witnesses.verify(link, self.revision, latest).await;
         };
         Err(Error::NewSource(cause))
     }

@@ -4,8 +4,9 @@ use coffer_store::kv::Revision;
 
 use super::checkpoint::{self, Checkpoint, Record, cluster_id};
 use super::history::History;
+use super::owners::Lineage;
 use super::rules::Scope;
-use super::{Error, Link, Rules, Side};
+use super::{Error, Link, Rules, Side, restored};
 
 /// A checkpoint that applies to both stores as they are now.
 pub(super) struct Established {
@@ -20,6 +21,8 @@ pub(super) struct Footing {
     pub(super) established: Option<Established>,
     /// Why the target's checkpoint does not apply.
     pub(super) rejected: Option<String>,
+    /// Whether that is because the checkpoint's own source has gone back.
+    is_restored: bool,
     /// The rules with those that the source passes on.
     pub(super) rules: Rules,
     /// What the source received as a Standby.
@@ -67,11 +70,15 @@ impl Footing {
         };
         let served = reversed && record.is_some_and(|record| record.peer_at < peer_at);
         let stored_at = stored.as_ref().map_or(0, |stored| stored.stored_at);
-        let mut established = None;
+        let (mut established, mut is_restored) = (None, false);
         if let Some(checkpoint) = stored {
+            let is_own_source = checkpoint.source == source;
             match Established::prove(link, checkpoint, served).await {
-                Ok(proven) => established = Some(proven),
-                Err(Error::NewSource(cause)) => rejected = Some(cause),
+                Ok(None) => rejected = Some("the target was promoted after the last run".to_owned()),
+                Ok(proven) => established = proven,
+                Err(Error::NewSource(cause)) => {
+                    (is_restored, rejected) = (is_own_source, Some(cause));
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -93,6 +100,7 @@ impl Footing {
             marked: checkpoint::has_marker(link, Side::Target).await?,
             established,
             rejected,
+            is_restored,
             source,
             target,
             target_revision,
@@ -108,13 +116,33 @@ impl Footing {
             Err(Error::NewSource(_)) => None,
             other => other?.0,
         };
-        if let Some(stored) = stored
-            && let Some(scope) = stored.scope(link, Side::Target).await?
-        {
-            (self.dropped, self.last_flags) =
-                (self.rules.dropped_since(&scope), scope.rules().describe_flags());
+        let Some(stored) = stored else { return Ok(self) };
+        if let Some(scope) = stored.scope(link, Side::Target).await? {
+            self.dropped = self.rules.dropped_since(&scope);
+            self.last_flags = scope.rules().describe_flags();
+        } else if self.established.is_some() {
+            // The first release records no flags, but a Namespace that it copied has one UID on both sites.
+            for path in self.rules.local_by_default().map(|name| format!("namespaces/{name}")) {
+                let uid = async |side| {
+                    let stored = link.get(side, link.key(&path)).await?;
+                    Ok::<_, Error>(stored.and_then(|item| Lineage::of(&item.value)).unwrap_or_default().uid)
+                };
+                let copied = uid(Side::Target).await?;
+                if !copied.is_empty() && copied == uid(Side::Source).await? {
+                    self.dropped.push(format!("{}{path}", link.root));
+                }
+            }
+            self.last_flags = "a --local-namespaces without these".to_owned();
         }
         Ok(self)
+    }
+
+    /// Makes the finding that the source was restored outlast its evidence.
+    pub(super) async fn record_restore(&self, link: &Link) -> Result<(), Error> {
+        match self.rejected.as_ref().filter(|_| self.is_restored) {
+            Some(cause) => restored::record(link, self.stored_at, cause).await,
+            None => Ok(()),
+        }
     }
 
     /// Describes what the source received as a Standby, but the rules leave out.
@@ -125,11 +153,13 @@ impl Footing {
 
 impl Established {
     /// `served` says that the target has been replicated to the source since the checkpoint.
-    async fn prove(link: &Link, checkpoint: Checkpoint, served: bool) -> Result<Self, Error> {
+    ///
+    /// Returns `None` if the target was promoted.
+    async fn prove(link: &Link, checkpoint: Checkpoint, served: bool) -> Result<Option<Self>, Error> {
         let history = checkpoint.verify(link).await?;
         if served || checkpoint.precedes_promotion(link).await? {
-            return Err(Error::NewSource("the target was promoted after the last run".to_owned()));
+            return Ok(None);
         }
-        Ok(Self { scope: checkpoint.scope(link, Side::Target).await?, checkpoint, history })
+        Ok(Some(Self { scope: checkpoint.scope(link, Side::Target).await?, checkpoint, history }))
     }
 }

@@ -13,6 +13,9 @@ const WITNESSES: usize = 4;
 /// Every transaction carries the witnesses.
 const MAX_KEY_BYTES: usize = 512;
 
+/// A restore with `--bump-revision` usually adds ten times as many revisions. Writes need days or months for them.
+const BUMP: Revision = 100_000_000;
+
 /// The last change of one key up to the checkpoint.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Witness {
@@ -76,7 +79,12 @@ impl Witnesses {
     }
 
     /// Fails if the source contradicts a witness.
-    pub(super) async fn verify(&self, link: &Link, checkpoint: Revision) -> Result<History, Error> {
+    pub(super) async fn verify(
+        &self,
+        link: &Link,
+        checkpoint: Revision,
+        latest: Revision,
+    ) -> Result<History, Error> {
         let readable = is_readable(link, checkpoint).await?;
         let revision = if readable { checkpoint } else { 0 };
         let read = |witness: &Witness| {
@@ -103,7 +111,12 @@ impl Witnesses {
         Ok(match (readable, confirmed) {
             (true, _) => History::Readable,
             (false, true) => History::Confirmed,
-            (false, false) => History::Unknown,
+            (false, false) if latest - checkpoint < BUMP => History::Unknown,
+            (false, false) => {
+                return Err(Error::NewSource(format!(
+                    "the source was probably restored: its revision has jumped from {checkpoint} to {latest}"
+                )));
+            }
         })
     }
 }

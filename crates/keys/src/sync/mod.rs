@@ -23,6 +23,7 @@ pub mod procedure;
 mod promotion;
 mod replicator;
 mod report;
+mod restored;
 mod rule_maps;
 mod rules;
 mod shell;

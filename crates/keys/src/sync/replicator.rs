@@ -194,6 +194,7 @@ impl Replicator {
 
     async fn survey(&self, rules: &Rules, starting: bool, earlier: Approved) -> Result<Permit, Error> {
         let mut footing = Footing::read(&self.link, rules, self.options.drop_inherited_rules).await?;
+        footing.record_restore(&self.link).await?;
         if starting {
             footing = footing.starting(&self.link).await?;
         }
@@ -272,7 +273,7 @@ impl Replicator {
             && given == rules
             && checkpoint.complete
             && checkpoint.scope(link, Side::Target).await? == Some(effective.scope())
-            && checkpoint.verify(link).await? == History::Readable
+            && is_readable(checkpoint.verify(link).await)?
         {
             *self.refused.lock() = None;
             let mut checkpoint = checkpoint.clone();
@@ -377,6 +378,14 @@ impl Replicator {
             }
         }
         std::future::pending().await
+    }
+}
+
+/// A source that has changed is left to the survey, which records a restore.
+fn is_readable(history: Result<History, Error>) -> Result<bool, Error> {
+    match history {
+        Err(Error::NewSource(_)) => Ok(false),
+        other => Ok(other? == History::Readable),
     }
 }
 

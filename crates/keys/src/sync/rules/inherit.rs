@@ -122,10 +122,9 @@ impl Rules {
     /// An omitted flag is no decision, unlike an ignore rule or a list of namespaces.
     pub(in crate::sync) fn dropped_since(&self, scope: &Scope) -> Vec<String> {
         let (before, kept) = (scope.rules(), self.patterns());
-        let omitted = before.own_settings().local_namespaces.is_some()
-            && self.own_settings().local_namespaces.is_none();
+        let had_list = before.own_settings().local_namespaces.is_some();
         let names =
-            self.local_namespaces.iter().filter(|name| omitted && !before.local_namespaces.contains(name));
+            self.local_by_default().filter(|name| had_list && !before.local_namespaces.contains(name));
         let is_dropped = |rule: &&Rule| {
             let key = rule.pattern.as_bytes();
             (rule.kind.copies() && !rule.mapped && !kept.contains(&(rule.kind, rule.pattern.as_str())))
@@ -134,6 +133,14 @@ impl Rules {
         };
         let patterns = before.own_rules().filter(is_dropped).map(|rule| rule.pattern.clone());
         names.map(|name| format!("{}namespaces/{name}", self.root)).chain(patterns).collect()
+    }
+
+    /// The namespaces that are local only because no list was given.
+    pub(in crate::sync) fn local_by_default(&self) -> impl Iterator<Item = &String> {
+        let omitted = self.own_settings().local_namespaces.is_none();
+        self.local_namespaces
+            .iter()
+            .filter(move |name| omitted && !SYSTEM_NAMESPACES.contains(&name.as_str()))
     }
 
     /// Names the flags that a replicator needs for these rules.

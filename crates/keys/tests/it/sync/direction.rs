@@ -6,7 +6,7 @@ use coffer_store::kv::{Op, SharedValue};
 use serde_json::json;
 
 use super::ROOT;
-use super::memory::{CHECKPOINT, MARKER, Memory, Sites};
+use super::memory::{CHECKPOINT, MARKER, Memory, Process, Sites};
 
 const DB: &str = "secrets/shop/db";
 const OWN: &str = "secrets/shop/own";
@@ -115,6 +115,52 @@ fn a_restored_source_does_not_roll_the_standby_back() {
         sites.approve();
         sites.synced();
         assert!(has(&sites.target, DB, "one") && sites.target.value(OWN).is_some());
+    }
+}
+
+/// Restores the source to before a change of `DB` that the target has, and returns a replicator that was running.
+fn restored(sites: &Sites, bump: i64) -> Process {
+    let (mut process, mut backup) = (sites.synced(), sites.source.snapshot());
+    sites.source.put(DB, "two");
+    process.settle();
+    backup.revision += bump;
+    backup.compacted = backup.revision;
+    sites.source.restore(backup, false);
+    sites.source.disconnect();
+    process
+}
+
+#[test]
+fn a_restore_stays_reported_after_later_writes_have_hidden_it() {
+    // It is seen by a running replicator, by one that starts, or by none.
+    for (running, starts, bump) in [(true, false, 1000), (false, true, 1000), (false, false, 1_000_000_000)] {
+        let mut sites = paired();
+        let mut process = Some(restored(&sites, bump)).filter(|_| running);
+        process.iter_mut().for_each(Process::settle);
+        if starts {
+            sites.refusal();
+        }
+        (0..3).for_each(|_| sites.source.put(DB, "one, with a new label"));
+        (0..9).for_each(|_| process.iter_mut().for_each(Process::settle));
+        drop(process);
+        assert!(sites.refusal().contains("restored") && has(&sites.target, DB, "two"));
+        assert!(sites.plan().new_source.is_some());
+        sites.options.accept_new_source = true;
+        sites.approve();
+        assert_eq!(sites.synced().problem(), "");
+        sites.options.accept_new_source = false;
+        assert!(sites.plan().new_source.is_none() && sites.check().consistent);
+    }
+}
+
+#[test]
+fn an_upgrade_without_the_list_of_local_namespaces_needs_approval() {
+    for (uid, is_copy) in [("one", true), ("own", false)] {
+        let sites = paired();
+        sites.source.put("namespaces/default", r#"{"metadata":{"uid":"one"}}"#);
+        sites.target.put("namespaces/default", json!({"metadata": {"uid": uid}}).to_string());
+        store_old_checkpoint(&sites, true);
+        assert_eq!(sites.plan().endangered.contains_key(&Harm::Abandon), is_copy);
     }
 }
 

@@ -26,7 +26,7 @@ pub(super) const CHECKPOINT: &[u8] = b"coffer-sync/registry/checkpoint";
 #[derive(Clone, Default)]
 pub(super) struct Data {
     pub(super) revision: Revision,
-    compacted: Revision,
+    pub(super) compacted: Revision,
     /// The versions of each key; version 0 is a deletion.
     keys: BTreeMap<Bytes, Vec<KeyValue>>,
     pub(super) log: Vec<KvEvent>,
@@ -329,11 +329,12 @@ impl Sites {
         process
     }
 
-    /// The error of a start that must leave the target untouched.
+    /// The error of a start that must leave the target untouched, except for a note that the source was restored.
     pub(super) fn refusal(&self) -> String {
-        let revision = self.target.revision();
+        let logged = self.target.0.lock().data.log.len();
         let error = self.start().run_for(Duration::from_secs(5)).expect_err("a refusal");
-        assert_eq!(self.target.revision(), revision, "{error}");
+        let written = &self.target.snapshot().log[logged..];
+        assert!(written.iter().all(|event| event.kv.key == "coffer-sync/registry/restored"), "{error}");
         error.to_string()
     }
 }

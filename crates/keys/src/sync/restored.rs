@@ -1,0 +1,35 @@
+//! The note in the target that its source was restored. Later writes to the source erase the evidence.
+
+use bytes::Bytes;
+use coffer_store::kv::{Op, Revision, SharedValue, Txn};
+use serde::{Deserialize, Serialize};
+
+use super::{Error, Link, Side};
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Note {
+    /// The target's revision of the checkpoint that no longer applies. A new checkpoint ends the note.
+    stored_at: Revision,
+    cause: String,
+}
+
+fn key(link: &Link) -> Bytes {
+    format!("coffer-sync{}restored", link.root).into()
+}
+
+/// The recorded reason for which the checkpoint of this revision does not apply.
+pub(super) async fn read(link: &Link, stored_at: Revision) -> Result<Option<String>, Error> {
+    let note = link.get(Side::Target, key(link)).await?;
+    let note = note.and_then(|item| serde_json::from_slice::<Note>(&item.value).ok());
+    Ok(note.filter(|note| note.stored_at == stored_at).map(|note| note.cause))
+}
+
+pub(super) async fn record(link: &Link, stored_at: Revision, cause: &str) -> Result<(), Error> {
+    if read(link, stored_at).await?.is_some() {
+        return Ok(());
+    }
+    let value = serde_json::json!(Note { stored_at, cause: cause.to_owned() }).to_string();
+    let put = Op::Put { key: key(link), value: SharedValue(value.into()), lease: 0 };
+    link.target.txn(Txn { success: vec![put], ..Txn::default() }).await.map(drop).map_err(Error::Target)
+}

@@ -268,9 +268,10 @@ impl Report {
     }
 
     /// Checks the stored status against the API server, because a restored etcd brings back the one of its time.
-    pub async fn confirm(&mut self, api: &Api, now: Timestamp) {
-        // The metrics are large, and a rotation is followed closely.
-        let servers = self.servers.as_deref().filter(|_| matches!(self.phase, Phase::Idle | Phase::Paused));
+    ///
+    /// The server's metrics are large. Unless `always`, they are read only for an idle manager.
+    pub async fn confirm(&mut self, api: &Api, now: Timestamp, always: bool) {
+        let servers = self.servers.as_deref().filter(|_| always || self.phase == Phase::Idle);
         if let Some(message) = doubt(api, &mut self.conditions, servers, now).await
             && self.phase == Phase::Idle
         {

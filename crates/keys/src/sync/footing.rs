@@ -128,7 +128,8 @@ impl Footing {
                     Ok::<_, Error>(stored.and_then(|item| Lineage::of(&item.value)).unwrap_or_default().uid)
                 };
                 let copied = uid(Side::Target).await?;
-                if !copied.is_empty() && copied == uid(Side::Source).await? {
+                let is_left_out = !self.rules.copies(&link.key(&path));
+                if is_left_out && !copied.is_empty() && copied == uid(Side::Source).await? {
                     self.dropped.push(format!("{}{path}", link.root));
                 }
             }

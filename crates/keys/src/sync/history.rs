@@ -93,8 +93,11 @@ impl Witnesses {
             link.range(Side::Source, RangeRequest { keys_only: true, ..request })
         };
         let reads: Vec<_> = self.0.iter().map(read).collect();
-        let mut confirmed = false;
+        let (mut confirmed, mut has_newest) = (false, false);
         for (witness, found) in self.0.iter().zip(try_join_all(reads).await?) {
+            if witness.replicated {
+                has_newest = found.items.first().is_some_and(|item| witness.is(item));
+            }
             match found.items.first() {
                 Some(item) if witness.is(item) => confirmed |= witness.replicated,
                 Some(item) if witness.precedes(item, checkpoint) => {}
@@ -108,15 +111,15 @@ impl Witnesses {
                 }
             }
         }
+        if !readable && !has_newest && BUMP <= latest - checkpoint {
+            return Err(Error::NewSource(format!(
+                "the source was probably restored: its revision has jumped from {checkpoint} to {latest}"
+            )));
+        }
         Ok(match (readable, confirmed) {
             (true, _) => History::Readable,
             (false, true) => History::Confirmed,
-            (false, false) if latest - checkpoint < BUMP => History::Unknown,
-            (false, false) => {
-                return Err(Error::NewSource(format!(
-                    "the source was probably restored: its revision has jumped from {checkpoint} to {latest}"
-                )));
-            }
+            (false, false) => History::Unknown,
         })
     }
 }

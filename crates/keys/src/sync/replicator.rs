@@ -321,7 +321,7 @@ impl Replicator {
         loop {
             let (revision, clock) = (self.link.source_revision(0).await.ok(), &self.link.clock);
             let lag = self.metrics.sample(clock.monotonic(), revision);
-            let stalled = self.stall.lock().observe(lag, self.options.poll_interval, clock.now());
+            let stalled = self.stall.lock().observe(lag, &self.options, clock.now());
             if let Err(error) = self.observe_keys(&mut suspected, stalled.clone()).await {
                 self.stall.lock().failed(&error);
                 self.observed.lock().reachable = false;
@@ -336,21 +336,21 @@ impl Replicator {
         suspected: &mut Option<Problem>,
         stalled: Option<Problem>,
     ) -> Result<(), Error> {
-        let gate = Gate::read(&self.link).await?;
+        let (mut gate, mut restored) = (Gate::read(&self.link).await?, None);
         // The Standby follows the source's write key, and must not take a restored status for a rollback.
         let last = self.observed.lock().gate.clone();
-        if last.is_some_and(|last| gate.write_revision() < last.write_revision())
+        if let Some(last) = last.filter(|last| gate.write_revision() < last.write_revision())
             && let Some(cause) = Footing::read(&self.link, &self.given(), false).await?.rejected
         {
-            self.observed.lock().reachable = true;
-            self.set_problem(refusal(&Error::NewSource(cause)));
-            return Ok(());
+            gate.active.clone_from(&last.active);
+            restored = refusal(&Error::NewSource(cause));
         }
         let foreseen = gate.foresee(&self.link).await?;
         // A bundle may just be in transit, so it must be missing twice.
         let repeated = std::mem::replace(suspected, foreseen.clone()) == foreseen;
         let foreseen = foreseen.filter(|problem| repeated || problem.reason != Reason::BundleMissing);
-        let problem = self.refused.lock().clone().or(foreseen).or_else(|| self.held.lock().clone());
+        let problem =
+            self.refused.lock().clone().or(restored).or(foreseen).or_else(|| self.held.lock().clone());
         let problem = problem.or(stalled).or_else(|| self.withheld.lock().problem());
         self.set_problem(problem.or_else(|| self.invalid_rules.lock().clone()));
         let mut observed = self.observed.lock();

@@ -306,7 +306,7 @@ async fn only_a_list_that_succeeds_or_is_forbidden_leaves_the_status_as_it_is() 
 
 async fn confirmed(fake: &FakeApi) -> report::Report {
     let mut report = report::status(&fake.api()).await.expect("read").expect("set up");
-    report.confirm(&fake.api(), Timestamp::UNIX_EPOCH).await;
+    report.confirm(&fake.api(), Timestamp::UNIX_EPOCH, true).await;
     report
 }
 

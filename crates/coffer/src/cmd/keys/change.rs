@@ -58,7 +58,7 @@ pub(super) async fn rollback(cluster: &Cluster<'_>, flags: &Rollback) -> Result<
     };
     let revision = match flags.to {
         Some(to) if report.keys.iter().all(|key| key.revision != Some(to)) => {
-            Err(format!("key_{to} is in no configuration; it was pruned, or never made"))
+            Err(format!("key_{to} is in no configuration; it was pruned, or never created"))
         }
         Some(to) => {
             loaded().find(|revision| *revision == to).ok_or(format!("key_{to} is not loaded on every node"))

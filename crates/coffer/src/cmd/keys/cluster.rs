@@ -59,6 +59,11 @@ impl<'a> Cluster<'a> {
     }
 
     pub(super) async fn report(&self) -> Result<Report, Failure> {
+        self.confirmed(true).await
+    }
+
+    /// See [`Report::confirm`].
+    async fn confirmed(&self, always: bool) -> Result<Report, Failure> {
         let found = self.report_if_set_up().await?;
         if found.is_none()
             && let Some((cause, remedy)) = report::orphaned_file(&self.api).await
@@ -66,7 +71,7 @@ impl<'a> Cluster<'a> {
             return Err(Failure::problem(cause).next(remedy));
         }
         let mut report = self.check(found.ok_or(Error::NotConfigured))?;
-        report.confirm(&self.api, self.clock.now()).await;
+        report.confirm(&self.api, self.clock.now(), always).await;
         Ok(report)
     }
 
@@ -92,7 +97,7 @@ impl<'a> Cluster<'a> {
         let started = self.clock.monotonic();
         let (mut healthy_at, mut idle_at, mut narrator) = (started, None, Narrator::default());
         loop {
-            let (result, now) = (self.report().await, self.clock.monotonic());
+            let (result, now) = (self.confirmed(false).await, self.clock.monotonic());
             let trouble = match result {
                 Ok(report) if is_finished(&report, request)? => {
                     if !is_settling(&report) || PROBLEM_TIMEOUT <= now - *idle_at.get_or_insert(now) {

@@ -120,6 +120,7 @@ fn a_restored_source_does_not_roll_the_standby_back() {
 
 /// Restores the source to before a change of `DB` that the target has, and returns a replicator that was running.
 fn restored(sites: &Sites, bump: i64) -> Process {
+    sites.source.put("secrets/shop/earlier", "still current");
     let (mut process, mut backup) = (sites.synced(), sites.source.snapshot());
     sites.source.put(DB, "two");
     process.settle();
@@ -156,11 +157,13 @@ fn a_restore_stays_reported_after_later_writes_have_hidden_it() {
 #[test]
 fn an_upgrade_without_the_list_of_local_namespaces_needs_approval() {
     for (uid, is_copy) in [("one", true), ("own", false)] {
-        let sites = paired();
+        let mut sites = paired();
         sites.source.put("namespaces/default", r#"{"metadata":{"uid":"one"}}"#);
         sites.target.put("namespaces/default", json!({"metadata": {"uid": uid}}).to_string());
         store_old_checkpoint(&sites, true);
         assert_eq!(sites.plan().endangered.contains_key(&Harm::Abandon), is_copy);
+        sites.rule("sync-equal.txt", "/registry/namespaces/default");
+        assert!(!sites.plan().endangered.contains_key(&Harm::Abandon));
     }
 }
 

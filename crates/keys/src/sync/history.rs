@@ -14,7 +14,7 @@ const WITNESSES: usize = 4;
 const MAX_KEY_BYTES: usize = 512;
 
 /// A restore with `--bump-revision` usually adds ten times as many revisions. Writes need days or months for them.
-const BUMP: Revision = 100_000_000;
+pub(super) const BUMP: Revision = 100_000_000;
 
 /// The last change of one key up to the checkpoint.
 #[derive(Clone, Serialize, Deserialize)]

@@ -11,7 +11,7 @@ use super::checkpoint::{Checkpoint, Mark, Record};
 use super::diff::{Diff, Entry};
 use super::footing::Footing;
 use super::gate::Gate;
-use super::history::{History, Witnesses, is_readable};
+use super::history::{BUMP, History, Witnesses, is_readable};
 use super::owners::Lineage;
 use super::plan::{Harm, Plan, PlanId};
 use super::rules::{BUNDLES, Scope};
@@ -126,7 +126,9 @@ impl Survey {
         endangered
             .extend(footing.dropped.iter().map(|pattern| (Bytes::from(pattern.clone()), Harm::Abandon)));
         // The number of earlier approvals makes an ID worthless once it has been used.
-        let mut listed = format!("{} {:?} {:?}", footing.carried.approvals, footing.source, footing.target);
+        // A restore of the target takes that number back, but shows as a jump.
+        let (approvals, jumps) = (footing.carried.approvals, footing.target_revision / BUMP);
+        let mut listed = format!("{approvals} {jumps} {:?} {:?}", footing.source, footing.target);
         listed.extend(endangered.iter().map(|(key, harm)| format!("\n{} {key:?}", harm.action())));
         let digest = content_hash(listed.as_bytes());
         let id = PlanId { revision, digest: digest[digest.len() - PlanId::DIGITS..].to_owned() };

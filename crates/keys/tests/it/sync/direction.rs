@@ -155,6 +155,19 @@ fn a_restore_stays_reported_after_later_writes_have_hidden_it() {
 }
 
 #[test]
+fn an_approval_does_not_delete_again_what_a_restore_of_the_target_brought_back() {
+    let mut back = fail_over(&paired());
+    back.target.put(OWN, "never replicated");
+    let mut backup = back.target.snapshot();
+    back.approve();
+    back.synced();
+    assert!(back.target.value(OWN).is_none());
+    backup.revision += 1_000_000_000;
+    back.target.restore(backup, false);
+    assert!(back.refusal().contains(OWN));
+}
+
+#[test]
 fn an_upgrade_without_the_list_of_local_namespaces_needs_approval() {
     for (uid, is_copy) in [("one", true), ("own", false)] {
         let mut sites = paired();

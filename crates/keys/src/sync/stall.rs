@@ -34,9 +34,10 @@ impl Stall {
 
     pub(super) fn observe(&mut self, lag: Lag, options: &Options, now: Timestamp) -> Option<Problem> {
         self.since_failure += options.poll_interval;
-        // A silent watch fails once in each timeout. An older failure must not taint a long copy that goes on.
-        if lag.age < options.poll_interval * TOLERATED_POLLS || options.stall_timeout * 2 < self.since_failure
-        {
+        // Retries pause for several polls, and a silent watch fails once in each timeout.
+        // An older failure must not taint a long copy that goes on.
+        let memory = (options.poll_interval * 60).max(options.stall_timeout * 2);
+        if lag.age < options.poll_interval * TOLERATED_POLLS || memory < self.since_failure {
             *self = Self::default();
         } else if let (Some(failure), None) = (&self.failure, &self.problem) {
             let message = match now.checked_sub(lag.age).ok().filter(|_| lag.was_current) {
@@ -59,10 +60,15 @@ mod tests {
 
     #[test]
     fn a_first_copy_claims_no_time_and_outlasts_one_failure() {
-        let (mut stall, lag) = (Stall::default(), Lag { age: Duration::from_secs(100), was_current: false });
-        stall.failed(&Error::Source(KvError::Timeout));
-        let mut observe = || stall.observe(lag, &Options::new(String::new()), Timestamp::UNIX_EPOCH);
-        assert!(observe().is_some_and(|problem| problem.message.contains("has not been current")));
-        assert_eq!(std::iter::from_fn(observe).take(1000).count(), 59);
+        for (poll_millis, remembered) in [(100, 600), (1000, 60), (10_000, 60)] {
+            let (mut stall, mut options) = (Stall::default(), Options::new(String::new()));
+            options.poll_interval = Duration::from_millis(poll_millis);
+            stall.failed(&Error::Source(KvError::Timeout));
+            let lag = Lag { age: Duration::from_secs(1000), was_current: false };
+            let observe = || stall.observe(lag, &options, Timestamp::UNIX_EPOCH);
+            let problems = Vec::from_iter(std::iter::from_fn(observe).take(1000));
+            assert_eq!(problems.len(), remembered);
+            assert!(problems[0].message.contains("has not been current"));
+        }
     }
 }

@@ -326,6 +326,8 @@ async fn a_status_from_before_the_start_of_the_server_is_unknown() {
         assert_eq!(confirmed(&server).await.phase, phase);
         let found = concerns(&evaluate(&site(&server).await));
         assert_eq!(found.contains("Conditions Unknown"), phase == Phase::Pending, "{found}");
+        let busy = confirmed(&changed(server, &[(CONFIG, "status/phase", json!("Migrating"))])).await;
+        assert_eq!(busy.conditions.iter().any(|it| it.reason == "StatusOutdated"), phase == Phase::Pending);
     }
 }
 

@@ -143,7 +143,7 @@ impl<'a> Cluster<'a> {
                 .next("make sure that coffer keys run is running, and repeat the command"));
             }
             self.clock.sleep(Duration::from_millis(200)).await;
-            report = self.report().await?;
+            report = self.confirmed(false).await?;
         }
         Ok(report)
     }

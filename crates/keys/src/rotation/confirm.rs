@@ -1,6 +1,6 @@
 //! Checks a stored status against the API server, because a restored etcd brings back the status of its time.
 
-use coffer_runtime::api::{Api, CONFIG_MAPS, NAMESPACES, SECRETS, SERVICE_ACCOUNTS};
+use coffer_runtime::api::{Api, ApiError, CONFIG_MAPS, NAMESPACES, SECRETS, SERVICE_ACCOUNTS};
 use coffer_types::time::Timestamp;
 
 use super::agent::Metrics;
@@ -13,7 +13,7 @@ const OUTDATED: &str =
     "the status is older than the API server's start; waiting for its agent and the manager";
 const RECOVER: &str = "give the servers the file that coffer keys recover writes";
 
-/// Replaces the condition `Reconciled` if the server contradicts it. Returns a message if it is only outdated.
+/// Replaces the condition `Reconciled` if the server contradicts it. Returns a message if it may be outdated.
 ///
 /// `servers` are the starts of the server processes that the manager knew when it wrote the status.
 pub(super) async fn doubt(
@@ -21,7 +21,7 @@ pub(super) async fn doubt(
     conditions: &mut Vec<Condition>,
     servers: Option<&[i64]>,
     now: Timestamp,
-) -> Option<&'static str> {
+) -> Option<String> {
     if conditions.iter().any(|it| it.kind == "Reconciled" && it.status == "False") {
         return None;
     }
@@ -39,11 +39,19 @@ pub(super) async fn doubt(
         return None;
     }
     let known = servers.filter(|_| is_healthy)?;
-    let started = start(api).await?;
-    known.iter().all(|start| START_TOLERANCE_MICROS < start.abs_diff(started)).then(|| {
-        replace("Unknown", "StatusOutdated", OUTDATED.to_owned());
-        OUTDATED
-    })
+    let message = match start(api).await {
+        Ok(started) => {
+            let started = started?;
+            let is_new = known.iter().all(|start| START_TOLERANCE_MICROS < start.abs_diff(started));
+            is_new.then(|| OUTDATED.to_owned())?
+        }
+        Err(error) if error.code == 403 => return None,
+        Err(error) => {
+            format!("the status may be older than the API server's start; cannot read /metrics: {error}")
+        }
+    };
+    replace("Unknown", "StatusOutdated", message.clone());
+    Some(message)
 }
 
 /// For a cluster without rotation: the failure that a restore to before `keys init` causes, and its remedy.
@@ -70,8 +78,8 @@ async fn failing_list(api: &Api) -> Option<(u16, String)> {
     None
 }
 
-/// The start of the server that responds, if the user may read its metrics.
-async fn start(api: &Api) -> Option<i64> {
-    let metrics = api.client().request_text(get_request("/metrics").ok()?).await.ok()?;
-    Some(Metrics::parse(&metrics).started_micros).filter(|started| *started != 0)
+/// The start of the server that responds, if its metrics have one.
+async fn start(api: &Api) -> Result<Option<i64>, ApiError> {
+    let metrics = api.client().request_text(get_request("/metrics")?).await?;
+    Ok(Some(Metrics::parse(&metrics).started_micros).filter(|started| *started != 0))
 }

@@ -275,7 +275,7 @@ impl Report {
         if let Some(message) = doubt(api, &mut self.conditions, servers, now).await
             && self.phase == Phase::Idle
         {
-            (self.phase, self.message) = (Phase::Pending, message.to_owned());
+            (self.phase, self.message) = (Phase::Pending, message);
         }
     }
 

@@ -332,6 +332,23 @@ async fn a_status_from_before_the_start_of_the_server_is_unknown() {
 }
 
 #[tokio::test]
+async fn a_status_is_unknown_if_the_start_of_the_server_cannot_be_read() {
+    for (code, phase) in
+        [(403, Phase::Idle), (429, Phase::Pending), (500, Phase::Pending), (504, Phase::Pending)]
+    {
+        let changes = [
+            ("/metrics", "", json!(code)),
+            (CONFIG, "status/phase", json!("Idle")),
+            (CONFIG, "status/serverStarts", json!([1])),
+            (CONFIG, "status/serverStartsAt", json!(NOW)),
+        ];
+        let report = confirmed(&changed(active(), &changes)).await;
+        assert_eq!(report.phase, phase, "{code}");
+        assert_eq!(report.conditions.iter().any(|it| it.status == "Unknown"), code != 403);
+    }
+}
+
+#[tokio::test]
 async fn a_restore_to_before_the_first_rotation_is_named() {
     for (list, is_named) in [(json!({"items": []}), false), (json!(403), false), (json!(500), true)] {
         let restored = changed(active(), &[(CONFIG, "", Json::Null), (CONFIG_MAPS, "", list)]);

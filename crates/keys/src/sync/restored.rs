@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Error, Link, Side};
 
+const DAMAGED: &str = "the target has a damaged note that the source was restored";
+
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Note {
@@ -20,9 +22,11 @@ fn key(link: &Link) -> Bytes {
 
 /// The recorded reason for which the checkpoint of this revision does not apply.
 pub(super) async fn read(link: &Link, stored_at: Revision) -> Result<Option<String>, Error> {
-    let note = link.get(Side::Target, key(link)).await?;
-    let note = note.and_then(|item| serde_json::from_slice::<Note>(&item.value).ok());
-    Ok(note.filter(|note| note.stored_at == stored_at).map(|note| note.cause))
+    let Some(item) = link.get(Side::Target, key(link)).await? else { return Ok(None) };
+    Ok(match serde_json::from_slice::<Note>(&item.value) {
+        Ok(note) => (note.stored_at == stored_at).then_some(note.cause),
+        Err(_) => (stored_at < item.mod_revision).then(|| DAMAGED.to_owned()),
+    })
 }
 
 pub(super) async fn record(link: &Link, stored_at: Revision, cause: &str) -> Result<(), Error> {

@@ -155,6 +155,19 @@ fn a_restore_stays_reported_after_later_writes_have_hidden_it() {
 }
 
 #[test]
+fn a_damaged_note_of_a_restore_counts_until_the_next_checkpoint() {
+    let mut sites = paired();
+    let value = SharedValue("{".into());
+    sites.target.write(Op::Put { key: "coffer-sync/registry/restored".into(), value, lease: 0 });
+    assert!(sites.plan().new_source.is_some());
+    assert!(sites.refusal().contains("restored"));
+    sites.options.accept_new_source = true;
+    assert_eq!(sites.synced().problem(), "");
+    sites.options.accept_new_source = false;
+    assert!(sites.plan().new_source.is_none() && sites.check().consistent);
+}
+
+#[test]
 fn an_approval_does_not_delete_again_what_a_restore_of_the_target_brought_back() {
     let mut back = fail_over(&paired());
     back.target.put(OWN, "never replicated");

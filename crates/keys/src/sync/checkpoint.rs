@@ -69,6 +69,14 @@ impl Checkpoint {
         Self::read_from(link, Side::Target).await
     }
 
+    /// The checkpoint of `side`, unless it is damaged.
+    pub(super) async fn intact(link: &Link, side: Side) -> Result<Option<Self>, Error> {
+        match Self::read_from(link, side).await {
+            Err(Error::NewSource(_)) => Ok(None),
+            other => Ok(other?.0),
+        }
+    }
+
     pub(super) async fn read_from(link: &Link, side: Side) -> Result<(Option<Self>, Revision), Error> {
         let request = RangeRequest { start: Self::key(link), ..RangeRequest::default() };
         let found = link.range(side, request).await?;
@@ -134,8 +142,13 @@ pub(super) fn scope_key(link: &Link) -> Bytes {
 }
 
 pub(super) async fn cluster_id(link: &Link, side: Side) -> Result<String, Error> {
-    let namespace = link.get(side, link.key(IDENTITY)).await?;
-    Ok(namespace.and_then(|item| Lineage::of(&item.value)).unwrap_or_default().uid)
+    uid(link, side, IDENTITY).await
+}
+
+/// Empty unless the object exists in plaintext.
+pub(super) async fn uid(link: &Link, side: Side, path: &str) -> Result<String, Error> {
+    let object = link.get(side, link.key(path)).await?;
+    Ok(object.and_then(|item| Lineage::of(&item.value)).unwrap_or_default().uid)
 }
 
 pub(super) async fn has_marker(link: &Link, side: Side) -> Result<bool, Error> {

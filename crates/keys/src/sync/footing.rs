@@ -2,9 +2,8 @@
 
 use coffer_store::kv::Revision;
 
-use super::checkpoint::{self, Checkpoint, Record, cluster_id};
+use super::checkpoint::{self, Checkpoint, Record, cluster_id, uid};
 use super::history::History;
-use super::owners::Lineage;
 use super::rules::Scope;
 use super::{Error, Link, Rules, Side, restored};
 
@@ -53,10 +52,7 @@ impl Footing {
             Err(Error::NewSource(cause)) => (None, link.target_revision().await?, Some(cause)),
             Err(error) => return Err(error),
         };
-        let peer = match Checkpoint::read_from(link, Side::Source).await {
-            Err(Error::NewSource(_)) => None,
-            other => other?.0,
-        };
+        let peer = Checkpoint::intact(link, Side::Source).await?;
         let (source, target) = (cluster_id(link, Side::Source).await?, cluster_id(link, Side::Target).await?);
         let reversed = peer.as_ref().is_some_and(|peer| !target.is_empty() && peer.source == target);
         let peer_at = peer.as_ref().map_or(0, |peer| peer.stored_at);
@@ -112,24 +108,16 @@ impl Footing {
 
     /// Compares the flags of a new process with those that the target recorded, even before a promotion.
     pub(super) async fn starting(mut self, link: &Link) -> Result<Self, Error> {
-        let stored = match Checkpoint::read(link).await {
-            Err(Error::NewSource(_)) => None,
-            other => other?.0,
-        };
-        let Some(stored) = stored else { return Ok(self) };
+        let Some(stored) = Checkpoint::intact(link, Side::Target).await? else { return Ok(self) };
         if let Some(scope) = stored.scope(link, Side::Target).await? {
             self.dropped = self.rules.dropped_since(&scope);
             self.last_flags = scope.rules().describe_flags();
         } else if self.established.is_some() {
             // The first release records no flags, but a Namespace that it copied has one UID on both sites.
             for path in self.rules.local_by_default().map(|name| format!("namespaces/{name}")) {
-                let uid = async |side| {
-                    let stored = link.get(side, link.key(&path)).await?;
-                    Ok::<_, Error>(stored.and_then(|item| Lineage::of(&item.value)).unwrap_or_default().uid)
-                };
-                let copied = uid(Side::Target).await?;
+                let copied = uid(link, Side::Target, &path).await?;
                 let is_left_out = !self.rules.copies(&link.key(&path));
-                if is_left_out && !copied.is_empty() && copied == uid(Side::Source).await? {
+                if is_left_out && !copied.is_empty() && copied == uid(link, Side::Source, &path).await? {
                     self.dropped.push(format!("{}{path}", link.root));
                 }
             }

@@ -264,10 +264,7 @@ impl Replicator {
         }
         let claim = self.claim().await?;
         progress.claim = claim;
-        let stored = match Checkpoint::read(link).await {
-            Err(Error::NewSource(_)) => None,
-            other => other?.0,
-        };
+        let stored = Checkpoint::intact(link, Side::Target).await?;
         let stored_at = stored.as_ref().map_or(0, |stored| stored.stored_at);
         if let (Some((given, effective)), Some(checkpoint)) = (&progress.copied, &stored)
             && given == rules

@@ -150,9 +150,10 @@ impl<'a> Cluster<'a> {
 
     /// A reason to stop waiting, and how long it is tolerated.
     fn trouble(&self, report: &Report) -> Option<(Failure, Duration)> {
-        if report.phase == Phase::Pending || !report.is_current(self.clock.now()) {
-            let failure = Failure { exit: Exit::Undetermined, ..Failure::problem("no key manager responds") };
-            return Some((failure.next("start one with: coffer keys run"), ABSENCE_TIMEOUT));
+        let is_current = report.is_current(self.clock.now());
+        if report.phase == Phase::Pending || !is_current {
+            let outdated = report.conditions.iter().find(|it| is_current && it.reason == "StatusOutdated");
+            return Some((undetermined(outdated.map(|it| it.message.as_str())), ABSENCE_TIMEOUT));
         }
         // Only ready approval waits for a Standby that has other keys.
         let awaits_standby = report.phase == Phase::AwaitingApproval
@@ -171,6 +172,15 @@ impl<'a> Cluster<'a> {
         let failure = Failure::problem(format!("{}: {}", condition.reason, condition.message));
         Some((failure.next("the manager continues once this is fixed"), PROBLEM_TIMEOUT))
     }
+}
+
+/// Why the phase is not known. `doubt` is the reason for which a recent status does not count.
+fn undetermined(doubt: Option<&str>) -> Failure {
+    let (message, next) = match doubt {
+        Some(doubt) => (doubt, "check that the agents and the manager run, and that you can reach /metrics"),
+        None => ("no key manager responds", "start one with: coffer keys run"),
+    };
+    Failure { exit: Exit::Undetermined, ..Failure::problem(message) }.next(next)
 }
 
 /// The result of `coffer keys status`.
@@ -228,5 +238,18 @@ impl Narrator {
                 .get_or_insert_with(|| Progress::items("rewriting"))
                 .show(report.migration.done, report.migration.total);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_manager_that_reports_is_not_called_absent() {
+        let (doubted, absent) = (undetermined(Some("cannot read /metrics")), undetermined(None));
+        assert_eq!((doubted.exit, absent.exit), (Exit::Undetermined, Exit::Undetermined));
+        assert_eq!(doubted.message, "cannot read /metrics");
+        assert_eq!(absent.message, "no key manager responds");
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
+use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
 use super::history::{CHECKPOINT, DELETED, Pushed};
@@ -51,6 +52,7 @@ impl SecretWriter for Client {
         let (PushRef { key, property }, value) = (push.remote, push.text()?);
         let _writing = self.writing.lock().await;
         let current = self.current(key).await?;
+        self.check_engine(key, &current)?;
         if current.is_foreign() {
             return Err(cloud::not_managed("secret not managed by external-secrets", key));
         }
@@ -68,7 +70,12 @@ impl SecretWriter for Client {
         if property.is_empty() && current.fields.as_ref().is_some_and(|old| old.keys().ne(fields.keys())) {
             self.checkpoint(key, &current, Pushed::Whole, &fields).await?;
         }
-        self.store(key, fields, current.version).await
+        let response = self.store(key, fields, current.version).await?;
+        // KV v2 responds with the new version. KV v1 accepts any path, and responds with nothing.
+        if self.mount.versioned && response.expose().is_empty() {
+            self.check_engine(key, &self.current(key).await?)?;
+        }
+        Ok(())
     }
 
     async fn delete(&self, remote: &PushRef) -> Result<()> {
@@ -92,7 +99,7 @@ impl SecretWriter for Client {
             }
             if !fields.is_empty() {
                 self.checkpoint(key, &current, pushed, &fields).await?;
-                return self.store(key, fields, current.version).await.map(|()| None);
+                return self.store(key, fields, current.version).await.map(|_| None);
             }
         }
         self.remove_secret(key, &current, pushed).await
@@ -152,6 +159,18 @@ impl Client {
         Ok(current)
     }
 
+    /// Every secret of KV v2 has a version.
+    fn check_engine(&self, key: &str, current: &Current) -> Result<()> {
+        if !self.mount.versioned || current.fields.is_none() || 0 < current.version {
+            return Ok(());
+        }
+        Err(config(format!(
+            "the mount is KV v1, but the store has version v2; set version: v1, and delete the stray secrets {} and {}",
+            self.mount.data(key)?,
+            self.history(key)?
+        )))
+    }
+
     async fn read_marker(&self, key: &str, current: &mut Current) -> Result<()> {
         let (path, exists) = (self.history(key)?, current.is_foreign());
         let metadata = match self.read_metadata(&path).await {
@@ -193,7 +212,7 @@ impl Client {
         if let Some((name, value)) = entry {
             custom.insert(name.to_owned(), value.into());
         }
-        self.put(&self.history(key)?, json!({METADATA: custom}).to_string()).await
+        self.put(&self.history(key)?, json!({METADATA: custom}).to_string()).await.map(drop)
     }
 
     /// Preserves the proof about the history before `next` changes the secret's keys.
@@ -237,7 +256,7 @@ impl Client {
         self.remove(&self.mount.data(key)?, &format!("could not delete secret {key}")).await
     }
 
-    async fn store(&self, key: &str, mut fields: Fields, version: u64) -> Result<()> {
+    async fn store(&self, key: &str, mut fields: Fields, version: u64) -> Result<SecretBytes> {
         let body = if self.mount.versioned {
             format!(r#"{{"data":{},"options":{{"cas":{version}}}}}"#, encode(&fields))
         } else {
@@ -247,9 +266,9 @@ impl Client {
         self.put(&self.mount.data(key)?, body).await
     }
 
-    async fn put(&self, path: &str, body: String) -> Result<()> {
+    async fn put(&self, path: &str, body: String) -> Result<SecretBytes> {
         let request = self.api.request(Method::PUT, path)?.header("content-type", "application/json");
-        self.api.write("WriteSecretData", request.body(body)).await.map(drop)
+        self.api.write("WriteSecretData", request.body(body)).await
     }
 
     async fn remove(&self, path: &str, failure: &str) -> Result<()> {

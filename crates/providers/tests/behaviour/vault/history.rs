@@ -121,3 +121,15 @@ async fn an_interrupted_deletion_keeps_its_proof() {
         assert_eq!(server.get(&format!("interrupted/metadata/{key}")), Json::Null);
     }
 }
+
+#[tokio::test]
+async fn a_push_with_version_two_to_a_mount_without_versions_fails() {
+    let (world, server) = (World::default(), Server::shared());
+    server.mount("unversioned", 1);
+    let clients = world.open("vault", &server.spec(&world, "unversioned", 2)).await.unwrap();
+    // The retry finds its own value at the wrong path.
+    for _ in 0..2 {
+        let error = push(&clients, &push_ref("k", "a"), b"1").await.unwrap_err().to_string();
+        assert!(error.contains("set version: v1") && error.contains("unversioned/data/k"), "{error}");
+    }
+}

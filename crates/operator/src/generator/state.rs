@@ -4,7 +4,7 @@
 //! |---|---|---|---|
 //! | passed | any | any | revoked and deleted |
 //! | none or ahead | alive | any | kept |
-//! | none or ahead | being deleted | gone | revoked |
+//! | none or ahead | being deleted | gone, and no ExternalSecret will create it | revoked |
 //! | none or ahead | being deleted | there or unknown | kept, with a condition |
 //!
 //! A copy of a state revokes nothing, because its original may still be in use in another namespace or cluster.
@@ -22,7 +22,7 @@ use serde_json::{Value as Json, json};
 use super::record::{FINALIZER, Holder, NOTE, Note};
 pub(crate) use super::record::{GENERATOR_STATES, State, keep};
 use super::{Resolved, implementation};
-use crate::external_secret::spec::{Condition, Manifest};
+use crate::external_secret::spec::{Condition, CreationPolicy, Manifest, Spec};
 use crate::external_secret::status::{conditions_json, set_condition};
 use crate::push_secret::PUSH_SECRETS;
 use crate::shared::{FIELD_MANAGER, Shared};
@@ -124,6 +124,7 @@ impl Case<'_> {
             // It has no owner, so a person deleted it.
             None => true,
             Some(Holder::Stores) => false,
+            Some(holder) if self.is_wanted(holder).await => false,
             Some(Holder::Secret(name)) => api.get::<IgnoredAny>(&SECRETS, &key(name)).await?.is_none(),
             Some(Holder::Object { api_version, kind, name }) => {
                 let kind = Manifest { api_version: api_version.clone(), kind: kind.clone() };
@@ -134,6 +135,21 @@ impl Case<'_> {
             }
         };
         Ok(unused.then_some(Unused(())))
+    }
+
+    /// Whether an ExternalSecret will write `holder` again, so that its readers outlast a gap, as in a rename.
+    async fn is_wanted(&self, holder: &Holder) -> bool {
+        let living = &self.shared.caches.external_secrets;
+        living.wait_synced().await;
+        let creates =
+            |spec: &Arc<Spec>| !matches!(spec.target.creation, CreationPolicy::Merge | CreationPolicy::None);
+        let writers = living.select(&self.key.namespace, |_, object| {
+            (!object.deleting
+                && object.spec.as_ref().is_ok_and(creates)
+                && Holder::target_of(object) == *holder)
+                .then_some(())
+        });
+        !writers.is_empty()
     }
 
     async fn revoke(&self, resolved: &Resolved, _: Unused) -> Result<Outcome, ApiError> {

@@ -123,6 +123,29 @@ async fn a_token_lives_as_long_as_the_secret_that_outlives_its_owner() {
 }
 
 #[tokio::test]
+async fn a_token_outlives_its_secret_while_a_successor_wants_that_name() {
+    let (world, tokens) = setting();
+    let object = with(generated("Token", "t", "1h"), "target", json!({"name": "shared"}));
+    world.api.put(ES, "ns", "old", object.clone());
+    let operator = world.start("operator", |_| {}).await;
+    // The successor has not written the Secret yet when a foreground deletion takes it and the state.
+    let mut successor = object.clone();
+    successor["spec"]["dataFrom"][0]["sourceRef"]["generatorRef"]["name"] = "late".into();
+    world.api.put(ES, "ns", "new", successor);
+    world.pass(seconds(1)).await;
+    world.api.delete_object(ES, "ns", "old");
+    world.api.delete_object(SECRETS, "ns", "shared");
+    world.pass_collecting(seconds(120)).await;
+    assert_eq!(live(&tokens), [1]);
+    world.api.edit(ES, "ns", "new", |new| new["spec"] = object["spec"].clone());
+    world.pass_collecting(seconds(120)).await;
+    assert_eq!(live(&tokens), [1, 2]);
+    world.pass_collecting(seconds(5000)).await;
+    assert_eq!(live(&tokens), [2, 3]);
+    operator.end().await;
+}
+
+#[tokio::test]
 async fn a_kill_before_the_status_is_written_changes_no_password() {
     let hidden = json!({"data": {"encoded": "{{ b64enc .password }}"}});
     for policy in ["CreatedOnce", "OnChange", "Periodic"] {

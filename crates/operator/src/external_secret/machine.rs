@@ -129,6 +129,7 @@ pub(crate) enum Step {
 
 /// | keys | deletion policy | creation policy | Secret | step |
 /// |---|---|---|---|---|
+/// | none | Retain | one that creates | missing | left alone, `empty` |
 /// | none | Retain | any | any | left alone, `retained` |
 /// | none | Delete | Owner | any | deleted |
 /// | none | Delete | other | any | left alone, `cannot delete` |
@@ -139,6 +140,11 @@ pub(crate) enum Step {
 /// | any | | Owner | any | made or updated, other Secrets of it deleted |
 pub(crate) fn fetched(empty: bool, deletion: DeletionPolicy, creation: CreationPolicy, exists: bool) -> Step {
     match (empty, deletion, creation) {
+        (
+            true,
+            DeletionPolicy::Retain,
+            CreationPolicy::Owner | CreationPolicy::Orphan | CreationPolicy::CreateOrMerge,
+        ) if !exists => Step::Leave(Ending::NothingToWrite),
         (true, DeletionPolicy::Retain, _) => Step::Leave(Ending::Retained),
         (true, DeletionPolicy::Delete, CreationPolicy::Owner) => Step::Delete,
         (true, DeletionPolicy::Delete, _) => Step::Leave(Ending::DeletionRefused),
@@ -165,6 +171,8 @@ pub(crate) enum Ending {
     OrphanIncomplete,
     /// Nothing came and the Secret stays.
     Retained,
+    /// Nothing came, and there is no Secret to retain.
+    NothingToWrite,
     /// The Secret is gone, as asked.
     Deleted,
     /// It should go, and is not ours.
@@ -254,6 +262,13 @@ pub(crate) fn conclude(ending: Ending) -> Conclusion {
         Ending::Retained => {
             row(true, SYNCED, "secret retained due to DeletionPolicy=Retain", true, Next::AtInterval)
         }
+        Ending::NothingToWrite => row(
+            false,
+            MISSING,
+            "the target does not exist, and the store returned no values. Check the remote keys",
+            false,
+            Next::AtIntervalAsFailed,
+        ),
         Ending::Deleted => {
             row(true, DELETED, "secret deleted due to DeletionPolicy=Delete", true, Next::AtInterval)
         }

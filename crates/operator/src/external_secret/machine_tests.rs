@@ -100,7 +100,8 @@ fn what_is_done_with_what_was_fetched() {
                     "{creation:?} {deletion:?}"
                 );
             }
-            let retained = Step::Leave(Ending::Retained);
+            let is_due = !exists && !matches!(creation, CreationPolicy::Merge | CreationPolicy::None);
+            let retained = Step::Leave(if is_due { Ending::NothingToWrite } else { Ending::Retained });
             assert_eq!(fetched(true, DeletionPolicy::Retain, creation, exists), retained);
             let deleted = if creation == Owner { Step::Delete } else { Step::Leave(Ending::DeletionRefused) };
             assert_eq!(fetched(true, DeletionPolicy::Delete, creation, exists), deleted);

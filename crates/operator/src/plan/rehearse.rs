@@ -208,6 +208,9 @@ impl Case<'_> {
             Step::Leave(Ending::DeletionRefused) => {
                 Err(unknown("deletionPolicy=Delete needs creationPolicy=Owner"))
             }
+            Step::Leave(Ending::NothingToWrite) => {
+                Err(unknown("the target does not exist, and the store returned no values"))
+            }
             Step::Leave(Ending::Retained) if exists => {
                 Ok(finding(Verdict::Unchanged, "retained: the store returned no values"))
             }

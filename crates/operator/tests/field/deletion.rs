@@ -200,3 +200,18 @@ async fn a_find_that_never_matched_does_not_excuse_the_same_one_in_another_store
     assert_eq!(ready(&world.api.get(ES, "ns", "es").unwrap()), "False SecretSyncedError");
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_secret_that_was_never_written_is_not_reported_as_retained() {
+    let world = tracked_world();
+    world.api.put(ES, "ns", "es", with(finding("d", &json!({})), "data", json!([])));
+    let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+    assert_eq!(report.items[0].verdict.to_string(), "unknown");
+    let operator = world.start("operator", |_| {}).await;
+    assert_eq!(ready(&world.api.get(ES, "ns", "es").unwrap()), "False SecretMissing");
+    world.remote.set("db", "x");
+    world.pass(seconds(3700)).await;
+    assert_eq!(ready(&world.api.get(ES, "ns", "es").unwrap()), "True SecretSynced");
+    assert_eq!(shown(world.secret("es")), "db=x");
+    operator.end().await;
+}

@@ -74,7 +74,10 @@ impl Report {
         let why = match hold {
             Hold::UnmatchedTerm(problem) => format!("{problem}, or delete the {} by hand", kind.noun),
             Hold::OnlyCopyDeselected => {
-                format!("{ONLY_COPY}; select the namespace again, or delete it by hand")
+                format!(
+                    "{ONLY_COPY}; select the namespace again, or delete it by hand, which leaves the value for another \
+                 parent if you add --cascade=orphan"
+                )
             }
             Hold::OnlyCopyRenamed => format!(
                 "{ONLY_COPY}; set {field} to {name} to keep using it, or delete it and leave the value with: \

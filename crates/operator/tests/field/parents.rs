@@ -652,15 +652,34 @@ async fn an_orphaned_child_is_not_taken_over_and_the_reason_says_what_to_do() {
 }
 
 #[tokio::test]
-async fn a_cluster_push_secret_has_a_finalizer_only_for_a_value_that_is_generated_once() {
+async fn a_cluster_push_secret_has_a_finalizer_only_if_a_value_could_be_lost() {
     let mut family = Family::running(PUSH, &json!({})).await;
-    for (policy, count) in [("Replace", 0), ("IfNotExists", 1), ("Replace", 0)] {
+    for (update, deletion, count) in
+        [("Replace", "Delete", 1), ("Replace", "None", 0), ("IfNotExists", "None", 1), ("Replace", "None", 0)]
+    {
         family.test.world.api.edit(PUSH.parents, "", "app", |parent| {
-            parent["spec"][PUSH.spec_field]["updatePolicy"] = policy.into();
+            parent["spec"][PUSH.spec_field]["updatePolicy"] = update.into();
+            parent["spec"][PUSH.spec_field]["deletionPolicy"] = deletion.into();
         });
         family.restart().await;
         assert_eq!(family.parent("app")["metadata"]["finalizers"].as_array().map_or(0, Vec::len), count);
     }
+}
+
+#[tokio::test]
+async fn a_policy_that_leaves_values_applies_if_the_operator_is_down_for_the_edit_and_the_deletion() {
+    let mut family = Family::running(PUSH, &json!({})).await;
+    let (stop, task) = family.operator.take().unwrap();
+    stop.cancel();
+    task.await.unwrap();
+    let api = &family.test.world.api;
+    api.edit(PUSH.parents, "", "app", |parent| {
+        parent["spec"][PUSH.spec_field]["deletionPolicy"] = "None".into()
+    });
+    family.prune();
+    family.restart().await;
+    assert_eq!(family.child("app"), Json::Null);
+    assert!(family.test.backends.shown().starts_with("main/k="));
 }
 
 #[tokio::test]

@@ -78,7 +78,7 @@ impl Attempt<'_> {
         if !stale.is_empty() {
             self.confirm().await?;
         }
-        let review = Review::new(&self.survey, &controller.cache, sources, stale).await;
+        let review = Review::new(&mut self.survey, &controller.cache, sources, stale).await;
         let review = review.map_err(|error| with_override(&error))?;
         let (mut errors, mut left) = (Vec::new(), Vec::new());
         for record in stale {

@@ -18,8 +18,9 @@ use tokio_util::sync::CancellationToken;
 use super::cleanup::Cleared;
 use super::follow::Followed;
 use super::locks::{Claims, Locks};
+use super::orphaning::{Cascade, Deletions};
 use super::remote::STOPPING;
-use super::source::GENERATOR_STATE_KEY;
+use super::source::{self, GENERATOR_STATE_KEY};
 use super::spec::{Spec, UpdatePolicy};
 use super::sync::{Attempt, Finished, SOURCE_DELETED};
 use super::{PUSH_SECRETS, PushSecret, SYNCED_IF_NOT_EXISTS, interval};
@@ -71,15 +72,7 @@ pub(crate) struct Controller {
     pub(super) followed: Followed,
     /// The generated values of failed pushes, for their retries.
     undelivered: Mutex<HashMap<ObjectKey, (Reference, Undelivered)>>,
-    /// By UID, the deletions that may be orphaning. The garbage collector soon removes the finalizer that shows it.
-    orphaning: Mutex<HashMap<String, Orphaning>>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Orphaning {
-    Seen,
-    /// The deletion had begun before the first list.
-    Possible,
+    deletions: Deletions,
 }
 
 impl Controller {
@@ -97,7 +90,7 @@ impl Controller {
             claims: Claims::default(),
             followed: Followed::default(),
             undelivered: Mutex::default(),
-            orphaning: Mutex::default(),
+            deletions: Deletions::default(),
         })
     }
 
@@ -109,15 +102,7 @@ impl Controller {
     }
 
     fn changed(&self, old: Option<&PushSecret>, new: Option<&PushSecret>) {
-        if let Some(gone) = old.filter(|old| new.is_none_or(|new| new.meta.uid != old.meta.uid)) {
-            self.orphaning.lock().remove(&gone.meta.uid);
-        }
-        let note = |new: &PushSecret, it| self.orphaning.lock().insert(new.meta.uid.clone(), it) != Some(it);
-        let orphaned = match new {
-            Some(new) if new.is_orphaning() => note(new, Orphaning::Seen),
-            Some(new) if old.is_none() && new.meta.is_deleting() => note(new, Orphaning::Possible),
-            _ => false,
-        };
+        let orphaned = self.deletions.observe(old.map(|old| &old.meta), new.map(|new| &new.meta));
         let edited = orphaned || old.zip(new).is_none_or(|(old, new)| old.meta.differs(&new.meta));
         if edited && let Some(object) = new.or(old) {
             self.enqueue(object);
@@ -256,17 +241,18 @@ impl Controller {
 
     async fn finalize(&self, mut attempt: Attempt<'_>) -> Result<Outcome, ApiError> {
         let (object, stop) = (attempt.survey.object, attempt.survey.stop);
-        let orphaning = self.orphaning.lock().get(&object.meta.uid).copied();
-        let orphans = object.is_orphaning() || orphaning == Some(Orphaning::Seen);
-        if object.deletes() && object.meta.has_finalizer(FINALIZER) && !orphans {
+        let cascade = match object.deletes() && object.meta.has_finalizer(FINALIZER) {
+            true => self.deletions.cascade(&self.shared.api, &object.meta).await?,
+            false => Cascade::Orphans,
+        };
+        if cascade != Cascade::Orphans {
             let meta = &object.meta;
             if cluster::make_way(&self.shared, &PUSH_SECRETS, &meta.key(), &meta.uid, FINALIZER).await? {
                 return Ok(Outcome::Done);
             }
             // An orphaning deletion takes the owner from its GeneratorStates.
-            attempt.may_orphan = orphaning == Some(Orphaning::Possible)
-                && object.has_only_copy()
-                && attempt.run.states(GENERATOR_STATE_KEY).await?.is_empty();
+            attempt.may_orphan =
+                cascade == Cascade::Unknown && attempt.run.states(GENERATOR_STATE_KEY).await?.is_empty();
             if let Err(message) = self.bounded(stop, attempt.clean_up()).await {
                 let abandoned = self.bounded(stop, attempt.abandon_unreachable()).await;
                 return self.fail(&mut attempt, &abandoned.err().unwrap_or(message)).await;
@@ -315,6 +301,9 @@ impl Controller {
             // After a restart or an undone edit, only the status shows that a push is missing.
             self.followed.postpone(&key);
         }
+        if !interval.is_zero() && due != Some(Duration::ZERO) {
+            self.notice_new_matches(object, spec).await?;
+        }
         let followed = self.followed.wait(&key, started).filter(|_| has_failed || !interval.is_zero());
         let wait = due.into_iter().chain(followed).min();
         if wait != Some(Duration::ZERO) {
@@ -346,6 +335,23 @@ impl Controller {
             Err(why) => self.event(&object.meta, Severity::Warning, ERRORED, &why),
         }
         outcome
+    }
+
+    /// Asks for a push if the label selector matches a Secret that the last one did not read.
+    async fn notice_new_matches(&self, object: &PushSecret, spec: &Spec) -> Result<(), ApiError> {
+        let (key, secret) = (object.meta.key(), spec.selector.secret.as_ref());
+        let selector = secret.filter(|it| it.name.is_none()).and_then(|it| it.selector.as_ref());
+        let Some(selector) = selector.and_then(|it| it.valid().ok()) else { return Ok(()) };
+        if self.followed.wait(&key, Duration::ZERO).is_some() {
+            return Ok(());
+        }
+        let recorded =
+            object.ledger.records().filter_map(|record| Some(record.input.as_ref()?.secret.clone()));
+        let read = self.followed.names(&key).unwrap_or_else(|| recorded.collect());
+        if !source::names(&self.shared, &key.namespace, selector).await?.is_subset(&read) {
+            self.followed.postpone(&key);
+        }
+        Ok(())
     }
 
     /// Whether a source is not in the version that was last pushed.

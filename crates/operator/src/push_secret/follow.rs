@@ -36,7 +36,8 @@ impl Followed {
         let mut all = self.0.lock();
         let known = all.entry(object.meta.key()).or_default();
         if named.is_none() && known.names.as_ref().is_some_and(|names| !names.contains(name)) {
-            return false;
+            // It may be a new match, which the reconcile finds out.
+            return !known.changed;
         }
         // An earlier change has queued it already, and a failing push must not be repeated at each change.
         !std::mem::replace(&mut known.changed, true) || known.earliest <= now
@@ -63,6 +64,11 @@ impl Followed {
     /// The push has read the Secrets with these names.
     pub(super) fn read(&self, key: &ObjectKey, names: BTreeSet<String>) {
         self.0.lock().entry(key.clone()).or_default().names = Some(names);
+    }
+
+    /// The Secrets that the last push of this process read.
+    pub(super) fn names(&self, key: &ObjectKey) -> Option<BTreeSet<String>> {
+        self.0.lock().get(key)?.names.clone()
     }
 
     /// A change is left for a later push.

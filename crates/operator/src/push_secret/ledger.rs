@@ -80,6 +80,8 @@ pub(super) struct Record {
     pub(super) origin: Option<Origin>,
     /// As of the last push that wrote the value or found it equal.
     pub(super) input: Option<Input>,
+    /// The store's version after a write that later pushes do not repeat; see [`super::seed`].
+    pub(super) version: Option<String>,
 }
 
 /// Identifies a record. Records of one remote object are adjacent.
@@ -102,6 +104,7 @@ impl Record {
             replica: false,
             origin: None,
             input: None,
+            version: None,
         }
     }
 
@@ -154,6 +157,8 @@ struct Stored {
     origin: Option<Origin>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     input: Option<Input>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    version: Option<String>,
 }
 
 /// All records of one PushSecret.
@@ -176,7 +181,9 @@ impl Ledger {
                 // Records that cannot be read permit nothing without an inspection.
                 ledger.put(Record::new(store, &holder, None, Standing::Uncertain));
             }
-            for Stored { standing, address: location, entry, stale, replica, origin, input } in stored {
+            for Stored { standing, address: location, entry, stale, replica, origin, input, version } in
+                stored
+            {
                 let entry = entry.unwrap_or_else(|| holder.clone());
                 ledger.put(Record {
                     store: store.clone(),
@@ -187,6 +194,7 @@ impl Ledger {
                     replica,
                     origin,
                     input,
+                    version,
                 });
             }
         }
@@ -325,6 +333,7 @@ fn encode_entry(records: &[&Record]) -> Entry {
         replica: record.replica,
         origin: record.origin.clone(),
         input: record.input.clone(),
+        version: record.version.clone(),
     });
     let stored = json!(stored.collect::<Vec<_>>());
     holder.metadata.get_or_insert_with(|| json!({}))[RECORDS] = stored;

@@ -10,10 +10,12 @@ mod journal;
 mod ledger;
 mod locks;
 mod offline;
+mod orphaning;
 mod ownership;
 mod rehearse;
 mod remote;
 mod review;
+mod seed;
 mod source;
 pub(crate) mod spec;
 mod survey;
@@ -105,14 +107,11 @@ impl PushSecret {
         self.origin.as_ref().filter(|_| is_once)
     }
 
-    /// Whether it has written a value that is generated once.
-    fn has_only_copy(&self) -> bool {
-        let lasts = |spec: &Arc<Spec>| {
+    /// Whether its pushes leave a value that someone else has replaced.
+    fn seeds(&self) -> bool {
+        self.spec.as_ref().is_ok_and(|spec| {
             spec.update_policy == UpdatePolicy::IfNotExists || self.generated_once(spec).is_some()
-        };
-        self.origin.is_some()
-            && self.spec.iter().all(lasts)
-            && self.ledger.records().any(|record| Standing::Equal < record.standing)
+        })
     }
 
     /// Whether a push could keep some generated values and write others. A value that was only found stays even
@@ -149,11 +148,6 @@ impl PushSecret {
 
     fn deletes(&self) -> bool {
         self.deletion_policy == DeletionPolicy::Delete
-    }
-
-    /// Whether this version shows a deletion with `--cascade=orphan`.
-    fn is_orphaning(&self) -> bool {
-        self.meta.is_deleting() && self.meta.has_finalizer("orphan")
     }
 
     /// Whether it pushes, or has pushed, to `store`.

@@ -34,6 +34,7 @@
 //! | It may be the source Secret | leave |
 //! | It existed before the first write, and the adopt annotation is not set | leave |
 //! | The provider requires its marker, and that is gone | leave |
+//! | It was written once, and the store's versions do not show it unchanged | leave |
 //! | It is a receipt | delete |
 //! | The value is marked or equal | delete |
 //! | The value is absent | forget |
@@ -43,6 +44,7 @@ use coffer_providers::contract::Found;
 use serde::{Deserialize, Serialize};
 
 use super::ledger::{Location, Record};
+use super::seed::Seed;
 use super::spec::{Entry, UpdatePolicy};
 
 /// How a PushSecret relates to an address, from the weakest claim to the strongest.
@@ -194,6 +196,12 @@ pub(super) enum Reason {
     MayOrphan,
     #[error("an entry wants one of its properties; remove its other keys by hand if nothing needs them")]
     Narrowed,
+    #[error("someone else has replaced it; delete it by hand if nothing needs it")]
+    Replaced,
+    #[error(
+        "its remote secret has changed, so it may have been replaced; delete it by hand if nothing needs it"
+    )]
+    MayBeReplaced,
     #[error("its marker was removed")]
     Unmarked,
     #[error("it may be a value that is still pushed under another server name")]
@@ -268,7 +276,13 @@ impl Unwanted<'_> {
     }
 
     /// The proof, or `None` if there is nothing to delete.
-    pub(super) fn prove(self, named_as_source: bool, found: Option<Found>) -> Result<Option<Proof>, Reason> {
+    pub(super) fn prove(
+        self,
+        named_as_source: bool,
+        found: Option<Found>,
+        seed: Seed,
+    ) -> Result<Option<Proof>, Reason> {
+        seed.check(found)?;
         let is_receipt = self.record.standing.is_receipt();
         match found {
             Some(Found::Foreign) if is_receipt => Err(Reason::Unmarked),

@@ -240,7 +240,7 @@ impl Rehearsal<'_> {
             .cloned()
             .collect();
         let object = self.survey.object;
-        if !object.deletes() || object.is_orphaning() {
+        if !object.deletes() || super::orphaning::is_shown(&object.meta) {
             let why = if object.deletes() {
                 "it is deleted with --cascade=orphan"
             } else {
@@ -259,7 +259,7 @@ impl Rehearsal<'_> {
     }
 
     async fn retract(&mut self, stale: &[Record], sources: &[SourceSecret]) {
-        let review = match Review::new(&self.survey, self.cache, sources, stale).await {
+        let review = match Review::new(&mut self.survey, self.cache, sources, stale).await {
             Ok(review) => review,
             Err(error) => return stale.iter().for_each(|record| self.add(Action::Unknown, record, &error)),
         };

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use coffer_providers::contract::{
-    Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Receipt, SecretWriter, SourceSecret,
+    Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Receipt, RemoteKey, RemoteRef,
+    SecretWriter, SecretsClient, SourceSecret,
 };
 use serde_json::Value as Json;
 use tokio_util::sync::CancellationToken;
@@ -12,15 +13,19 @@ use tokio_util::sync::CancellationToken;
 use super::entries::Write;
 use super::ledger::Location;
 use super::ownership::Proof;
+use super::seed::Seed;
 use super::spec::{Entry, store_id};
 use crate::object::Meta;
 use crate::shared::Shared;
 use crate::store::StoreKey;
+use crate::store::manager::Writable;
 
 pub(super) const STOPPING: &str = "the operator is shutting down";
 /// After so many transient failures in a row the store counts as down, so that its remaining entries do not each
 /// wait for a timeout ahead of the other stores.
 const OUTAGE_CALLS: u32 = 5;
+/// A longer version of a remote secret is not recorded.
+const VERSION_BYTES: usize = 128;
 
 /// At shutdown a read is abandoned, a write in flight continues, and no call starts.
 pub(super) struct Remote {
@@ -33,6 +38,7 @@ pub(super) struct Remote {
     /// The backend of addresses for which the writer names none.
     identity: String,
     writer: Arc<dyn SecretWriter>,
+    reader: Arc<dyn SecretsClient>,
     stop: CancellationToken,
     failures: AtomicU32,
 }
@@ -53,6 +59,7 @@ impl Remote {
         } else {
             until(stop, shared.manager.writer(&store, namespace)).await?
         };
+        let Writable { reader, writer } = writer.map_err(|error| error.to_string())?;
         Ok(Self {
             id: store_id(key),
             name: key.name.clone(),
@@ -60,7 +67,8 @@ impl Remote {
             spec,
             identity: format!("{key} {server}").trim_end().to_owned(),
             server,
-            writer: writer.map_err(|error| error.to_string())?,
+            writer,
+            reader,
             stop: stop.clone(),
             failures: AtomicU32::new(0),
         })
@@ -85,6 +93,51 @@ impl Remote {
         let (secret, to) = (write.secret(source), destination(&write.entry));
         let receipt = self.count(self.writer.deliver(&push(&secret, &to)).await);
         receipt.map(|receipt| self.qualify(receipt.address)).map_err(|error| self.write_failed(write, &error))
+    }
+
+    /// The store's version of the remote secret of `entry`: `None` if it has none, and "" if the read failed.
+    pub(super) async fn version(&self, entry: &Entry) -> Option<String> {
+        let key = &entry.route.remote_ref.remote_key;
+        // A reader knows no metadata, which can lead a write elsewhere.
+        let plain = Entry { metadata: None, ..entry.clone() };
+        if entry.metadata.is_some() && self.locate(entry).await != self.locate(&plain).await {
+            return None;
+        }
+        match until(&self.stop, self.reader.current_version(key)).await {
+            Ok(Ok(version)) => version.filter(|version| version.len() <= VERSION_BYTES),
+            Ok(Err(ProviderError::Retryable(_))) | Err(_) => Some(String::new()),
+            Ok(Err(_)) => None,
+        }
+    }
+
+    /// Compares the value of `entry` with the one in the `written` version.
+    pub(super) async fn compare(&self, entry: &Entry, written: &str) -> Result<Seed, String> {
+        let to = &entry.route.remote_ref;
+        let read = async |version: &str| {
+            self.check()?;
+            let remote =
+                RemoteKey { key: to.remote_key.clone(), version: version.to_owned(), metadata: false };
+            let document = match until(&self.stop, self.reader.fetch(&remote)).await? {
+                Err(ProviderError::NotFound) => return Ok(None),
+                Err(ProviderError::Config(_)) if !version.is_empty() => return Ok(None),
+                result => self.count(result).map_err(|error| format!("could not read the value: {error}"))?,
+            };
+            let value = self.reader.value(&document, &RemoteRef { remote, property: to.property.clone() });
+            Ok::<_, String>(Some((document.version, value.ok())))
+        };
+        let Some((_, value)) = read("").await?.filter(|(version, _)| version != written) else {
+            return Ok(Seed::Ours);
+        };
+        Ok(match (value, read(written).await?) {
+            (Some(value), Some((version, Some(old)))) if version == written => {
+                if value == old {
+                    Seed::Ours
+                } else {
+                    Seed::Replaced
+                }
+            }
+            _ => Seed::Unknown,
+        })
     }
 
     pub(super) fn write_failed(&self, write: &Write<'_>, error: &str) -> String {

@@ -14,6 +14,7 @@ use super::entries::Write;
 use super::ledger::{Location, Record};
 use super::ownership::{self, Fate, Holder, Proof, Reason, Standing};
 use super::remote::{KUBERNETES, Remote};
+use super::seed::{self, Seed, Seeds};
 use super::source::{self, Peeked};
 use super::spec::{DataTo, Entry, store_id};
 use super::survey::Survey;
@@ -55,6 +56,7 @@ pub(super) struct Review<'a> {
     unrecorded: Vec<Want>,
     /// Computed in advance, because a verdict is reached under a lock.
     bundles: Bundles<'a>,
+    seeds: Seeds,
     /// Accounts for the memory of `bundles`.
     _budget: Budget,
 }
@@ -64,7 +66,7 @@ type Bundles<'s> = HashMap<(String, usize), Vec<Write<'s>>>;
 
 impl<'a> Review<'a> {
     pub(super) async fn new(
-        survey: &Survey<'_>,
+        survey: &mut Survey<'_>,
         cache: &'a Informer<PushSecret>,
         sources: &'a [SourceSecret],
         stale: &[Record],
@@ -99,7 +101,8 @@ impl<'a> Review<'a> {
         }
         let budget = Budget::current().for_rehearsal();
         let bundles = predict(&budget, Box::pin(bundles(survey, stale, sources).map(Ok))).await?;
-        Ok(Self { cache, sources, unrecorded, bundles, _budget: budget })
+        let seeds = Box::pin(seed::compare(survey, stale)).await;
+        Ok(Self { cache, sources, unrecorded, bundles, seeds, _budget: budget })
     }
 
     /// `routes` is the result of [`Survey::routes`], which matters only if the value could be deleted.
@@ -146,19 +149,24 @@ impl<'a> Review<'a> {
                 owner.meta.name
             ));
         }
+        let seed = self.seeds.get(&record.key()).cloned().unwrap_or(Ok(Seed::Ours))?;
         let mut found = Ok(None);
-        for remote in routes.iter().take(if unwanted.needs_reading() { routes.len() } else { 0 }) {
+        for remote in routes.iter().take(if unwanted.needs_reading() || seed == Seed::Unknown {
+            routes.len()
+        } else {
+            0
+        }) {
             found = self.inspect(remote, record).await.map(Some);
             if found.is_ok() {
                 break;
             }
         }
-        if record.standing.is_receipt() && found.is_err() {
+        if record.standing.is_receipt() && found.is_err() && seed != Seed::Unknown {
             // The provider checks its marker itself, and an unreadable value must not prevent its deletion.
             found = Ok(None);
         }
         let named_as_source = self.sources.iter().any(|source| remote.is_named_as(&record.entry, source));
-        Ok(match unwanted.prove(named_as_source, found?) {
+        Ok(match unwanted.prove(named_as_source, found?, seed) {
             Ok(Some(proof)) => Verdict::Delete(Box::new(proof)),
             Ok(None) => Verdict::Forget,
             Err(reason) => Verdict::Leave(reason),
@@ -242,9 +250,9 @@ pub(super) async fn last_sources(survey: &Survey<'_>, stale: &[Record]) -> Resul
     Ok(sources)
 }
 
-/// Whether only the remote value can prove that `record` was written.
+/// Whether only the remote value may prove that `record` is ours.
 fn needs_value(record: &Record) -> bool {
-    Standing::Equal < record.standing && !record.standing.is_receipt()
+    Standing::Equal < record.standing && (!record.standing.is_receipt() || record.version.is_some())
 }
 
 pub(super) fn is_rival(object: &PushSecret, other: &PushSecret) -> bool {

@@ -1,13 +1,15 @@
 //! Reads or generates the Secrets to push, and applies the template.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use coffer_providers::budget::{self, Budget};
 use coffer_providers::contract::SourceSecret;
-use coffer_runtime::api::{ObjectKey, SECRETS, percent_encode};
+use coffer_runtime::api::{ApiError, ObjectKey, SECRETS, percent_encode};
+use coffer_runtime::informer;
 use coffer_template::{Engine, Limit, Meter};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
+use kube::api::ListParams;
 use serde::Deserialize;
 
 use super::spec::{SecretSource, Source, Spec};
@@ -17,6 +19,7 @@ use crate::generator::{self, GeneratorRef, Run};
 use crate::object::{Meta, Selector};
 use crate::secret::Secret;
 use crate::shared::Shared;
+use crate::wire;
 
 pub(super) const GENERATOR_STATE_KEY: &str = "__pushsecret";
 /// Secrets per list response, each of up to 1 MiB.
@@ -119,6 +122,18 @@ async fn list(
         next = "&continue=".to_owned();
         percent_encode(&token, &mut next);
     }
+}
+
+/// The names of the Secrets that `selector` matches. It reads no value.
+pub(super) async fn names(
+    shared: &Shared,
+    namespace: &str,
+    selector: impl ToString,
+) -> Result<BTreeSet<String>, ApiError> {
+    let secrets: kube::Api<wire::Object> =
+        informer::dynamic(shared.api.client().clone(), &SECRETS, namespace);
+    let list = secrets.list_metadata(&ListParams::default().labels(&selector.to_string())).await?;
+    Ok(list.items.into_iter().filter_map(|item| item.metadata.name).collect())
 }
 
 async fn generate(

@@ -58,6 +58,8 @@ pub(super) struct Attempt<'a> {
     pub(super) skipped: bool,
     /// Whether a deletion may have been an orphaning one, so that values are passed on but not deleted.
     pub(super) may_orphan: bool,
+    /// The receipts that still need the store's version.
+    seeded: Vec<Record>,
     /// The bytes that new records may take.
     room: usize,
 }
@@ -86,6 +88,7 @@ impl<'a> Attempt<'a> {
             wrote: false,
             skipped: false,
             may_orphan: false,
+            seeded: Vec::new(),
             room: 0,
         }
     }
@@ -177,6 +180,11 @@ impl<'a> Attempt<'a> {
                     match colliding_sources(&items) {
                         Some(message) => errors.push(message),
                         None => self.push_to(&remote, &items, rules, &mut errors).await,
+                    }
+                    // Each write of a property changes the version of the others.
+                    for receipt in std::mem::take(&mut self.seeded) {
+                        let version = remote.version(&receipt.entry).await;
+                        self.survey.ledger.put(Record { version, ..receipt });
                     }
                 }
                 Err(error) => errors.push(error),
@@ -292,6 +300,7 @@ impl<'a> Attempt<'a> {
         let _guard = self.controller.locks.acquire(remote.lock_name(location)).await;
         let known = self.survey.ledger.best(location).cloned();
         record.replica = known.as_ref().is_some_and(|known| known.replica);
+        record.version = known.as_ref().and_then(|known| known.version.clone());
         let earlier = known.as_ref().and_then(|known| known.origin.as_ref());
         let unchanged = self.survey.object.origin.clone().map(|origin| origin.continuing(earlier));
         let prior = known.as_ref().map(|known| known.standing);
@@ -336,7 +345,7 @@ impl<'a> Attempt<'a> {
                 return Ok(None);
             }
             Step::Create => {
-                record.replica = remote.is_named_as(&write.entry, source);
+                (record.replica, record.version) = (remote.is_named_as(&write.entry, source), None);
                 if !announced {
                     return Ok(Some(record));
                 }
@@ -355,7 +364,9 @@ impl<'a> Attempt<'a> {
         {
             self.survey.ledger.remove(&record);
         }
-        let receipt = Record { location: Some(delivered?), standing, input: Some(input), ..record };
+        let receipt =
+            Record { location: Some(delivered?), standing, input: Some(input), version: None, ..record };
+        self.seeded.extend(object.seeds().then(|| receipt.clone()));
         self.wanted.insert(receipt.key());
         self.survey.ledger.put(receipt);
         Ok(None)

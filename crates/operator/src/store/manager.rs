@@ -293,19 +293,19 @@ impl Manager {
     }
 
     /// The store's writer for a PushSecret in `namespace`.
-    pub(crate) async fn writer(
-        &self,
-        store: &Store,
-        namespace: &str,
-    ) -> Result<Arc<dyn SecretWriter>, ProviderError> {
+    pub(crate) async fn writer(&self, store: &Store, namespace: &str) -> Result<Writable, ProviderError> {
         self.writer_of(self.connect(store, namespace, false).await?)
     }
 
-    fn writer_of(&self, connection: Connection) -> Result<Arc<dyn SecretWriter>, ProviderError> {
+    fn writer_of(&self, connection: Connection) -> Result<Writable, ProviderError> {
         let writer = connection.writer.clone().ok_or_else(|| {
             ProviderError::Config(format!("the {} provider is read-only", connection.provider.key()))
         })?;
-        Ok(Arc::new(InvalidatingWriter { writer, reads: self.reads.clone(), connection }))
+        let reader = connection.client.clone();
+        Ok(Writable {
+            reader,
+            writer: Arc::new(InvalidatingWriter { writer, reads: self.reads.clone(), connection }),
+        })
     }
 
     /// The context of a generator. Its references resolve only in `namespace`.
@@ -434,6 +434,12 @@ impl Manager {
             }
         });
     }
+}
+
+/// Both sides of one connection. The reader shares no reads.
+pub(crate) struct Writable {
+    pub(crate) reader: Arc<dyn SecretsClient>,
+    pub(crate) writer: Arc<dyn SecretWriter>,
 }
 
 /// Drops a connection's cached reads after each write. A failed write may have taken effect too.

@@ -51,6 +51,8 @@ impl Seen {
 struct State {
     objects: BTreeMap<Place, Json>,
     version: u64,
+    /// The states of PushSecrets since the last compaction, by their resource versions.
+    history: BTreeMap<u64, (Place, Json)>,
     watches: Vec<Watch>,
     seen: Vec<Seen>,
     /// Bytes that watches carried.
@@ -149,6 +151,11 @@ impl Server {
         let orphans: Vec<Place> = orphans.map(|(place, _)| place.clone()).collect();
         orphans.iter().for_each(|place| drop(self.remove(&mut state, place)));
         !orphans.is_empty()
+    }
+
+    /// Forgets all earlier states, as etcd does after some minutes.
+    pub(crate) fn compact(&self) {
+        self.state.lock().history.clear();
     }
 
     /// Everything that arrived since the last call.
@@ -254,6 +261,9 @@ impl Server {
             }
         }
         drop_nulls(&mut new["metadata"]);
+        if place.0 == "pushsecrets" {
+            state.history.insert(state.version, (place.clone(), new.clone()));
+        }
         let finalizers = new["metadata"]["finalizers"].as_array().is_some_and(|list| !list.is_empty());
         if new["metadata"]["deletionTimestamp"].is_string() && !finalizers {
             state.objects.remove(&place);
@@ -354,6 +364,7 @@ impl Server {
             Method::GET if request.uri().path() == "/api/v1" => success(
                 json!({"resources": [{"name": "configmaps", "kind": "ConfigMap", "namespaced": true}]}),
             ),
+            Method::GET if query.contains_key("resourceVersionMatch") => earlier(&state, &place, &query),
             Method::GET if place.2.is_empty() => list(&state, &place, &query, partly),
             Method::GET => state.objects.get(&place).map_or_else(not_found, |object| {
                 success(if partly { partial(object) } else { object.clone() })
@@ -491,6 +502,17 @@ fn list(state: &State, place: &Place, query: &BTreeMap<String, String>, partly: 
     let kind = if partly { "PartialObjectMetadataList" } else { "List" };
     let version = if partly { "meta.k8s.io/v1" } else { "v1" };
     success(json!({"kind": kind, "apiVersion": version, "metadata": metadata, "items": items}))
+}
+
+/// A list of one object at an exact resource version.
+fn earlier(state: &State, place: &Place, query: &BTreeMap<String, String>) -> (Answer, usize) {
+    assert_eq!(query["resourceVersionMatch"], "Exact");
+    let name = query["fieldSelector"].strip_prefix("metadata.name%3D").unwrap();
+    let mut states = state.history.range(..=query["resourceVersion"].parse::<u64>().unwrap()).rev();
+    match states.find(|(_, (at, _))| at.1 == place.1 && at.2 == name) {
+        Some((_, (_, object))) => success(json!({"metadata": {}, "items": [partial(object)]})),
+        None => failure(410, "Expired", "the resource version is too old"),
+    }
 }
 
 fn partial(object: &Json) -> Json {

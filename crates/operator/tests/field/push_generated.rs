@@ -227,6 +227,7 @@ async fn a_deletion_that_no_operator_saw_begin_leaves_the_only_copy_of_a_passwor
     operator.abort();
     test.delete("password").await;
     test.delete("token").await;
+    test.world.api.compact();
     test.start().await;
     test.world.pass(seconds(60)).await;
     assert_eq!((test.get("password"), test.get("token")), (Json::Null, Json::Null));

@@ -35,7 +35,9 @@ async fn a_changed_source_is_pushed_ahead_of_the_interval() {
         assert_eq!(test.backends.shown(), expected, "{field}");
 
         test.backends.take();
-        test.world.api.put(SECRETS, "ns", "other", json!({"data": {"a": encode("x")}}));
+        if field != "selector" {
+            test.world.api.put(SECRETS, "ns", "other", json!({"data": {"a": encode("x")}}));
+        }
         test.world.api.delete_object(SECRETS, "ns", "source");
         test.world.pass(seconds(60)).await;
         assert_eq!(test.backends.take(), [], "{field}");
@@ -262,5 +264,27 @@ async fn a_secret_with_versions_of_an_earlier_writer_is_deleted_only_if_adopted(
         test.edit("p", "data", entries(&["b>k"])).await;
         assert_eq!(test.finalize("p").await, left);
         assert_eq!(test.world.events("p").contains("existed before"), !left.is_empty());
+    }
+}
+
+#[tokio::test]
+async fn a_new_match_of_a_label_selector_is_pushed_ahead_of_the_interval() {
+    for is_running in [true, false] {
+        let test = Pushing::new();
+        let (api, by_label) = (&test.world.api, json!({"secret": {"selector": {"matchLabels": {}}}}));
+        let (_, operator) = test.start().await;
+        test.apply("p", with(push_secret(&["a>k"]), "selector", by_label)).await;
+        test.world.pass(seconds(60)).await;
+        if !is_running {
+            operator.abort();
+            test.world.settle().await;
+        }
+        api.delete_object(SECRETS, "ns", "source");
+        api.put(SECRETS, "ns", "next", json!({"data": {"a": encode("new")}}));
+        if !is_running {
+            test.start().await;
+        }
+        test.world.pass(seconds(30)).await;
+        assert_eq!(test.backends.shown(), "main/k=new");
     }
 }

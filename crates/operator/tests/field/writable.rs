@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_providers::contract::{
-    Address, Capabilities, Clients, Context, Destination, Found, Leftover, Provider, ProviderContext,
-    ProviderError, Push, PushRef, Receipt, Scope, SecretWriter, SecretsClient,
+    Address, Capabilities, Clients, Context, Destination, Document, Find, Found, Leftover, Provider,
+    ProviderContext, ProviderError, Push, PushRef, Receipt, RemoteKey, RemoteRef, Scope, SecretMap,
+    SecretWriter, SecretsClient, Validation,
 };
+use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
 use parking_lot::Mutex;
 use serde_json::Value as Json;
@@ -61,6 +63,8 @@ pub(crate) struct Backends {
     pub(crate) objects: Mutex<BTreeMap<String, Object>>,
     pub(crate) calls: Mutex<Vec<Call>>,
     faults: Mutex<Option<Faults>>,
+    /// By `BACKEND/OBJECT`, each state that a reader has seen.
+    versions: Mutex<BTreeMap<String, Vec<BTreeMap<String, String>>>>,
 }
 
 impl Backends {
@@ -70,6 +74,7 @@ impl Backends {
     /// - `alias`: what addresses call the backend. "" imitates a third-party writer.
     /// - `token`: the Secret that it logs in with.
     /// - `marker`: whether it marks what it writes.
+    /// - `versions`: "all" if it can read every version, and "newest" if it only numbers them.
     pub(crate) fn provider(self: &Arc<Self>, key: &'static str) -> Arc<dyn Provider> {
         Arc::new(Writable { key, backends: self.clone() })
     }
@@ -134,12 +139,16 @@ impl Provider for Writable {
         let mut clients = crate::remote::Store(Arc::default())
             .open(&serde_json::json!({"token": spec["token"]}), context)
             .await?;
-        clients.writer = Some(Arc::new(Writer {
+        let writer = Arc::new(Writer {
             backends: self.backends.clone(),
             store: context.store_name().to_owned(),
             spec: spec.clone(),
             clock: context.clock().clone(),
-        }));
+        });
+        if spec["versions"].is_string() {
+            clients.reader = writer.clone();
+        }
+        clients.writer = Some(writer);
         Ok(clients)
     }
 }
@@ -187,6 +196,46 @@ impl Writer {
             self.clock.sleep(time).await;
         }
         if fault == Fault::Lost { Err(ProviderError::Retryable("timed out".to_owned())) } else { Ok(result) }
+    }
+}
+
+#[async_trait]
+impl SecretsClient for Writer {
+    async fn fetch(&self, remote: &RemoteKey) -> Result<Document, ProviderError> {
+        let to = Destination::new(PushRef { key: remote.key.clone(), property: String::new() }, "", None);
+        let current = self.call(Verb::Read, &to, |object| object.fields.clone()).await?;
+        if current.is_empty() {
+            return Err(ProviderError::NotFound);
+        }
+        let mut all = self.backends.versions.lock();
+        let versions = all.entry(format!("{}/{}", self.backend(&to), remote.key)).or_default();
+        if versions.last() != Some(&current) {
+            versions.push(current);
+        }
+        let pinned = remote.version.parse().ok().filter(|_| self.spec["versions"] == "all");
+        let number = pinned.unwrap_or(versions.len());
+        let content = serde_json::to_string(&versions[number - 1]).unwrap();
+        Ok(Document::new(content.into()).with_version(number.to_string()))
+    }
+
+    fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes, ProviderError> {
+        if remote.property.is_empty() {
+            return Ok((*document.content).clone());
+        }
+        let fields: Json = serde_json::from_str(document.text()?).unwrap();
+        Ok(fields[&remote.property].as_str().ok_or(ProviderError::NotFound)?.to_owned().into())
+    }
+
+    fn map(&self, _: &Document, _: &RemoteRef) -> Result<SecretMap, ProviderError> {
+        Ok(SecretMap::new())
+    }
+
+    async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap, ProviderError> {
+        Ok(SecretMap::new())
+    }
+
+    async fn validate(&self) -> Result<Validation, ProviderError> {
+        Ok(Validation::Ready)
     }
 }
 

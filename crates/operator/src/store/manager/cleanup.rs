@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use coffer_providers::contract::{ProviderContext, ProviderError, Scope, SecretWriter};
+use coffer_providers::contract::{ProviderContext, ProviderError, Scope};
 use coffer_runtime::api::ObjectKey;
 
-use super::{Connection, Login, Manager};
+use super::{Connection, Login, Manager, Writable};
 use crate::access::Recording;
 use crate::store::spec::Store;
 
@@ -30,11 +30,7 @@ impl Manager {
     }
 
     /// Like [`Self::writer`], for a PushSecret that is being deleted. The fallback is shared with nobody.
-    pub(crate) async fn cleanup_writer(
-        &self,
-        store: &Store,
-        namespace: &str,
-    ) -> Result<Arc<dyn SecretWriter>, NoWriter> {
+    pub(crate) async fn cleanup_writer(&self, store: &Store, namespace: &str) -> Result<Writable, NoWriter> {
         let other = |error| NoWriter { error, lacks_login: false };
         if let Ok(writer) = self.writer(store, namespace).await {
             return Ok(writer);

@@ -1,0 +1,50 @@
+//! Values that are written once and then left to others, so that a receipt does not show whose they are now.
+
+use std::collections::BTreeMap;
+
+use coffer_providers::contract::Found;
+
+use super::ledger::{Key, Record};
+use super::ownership::Reason;
+use super::survey::Survey;
+
+/// What the store's versions say about a value since it was written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Seed {
+    /// It is unchanged, or its remote secret is gone.
+    Ours,
+    Replaced,
+    /// The remote secret has changed, and the written version cannot be read.
+    Unknown,
+}
+
+impl Seed {
+    /// `found` is the comparison with the source, if there is one.
+    pub(super) fn check(self, found: Option<Found>) -> Result<(), Reason> {
+        match (self, found) {
+            (Self::Ours, _)
+            | (Self::Unknown, Some(Found::Absent | Found::Equal | Found::Marked { equal: true })) => Ok(()),
+            (Self::Replaced, _) => Err(Reason::Replaced),
+            (Self::Unknown, _) => Err(Reason::MayBeReplaced),
+        }
+    }
+}
+
+pub(super) type Seeds = BTreeMap<Key, Result<Seed, String>>;
+
+/// Compares all of `stale` before any is deleted, because deleting a property changes the version of the others.
+pub(super) async fn compare(survey: &mut Survey<'_>, stale: &[Record]) -> Seeds {
+    let mut seeds = Seeds::new();
+    for record in stale {
+        let Some(version) = &record.version else { continue };
+        let mut seed = Ok(Seed::Unknown);
+        for remote in survey.routes(record).await.iter().flatten() {
+            seed = remote.compare(&record.entry, version).await;
+            if seed.is_ok() {
+                break;
+            }
+        }
+        seeds.insert(record.key(), seed);
+    }
+    seeds
+}

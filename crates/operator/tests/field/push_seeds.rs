@@ -1,0 +1,82 @@
+//! A value that a PushSecret writes only once is not deleted after someone else has replaced it.
+
+use serde_json::{Value as Json, json};
+
+use crate::push_world::{Pushing, push_secret};
+use crate::world::{SECRETS, seconds, with};
+use crate::writable::{Fault, Verb};
+
+/// PushSecrets that write the properties `x` and `y` of `k` once.
+fn seeding() -> [Json; 3] {
+    let password = json!({"generatorRef": {"kind": "Password", "name": "p"}});
+    let generating = with(push_secret(&["password>k#x", "password>k#y"]), "selector", password);
+    [
+        with(push_secret(&["a>k#x", "b>k#y"]), "updatePolicy", json!("IfNotExists")),
+        with(generating.clone(), "updatePolicy", json!("IfNotExists")),
+        with(generating, "refreshInterval", json!("0s")),
+    ]
+}
+
+async fn seeded(object: Json, versions: &str) -> Pushing {
+    let test = Pushing::new();
+    test.store("s", json!({"marker": true, "versions": versions}));
+    test.world.api.put("passwords", "ns", "p", json!({"spec": {"length": 24}}));
+    let (_, operator) = test.start().await;
+    test.apply("p", object).await;
+    test.world.pass(seconds(7200)).await;
+    operator.abort();
+    test.start().await;
+    test
+}
+
+#[tokio::test]
+async fn an_untouched_value_is_deleted() {
+    for (object, versions) in seeding().iter().flat_map(|it| [(it.clone(), "all"), (it.clone(), "newest")]) {
+        let test = seeded(object, versions).await;
+        test.world.api.delete_object(SECRETS, "ns", "source");
+        assert_eq!(test.finalize("p").await, "", "{versions}");
+    }
+}
+
+#[tokio::test]
+async fn only_the_replaced_value_stays_if_the_store_has_the_written_version() {
+    for object in seeding() {
+        let test = seeded(object, "all").await;
+        test.backends.set("main/k", "x", "rotated");
+        assert_eq!(test.finalize("p").await, "main/k#x=rotated");
+        test.expect_event("p", "has replaced it");
+    }
+}
+
+#[tokio::test]
+async fn without_the_written_version_only_a_value_equal_to_its_source_is_deleted() {
+    for (object, count) in seeding().into_iter().zip([1, 2, 2]) {
+        let test = seeded(object, "newest").await;
+        test.backends.set("main/k", "x", "rotated");
+        let left = test.finalize("p").await;
+        assert!(left.starts_with("main/k#x=rotated") && left.split(' ').count() == count, "{left}");
+    }
+}
+
+#[tokio::test]
+async fn a_failed_comparison_deletes_nothing() {
+    let [_, object, _] = seeding();
+    let test = seeded(object, "all").await;
+    let before = test.backends.shown();
+    test.backends.fail(|call| if call.verb == Verb::Read { Fault::Unavailable } else { Fault::None });
+    test.delete("p").await;
+    assert_eq!(test.backends.shown(), before);
+    test.backends.fail(|_| Fault::None);
+    test.world.pass(seconds(600)).await;
+    assert_eq!((test.get("p"), test.backends.shown().as_str()), (Json::Null, ""));
+}
+
+#[tokio::test]
+async fn a_successor_inherits_the_written_version() {
+    let [_, object, _] = seeding();
+    let test = seeded(object.clone(), "all").await;
+    test.apply("next", object).await;
+    test.finalize("p").await;
+    test.backends.set("main/k", "x", "rotated");
+    assert_eq!(test.finalize("next").await, "main/k#x=rotated");
+}

@@ -301,11 +301,10 @@ impl Controller {
             // After a restart or an undone edit, only the status shows that a push is missing.
             self.followed.postpone(&key);
         }
-        if !interval.is_zero() && due != Some(Duration::ZERO) {
-            self.notice_new_matches(object, spec).await?;
-        }
+        let is_waiting = !interval.is_zero() && due != Some(Duration::ZERO);
+        let search = if is_waiting { self.search(object, spec, started).await } else { None };
         let followed = self.followed.wait(&key, started).filter(|_| has_failed || !interval.is_zero());
-        let wait = due.into_iter().chain(followed).min();
+        let wait = due.into_iter().chain(followed).chain(search).min();
         if wait != Some(Duration::ZERO) {
             // Any other outcome would reset the backoff of a failing push.
             if has_failed {
@@ -337,21 +336,24 @@ impl Controller {
         outcome
     }
 
-    /// Asks for a push if the label selector matches a Secret that the last one did not read.
-    async fn notice_new_matches(&self, object: &PushSecret, spec: &Spec) -> Result<(), ApiError> {
+    /// Asks for a push if the label selector matches a Secret that the last one did not read. Returns the time until
+    /// a search that has to wait.
+    async fn search(&self, object: &PushSecret, spec: &Spec, now: Duration) -> Option<Duration> {
         let (key, secret) = (object.meta.key(), spec.selector.secret.as_ref());
-        let selector = secret.filter(|it| it.name.is_none()).and_then(|it| it.selector.as_ref());
-        let Some(selector) = selector.and_then(|it| it.valid().ok()) else { return Ok(()) };
-        if self.followed.wait(&key, Duration::ZERO).is_some() {
-            return Ok(());
+        let selector = secret.filter(|it| it.name.is_none())?.selector.as_ref()?.valid().ok()?;
+        let wait = self.followed.search(&key, now)?;
+        if !wait.is_zero() {
+            return Some(wait);
         }
         let recorded =
             object.ledger.records().filter_map(|record| Some(record.input.as_ref()?.secret.clone()));
         let read = self.followed.names(&key).unwrap_or_else(|| recorded.collect());
-        if !source::names(&self.shared, &key.namespace, selector).await?.is_subset(&read) {
+        // The push repeats a list that failed, and reports the error.
+        if !source::names(&self.shared, &key.namespace, selector).await.is_ok_and(|all| all.is_subset(&read))
+        {
             self.followed.postpone(&key);
         }
-        Ok(())
+        None
     }
 
     /// Whether a source is not in the version that was last pushed.

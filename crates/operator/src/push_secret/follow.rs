@@ -23,6 +23,10 @@ struct Sources {
     changed: bool,
     /// The monotonic time before which no change is pushed.
     earliest: Duration,
+    /// Whether no other Secret has changed since the last search for new matches.
+    searched: bool,
+    /// The monotonic time before which there is no further search.
+    next_search: Duration,
 }
 
 impl Followed {
@@ -37,7 +41,7 @@ impl Followed {
         let known = all.entry(object.meta.key()).or_default();
         if named.is_none() && known.names.as_ref().is_some_and(|names| !names.contains(name)) {
             // It may be a new match, which the reconcile finds out.
-            return !known.changed;
+            return std::mem::take(&mut known.searched) && !known.changed;
         }
         // An earlier change has queued it already, and a failing push must not be repeated at each change.
         !std::mem::replace(&mut known.changed, true) || known.earliest <= now
@@ -58,12 +62,24 @@ impl Followed {
         let mut all = self.0.lock();
         let known = all.entry(key.clone()).or_default();
         (known.names, known.earliest) = (None, now + SPACING);
+        known.searched = true;
         std::mem::take(&mut known.changed)
     }
 
     /// The push has read the Secrets with these names.
     pub(super) fn read(&self, key: &ObjectKey, names: BTreeSet<String>) {
         self.0.lock().entry(key.clone()).or_default().names = Some(names);
+    }
+
+    /// The time until a search for new matches, if one is needed. At zero, it counts as begun.
+    pub(super) fn search(&self, key: &ObjectKey, now: Duration) -> Option<Duration> {
+        let mut all = self.0.lock();
+        let known = all.entry(key.clone()).or_default();
+        let wait = (!known.searched && !known.changed).then(|| known.next_search.saturating_sub(now))?;
+        if wait.is_zero() {
+            (known.searched, known.next_search) = (true, now + SPACING);
+        }
+        Some(wait)
     }
 
     /// The Secrets that the last push of this process read.

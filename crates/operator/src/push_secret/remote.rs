@@ -95,47 +95,45 @@ impl Remote {
         receipt.map(|receipt| self.qualify(receipt.address)).map_err(|error| self.write_failed(write, &error))
     }
 
-    /// The store's version of the remote secret of `entry`: `None` if it has none, and "" if the read failed.
-    pub(super) async fn version(&self, entry: &Entry) -> Option<String> {
-        let key = &entry.route.remote_ref.remote_key;
+    /// Whether the store's versions can show a later write to the remote secret of `entry`.
+    pub(super) async fn has_versions(&self, entry: &Entry) -> Result<bool, String> {
+        if self.writer.version_prefix().is_none() {
+            return Ok(false);
+        }
         // A reader knows no metadata, which can lead a write elsewhere.
         let plain = Entry { metadata: None, ..entry.clone() };
-        if entry.metadata.is_some() && self.locate(entry).await != self.locate(&plain).await {
-            return None;
-        }
-        match until(&self.stop, self.reader.current_version(key)).await {
-            Ok(Ok(version)) => version.filter(|version| version.len() <= VERSION_BYTES),
-            Ok(Err(ProviderError::Retryable(_))) | Err(_) => Some(String::new()),
-            Ok(Err(_)) => None,
-        }
+        Ok(entry.metadata.is_none() || self.locate(entry).await? == self.locate(&plain).await?)
+    }
+
+    /// The store's version of the remote secret of `entry`, or "" if it cannot be read.
+    pub(super) async fn version(&self, entry: &Entry) -> String {
+        let read = until(&self.stop, self.reader.current_version(&entry.route.remote_ref.remote_key)).await;
+        read.ok().and_then(Result::ok).flatten().filter(|it| it.len() <= VERSION_BYTES).unwrap_or_default()
     }
 
     /// Compares the value of `entry` with the one in the `written` version.
     pub(super) async fn compare(&self, entry: &Entry, written: &str) -> Result<Seed, String> {
         let to = &entry.route.remote_ref;
-        let read = async |version: &str| {
+        // The inner error is lasting, like that of a version that was disabled.
+        let read = async |version: String| {
             self.check()?;
-            let remote =
-                RemoteKey { key: to.remote_key.clone(), version: version.to_owned(), metadata: false };
+            let remote = RemoteKey { key: to.remote_key.clone(), version, metadata: false };
             let document = match until(&self.stop, self.reader.fetch(&remote)).await? {
-                Err(ProviderError::NotFound) => return Ok(None),
-                Err(ProviderError::Config(_)) if !version.is_empty() => return Ok(None),
+                Err(error) if !matches!(error, ProviderError::Retryable(_)) => return Ok(Err(error)),
                 result => self.count(result).map_err(|error| format!("could not read the value: {error}"))?,
             };
             let value = self.reader.value(&document, &RemoteRef { remote, property: to.property.clone() });
-            Ok::<_, String>(Some((document.version, value.ok())))
+            Ok::<_, String>(Ok((document.version, value.ok())))
         };
-        let Some((_, value)) = read("").await?.filter(|(version, _)| version != written) else {
-            return Ok(Seed::Ours);
+        let value = match read(String::new()).await? {
+            Err(ProviderError::NotFound) => return Ok(Seed::Ours),
+            Ok((version, _)) if !written.is_empty() && version == written => return Ok(Seed::Ours),
+            Ok((_, Some(value))) if !written.is_empty() => value,
+            _ => return Ok(Seed::Unknown),
         };
-        Ok(match (value, read(written).await?) {
-            (Some(value), Some((version, Some(old)))) if version == written => {
-                if value == old {
-                    Seed::Ours
-                } else {
-                    Seed::Replaced
-                }
-            }
+        Ok(match read(format!("{}{written}", self.writer.version_prefix().unwrap_or_default())).await? {
+            Ok((version, Some(old))) if version == written && value == old => Seed::Ours,
+            Ok((version, Some(_))) if version == written => Seed::Replaced,
             _ => Seed::Unknown,
         })
     }

@@ -183,7 +183,7 @@ impl<'a> Attempt<'a> {
                     }
                     // Each write of a property changes the version of the others.
                     for receipt in std::mem::take(&mut self.seeded) {
-                        let version = remote.version(&receipt.entry).await;
+                        let version = Some(remote.version(&receipt.entry).await);
                         self.survey.ledger.put(Record { version, ..receipt });
                     }
                 }
@@ -305,10 +305,14 @@ impl<'a> Attempt<'a> {
         let unchanged = self.survey.object.origin.clone().map(|origin| origin.continuing(earlier));
         let prior = known.as_ref().map(|known| known.standing);
         let (controller, object) = (self.controller, self.survey.object);
+        // Until its version is read, nothing shows that a seeded value is still ours.
+        let unread = (object.seeds() && remote.has_versions(&write.entry).await?).then(String::new);
+        let mut is_equal = false;
         let step = match rules.without_reading(prior).filter(|_| !write.is_empty()) {
             Some(step) => step,
             None => {
                 let found = remote.inspect(source, write).await?;
+                is_equal = matches!(found, Found::Equal | Found::Marked { equal: true });
                 if differs(found) {
                     // Under the new input, the next push would take the old value for another writer's change.
                     record.input = known.as_ref().and_then(|known| known.input.clone());
@@ -341,11 +345,15 @@ impl<'a> Attempt<'a> {
             Step::Skip(standing) => {
                 // Otherwise Replace skips only a value that is equal.
                 self.skipped |= rules.leaves_values();
-                self.survey.ledger.put(Record { standing, origin: unchanged, ..record });
+                let record = Record { standing, origin: unchanged, ..record };
+                if is_equal && standing.is_receipt() && unread.is_some() && record.version <= unread {
+                    self.seeded.push(record.clone());
+                }
+                self.survey.ledger.put(record);
                 return Ok(None);
             }
             Step::Create => {
-                (record.replica, record.version) = (remote.is_named_as(&write.entry, source), None);
+                (record.replica, record.version) = (remote.is_named_as(&write.entry, source), unread.clone());
                 if !announced {
                     return Ok(Some(record));
                 }
@@ -365,8 +373,8 @@ impl<'a> Attempt<'a> {
             self.survey.ledger.remove(&record);
         }
         let receipt =
-            Record { location: Some(delivered?), standing, input: Some(input), version: None, ..record };
-        self.seeded.extend(object.seeds().then(|| receipt.clone()));
+            Record { location: Some(delivered?), standing, input: Some(input), version: unread, ..record };
+        self.seeded.extend(receipt.version.is_some().then(|| receipt.clone()));
         self.wanted.insert(receipt.key());
         self.survey.ledger.put(receipt);
         Ok(None)

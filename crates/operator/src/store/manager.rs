@@ -460,6 +460,10 @@ impl InvalidatingWriter {
 
 #[async_trait]
 impl SecretWriter for InvalidatingWriter {
+    fn version_prefix(&self) -> Option<&'static str> {
+        self.writer.version_prefix()
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<(), ProviderError> {
         self.write(self.writer.push(push)).await
     }

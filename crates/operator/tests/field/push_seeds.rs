@@ -2,7 +2,7 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::push_world::{Pushing, push_secret};
+use crate::push_world::{Pushing, entries, push_secret};
 use crate::world::{SECRETS, seconds, with};
 use crate::writable::{Fault, Verb};
 
@@ -79,4 +79,27 @@ async fn a_successor_inherits_the_written_version() {
     test.finalize("p").await;
     test.backends.set("main/k", "x", "rotated");
     assert_eq!(test.finalize("next").await, "main/k#x=rotated");
+}
+
+#[tokio::test]
+async fn a_receipt_from_another_policy_gets_its_version_at_the_next_push() {
+    let test = seeded(push_secret(&["a>k#x"]), "all").await;
+    test.edit("p", "updatePolicy", json!("IfNotExists")).await;
+    test.backends.set("main/k", "x", "rotated");
+    assert_eq!(test.finalize("p").await, "main/k#x=rotated");
+}
+
+#[tokio::test]
+async fn a_kill_after_the_write_does_not_make_a_replaced_value_ours() {
+    let (test, [_, object, _]) = (Pushing::new(), seeding());
+    test.store("s", json!({"marker": true, "versions": "all"}));
+    test.world.api.put("passwords", "ns", "p", json!({"spec": {"length": 24}}));
+    test.backends.fail(|call| if call.verb == Verb::Write { Fault::Slow(seconds(5)) } else { Fault::None });
+    let (_, operator) = test.start().await;
+    test.apply("p", with(object, "data", entries(&["password>k"]))).await;
+    operator.abort();
+    test.world.pass(seconds(1)).await;
+    test.start().await;
+    test.backends.set("main/k", "", "rotated");
+    assert_eq!(test.finalize("p").await, "main/k=rotated");
 }

@@ -288,3 +288,20 @@ async fn a_new_match_of_a_label_selector_is_pushed_ahead_of_the_interval() {
         assert_eq!(test.backends.shown(), "main/k=new");
     }
 }
+
+#[tokio::test]
+async fn a_busy_secret_causes_few_searches_for_new_matches() {
+    let test = Pushing::new();
+    let (api, by_label) = (&test.world.api, json!({"secret": {"selector": {"matchLabels": {}}}}));
+    test.start().await;
+    test.apply("p", with(push_secret(&["a>k"]), "selector", by_label)).await;
+    api.take();
+    for _ in 0..30 {
+        // The server ignores selectors, so the Secret is gone before it could match.
+        api.put(SECRETS, "ns", "busy", json!({}));
+        api.delete_object(SECRETS, "ns", "busy");
+        test.world.pass(seconds(1)).await;
+    }
+    let lists = api.take().iter().filter(|seen| seen.query.contains("labelSelector")).count();
+    assert!((1..=4).contains(&lists), "{lists}");
+}

@@ -252,6 +252,10 @@ fn fields(push: &Push<'_>) -> Option<BTreeMap<String, String>> {
 
 #[async_trait]
 impl SecretWriter for Writer {
+    fn version_prefix(&self) -> Option<&'static str> {
+        self.spec["versions"].is_string().then_some("")
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<(), ProviderError> {
         let write = |object: &mut Object| {
             if push.remote.property.is_empty() {

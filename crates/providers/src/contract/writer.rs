@@ -48,6 +48,12 @@ pub trait SecretWriter: Send + Sync {
         self.delete(&destination.remote).await.map(|()| None)
     }
 
+    /// Present if the store's reader finds a pushed secret under its remote key, and reports a version that each
+    /// write changes. The prefix turns such a version into one that a read can ask for.
+    fn version_prefix(&self) -> Option<&'static str> {
+        None
+    }
+
     /// Pushes, and returns the receipt.
     async fn deliver(&self, push: &Push<'_>) -> Result<Receipt> {
         let destination = push.destination();

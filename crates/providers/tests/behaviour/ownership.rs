@@ -2,7 +2,9 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use coffer_providers::contract::{Address, Clients, Found, Leftover, Receipt, SourceSecret};
+use coffer_providers::contract::{
+    Address, Clients, Found, Leftover, ProviderError, Receipt, RemoteKey, SourceSecret,
+};
 
 use super::{MIN_CREDENTIAL_LENGTH, Suite, VALUE};
 use crate::subject::Feature;
@@ -18,6 +20,7 @@ impl Suite<'_> {
         self.a_foreign_secret_is_recognized(&clients).await;
         self.a_receipt_removes_its_own_value(&clients).await;
         if self.can_retract() {
+            self.a_version_shows_a_later_write(&clients).await;
             self.a_property_is_retracted_alone(&clients).await;
             self.a_foreign_property_is_kept(&clients).await;
         }
@@ -72,6 +75,27 @@ impl Suite<'_> {
             assert!(result == Ok(None) || !self.can_retract(), "{result:?}");
             assert_eq!(self.subject.stored(name).as_deref(), (!self.can_retract()).then_some(OURS));
         }
+    }
+
+    async fn a_version_shows_a_later_write(&self, clients: &Clients) {
+        let entry = self.entry(clients, &self.new_name());
+        let Some(prefix) = entry.writer.version_prefix() else { return };
+        let key = &entry.destination.remote.key;
+        let fetch = async |version: String| {
+            clients.reader.fetch(&RemoteKey { key: key.clone(), version, metadata: false }).await
+        };
+        let receipt = entry.deliver(OURS).await.unwrap();
+        let written = clients.reader.current_version(key).await.unwrap().unwrap();
+        let first = fetch(String::new()).await.unwrap();
+        assert_eq!(first.version, written);
+        entry.deliver(b"canary-later").await.unwrap();
+        assert_ne!(fetch(String::new()).await.unwrap().version, written);
+        let earlier = fetch(format!("{prefix}{written}")).await.unwrap();
+        // Kubernetes keeps no earlier version, and returns the current one.
+        let is_kept = self.subject.key() != "kubernetes";
+        assert_eq!((earlier.version == written, earlier.content == first.content), (is_kept, is_kept));
+        entry.writer.retract(&receipt).await.unwrap();
+        assert_eq!(fetch(String::new()).await.err(), Some(ProviderError::NotFound));
     }
 
     async fn a_property_is_retracted_alone(&self, clients: &Clients) {

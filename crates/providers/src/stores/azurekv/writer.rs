@@ -28,6 +28,10 @@ struct Metadata {
 
 #[async_trait]
 impl SecretWriter for Client {
+    fn version_prefix(&self) -> Option<&'static str> {
+        Some("")
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let object = Object::parse(&push.remote.key)?;
         let value = if matches!(object.kind, Kind::Secret) { push.text()? } else { push.bytes()? };

@@ -30,6 +30,10 @@ struct Metadata {
 
 #[async_trait]
 impl SecretWriter for Client {
+    fn version_prefix(&self) -> Option<&'static str> {
+        Some("")
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let PushRef { key, property } = push.remote;
         if !property.is_empty() && push.metadata.is_some_and(|metadata| !metadata.is_null()) {

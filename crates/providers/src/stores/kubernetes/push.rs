@@ -40,6 +40,10 @@ struct Options {
 
 #[async_trait]
 impl SecretWriter for Client {
+    fn version_prefix(&self) -> Option<&'static str> {
+        Some("")
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         if push.remote.property.is_empty() && !push.secret_key.is_empty() {
             return Err(config(

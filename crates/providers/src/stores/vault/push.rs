@@ -48,6 +48,10 @@ impl Current {
 
 #[async_trait]
 impl SecretWriter for Client {
+    fn version_prefix(&self) -> Option<&'static str> {
+        self.mount.versioned.then_some("")
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let (PushRef { key, property }, value) = (push.remote, push.text()?);
         let _writing = self.writing.lock().await;
@@ -129,6 +133,7 @@ impl SecretWriter for Client {
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
         let PushRef { key, property } = push.remote;
         let current = self.current(key).await?;
+        self.check_engine(key, &current)?;
         Ok(match &current.fields {
             None if current.is_foreign() => Found::Foreign,
             Some(fields) if property.is_empty() || fields.contains_key(property) => {

@@ -132,4 +132,5 @@ async fn a_push_with_version_two_to_a_mount_without_versions_fails() {
         let error = push(&clients, &push_ref("k", "a"), b"1").await.unwrap_err().to_string();
         assert!(error.contains("set version: v1") && error.contains("unversioned/data/k"), "{error}");
     }
+    assert!(Entry::new(&clients, "k", "a").inspect(b"1").await.is_err());
 }

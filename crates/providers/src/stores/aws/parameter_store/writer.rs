@@ -37,6 +37,10 @@ struct Tier {
 
 #[async_trait]
 impl SecretWriter for ParameterStore {
+    fn version_prefix(&self) -> Option<&'static str> {
+        Some("")
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let metadata: Metadata = push.metadata_spec()?;
         let (wanted_tags, value) = (cloud::managed_tags(&metadata.tags)?, value(push, &metadata)?);

@@ -59,6 +59,10 @@ struct Desired {
 
 #[async_trait]
 impl SecretWriter for SecretsManager {
+    fn version_prefix(&self) -> Option<&'static str> {
+        Some("uuid/")
+    }
+
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let desired = self.desired(push).await?;
         let value = match desired.metadata.secret_push_format.as_str() {

@@ -15,6 +15,8 @@ use super::{ROOT, key};
 
 /// Seeds in which the source is restored while the flags of an empty plan are still set.
 const STALE_APPROVALS: [u64; 2] = [2376, 9556];
+/// A seed in which the sites fail over before the replicator has applied new rules.
+const LATE_RULES: u64 = 3814;
 const PATHS: [&str; 8] = [
     "roles/shop/a",
     "roles/shop/b",
@@ -75,7 +77,7 @@ struct World {
 fn nothing_is_lost_without_approval_and_ordinary_events_need_none() {
     let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
     let first: u64 = number("COFFER_SEED", 0);
-    for seed in (first..first + number("COFFER_SEEDS", 40)).chain(STALE_APPROVALS) {
+    for seed in (first..first + number("COFFER_SEEDS", 40)).chain(STALE_APPROVALS).chain([LATE_RULES]) {
         let mut world = World::new(seed);
         for _ in 0..EVENTS {
             world.event();
@@ -263,15 +265,18 @@ impl World {
         }
         let (copying, revision) =
             (checkpoint["complete"] == false, checkpoint["revision"].as_i64().unwrap_or(0));
-        if transaction.iter().any(|event| event.kv.key.ends_with(b"/scope")) {
+        if let Some(scope) = transaction.iter().find(|event| event.kv.key.ends_with(b"/scope")) {
             self.trace.push(format!("  a copy begins at {revision}"));
-            let keeps_vault = self.ignores_vault || self.known[0].facts.ignores_vault;
+            // A copy that was surveyed before a change of the rules still begins with the earlier ones.
+            let recorded = parse(&scope.kv)["rules"].to_string().contains(VAULT);
+            let ignores_vault = if self.rules_applied { self.ignores_vault } else { recorded };
+            let keeps_vault = ignores_vault || self.known[0].facts.ignores_vault;
             let [Site { facts: peer, .. }, Site { facts, .. }] = &mut self.known;
             if facts.peer_copies < peer.copies {
                 facts.tracked.clear();
             }
             (facts.copies, facts.peer_copies) = (facts.copies + 1, peer.copies);
-            facts.ignores_vault = self.ignores_vault;
+            facts.ignores_vault = ignores_vault;
             for path in PATHS {
                 let since = facts.tracked.remove(path).map_or(revision, |since| since.min(revision));
                 facts.tracked.extend((!keeps_vault || !path.starts_with(VAULT)).then_some((path, since)));

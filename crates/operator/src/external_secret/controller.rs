@@ -11,12 +11,14 @@ use coffer_types::time::Timestamp;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
+use super::provenance::{self, Provenance};
 use super::spec::{DeletionPolicy, ExternalSecret, Spec};
 use super::target::Own;
 use super::triggers::{Indexes, Writing, counts};
 use super::{takeover, versions};
 use crate::cluster;
 use crate::generator::{Holder, Run, Undelivered};
+use crate::secret::Secret;
 use crate::shared::{EXTERNAL_SECRETS, FIELD_MANAGER, Shared};
 use crate::watches::Watches;
 
@@ -41,6 +43,8 @@ pub(super) struct Memory {
     pub(super) secret: Option<Seen>,
     /// What of the Secret is ours: the rest concerns nobody here.
     pub(super) own: Option<Own>,
+    /// The provenance annotation as it was last seen, for a Secret that loses it.
+    provenance: Option<Box<str>>,
     /// The content hash of the generic target as the API server stored it.
     pub(super) generic_hash: Option<Box<str>>,
     /// The fingerprint of the template sources at the last sync.
@@ -72,6 +76,24 @@ pub(super) struct Seen {
 impl Memory {
     pub(super) fn saw(&mut self, key: &ObjectKey, version: &str, intact: bool, content: Option<u64>) {
         self.secret = Some(Seen { version: crate::hash::digest(&(key, version)), intact, content });
+    }
+
+    pub(super) fn saw_provenance(&mut self, owner: &ExternalSecret, secret: &Secret) {
+        if let Some(record) = secret.annotation(&provenance::annotation(owner)) {
+            self.provenance = Some(record.into());
+        }
+    }
+
+    /// `secret` with the annotation that it has lost, as with `kubectl replace`, if it still has the generated values.
+    pub(super) fn with_provenance(&self, owner: &ExternalSecret, spec: &Spec, secret: Secret) -> Secret {
+        let name = provenance::annotation(owner);
+        let Some(record) = self.provenance.as_deref().filter(|_| secret.annotation(&name).is_none()) else {
+            return secret;
+        };
+        let mut restored = secret.clone();
+        restored.metadata.annotations.get_or_insert_default().insert(name, record.to_owned());
+        let applies = |it: Provenance| it.is_by(owner) && it.accounts_for(spec, &restored);
+        if Provenance::of(&restored, owner).is_some_and(applies) { restored } else { secret }
     }
 
     pub(super) fn seen(&self, key: &ObjectKey, version: &str) -> Option<Seen> {

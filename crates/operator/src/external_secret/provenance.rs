@@ -327,7 +327,8 @@ fn inputs(owner: &ExternalSecret, spec: &Spec) -> Option<String> {
 }
 
 /// Several ExternalSecrets can merge into one Secret, so each name has its own annotation.
-fn annotation(owner: &ExternalSecret) -> String {
+/// The name of the annotation with the record of `owner`.
+pub(super) fn annotation(owner: &ExternalSecret) -> String {
     format!("{PREFIX}{}", &hash::text_hash(&owner.key.name)[..12])
 }
 

@@ -96,6 +96,7 @@ impl Controller {
         let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &key).await? else {
             return Ok(Evidence::default());
         };
+        let secret = self.remember(object, |memory| memory.with_provenance(object, spec, secret));
         let predecessor =
             || Provenance::of_predecessor(&secret, object, spec, &self.shared.caches.external_secrets);
         let Some(record) = Provenance::of(&secret, object).or_else(predecessor) else {

@@ -117,13 +117,22 @@ impl<'a> Write<'a> {
             Some(value) => old.get(key) != Some(value) && self.stored.get(key) != Some(value),
             None => !dropped.contains(key),
         });
-        for key in self.neighbours_values().into_iter().chain(self.others_values()).chain(self.left_values())
+        let mut lost = self.neighbours_values(Spec::has_generators);
+        lost.retain(|key| !new.contains_key(key) && !dropped.contains(key) && !replaced.contains(key));
+        // Their generators would run again after each write of this one.
+        let is_shared = !lost.is_empty();
+        let dropped = [dropped, lost].concat();
+        for key in self
+            .neighbours_values(generates_once)
+            .into_iter()
+            .chain(self.others_values())
+            .chain(self.left_values())
         {
             if old.get(&key) != new.get(&key) && !dropped.contains(&key) && !replaced.contains(&key) {
                 replaced.push(key);
             }
         }
-        if replaced.is_empty() && (dropped.is_empty() || claimed.is_none()) {
+        if replaced.is_empty() && !is_shared && (dropped.is_empty() || claimed.is_none()) {
             return Ok(dropped);
         }
         Err(Blocked::NotAdopted { dropped, replaced })
@@ -193,18 +202,19 @@ impl<'a> Write<'a> {
         filled.map(|(key, _)| key.clone()).collect()
     }
 
-    /// The keys that another ExternalSecret has filled with values that are meant to last.
-    fn neighbours_values(&self) -> Vec<String> {
+    /// The keys of the other ExternalSecrets for whose spec `applies` holds.
+    fn neighbours_values(&self, applies: fn(&Spec) -> bool) -> Vec<String> {
         let target = self.owner.target();
         let keys = self.living.select(&target.namespace, |_, other| {
-            let lasts = !other.deleting && other.spec.as_deref().is_ok_and(generates_once);
+            let lasts = !other.deleting && other.spec.as_deref().is_ok_and(applies);
             (lasts && other.uid != self.owner.uid && other.targets_secret(&target)).then(|| {
                 let mut keys = target::written_keys(other, self.existing);
                 keys.extend(Provenance::of(self.existing, other).iter().flat_map(Provenance::keys).cloned());
                 keys
             })
         });
-        keys.into_iter().flatten().filter(|key| self.existing.data.contains_key(key)).collect()
+        let keys: BTreeSet<String> = keys.into_iter().flatten().collect();
+        keys.into_iter().filter(|key| self.existing.data.contains_key(key)).collect()
     }
 
     /// The keys that were generated under another name, and whose generator this ExternalSecret lacks.

@@ -53,6 +53,7 @@ impl Controller {
             .then(|| target::Own::found(object, &secret));
         self.remember(object, |memory| {
             memory.saw(&key, secret.resource_version(), intact, None);
+            memory.saw_provenance(object, &secret);
             memory.is_awaited = release::is_awaited(object, &secret);
             if let Some(found) = found {
                 memory.own = found;
@@ -223,6 +224,7 @@ impl Controller {
         let version = self.put(object, &key, replaced, &wanted.secret).await?;
         self.remember(object, |memory| {
             memory.saw(&key, &version, true, fingerprint);
+            memory.saw_provenance(object, &wanted.secret);
             memory.own = Some(wanted.own);
         });
         writing.written = Some(version);

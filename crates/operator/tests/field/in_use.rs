@@ -473,3 +473,51 @@ async fn an_external_secret_that_is_created_again_keeps_a_password_that_upstream
     assert_eq!(status(&world), "False SecretSyncedError");
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_replaced_secret_gets_its_other_keys_back_and_keeps_its_password() {
+    for (policy, restarts, host) in [
+        ("CreatedOnce", false, Json::Null),
+        ("CreatedOnce", true, encode("x").into()),
+        ("Periodic", false, encode("x").into()),
+    ] {
+        let (world, _) = setting();
+        let data = external_secret("s", "1h", &["host=k"])["spec"]["data"].take();
+        let object =
+            with(with(password(policy, json!({})), "data", data), "secretStoreRef", json!({"name": "s"}));
+        world.api.put(ES, "ns", "es", object);
+        let mut operator = world.start("operator", |_| {}).await;
+        if restarts {
+            operator.end().await;
+            operator = world.start("operator", |_| {}).await;
+        }
+        let before = world.secret("es").unwrap();
+        world.api.edit(SECRETS, "ns", "es", |secret| {
+            secret["metadata"] = json!({});
+            secret["data"]["host"] = host;
+            secret["data"].as_object_mut().unwrap().retain(|_, value| !value.is_null());
+        });
+        world.pass(seconds(5)).await;
+        assert!(world.secret("es").unwrap() == before, "{policy} {restarts}");
+        assert_eq!(status(&world), "True SecretSynced");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_neighbour_does_not_drop_a_token_that_would_then_be_issued_again() {
+    let (world, tokens) = setting();
+    let whole = with(external_secret("s", "10s", &["host=k"]), "target", json!({"creationPolicy": "Orphan"}));
+    world.api.put(ES, "ns", "es", whole);
+    let operator = world.start("operator", |_| {}).await;
+    let target = json!({"name": "es", "creationPolicy": "Merge"});
+    world.api.put(ES, "ns", "merging", with(generated("Token", "t", "720h"), "target", target));
+    world.pass(seconds(600)).await;
+    assert_eq!((live(&tokens), shown(world.secret("es")).as_str()), (vec![1], "host=v token=1"));
+    let condition = world.api.get(ES, "ns", "es").unwrap()["status"]["conditions"][0].to_string();
+    assert!(
+        condition.contains("token would be dropped") && condition.contains("CreateOrMerge"),
+        "{condition}"
+    );
+    operator.end().await;
+}

@@ -17,9 +17,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::cleanup::Cleared;
 use super::follow::Followed;
+use super::ledger::{Location, Record};
 use super::locks::{Claims, Locks};
 use super::orphaning::{Cascade, Deletions};
 use super::remote::STOPPING;
+use super::review::is_rival;
 use super::source::{self, GENERATOR_STATE_KEY};
 use super::spec::{Spec, UpdatePolicy};
 use super::sync::{Attempt, Finished, SOURCE_DELETED};
@@ -107,6 +109,9 @@ impl Controller {
         if edited && let Some(object) = new.or(old) {
             self.enqueue(object);
         }
+        if let Some(old) = old {
+            self.wake_rivals(old, new);
+        }
         let same_stores = old.zip(new).is_some_and(|(old, new)| {
             old.status.synced_push_secrets.keys().eq(new.status.synced_push_secrets.keys())
         });
@@ -115,6 +120,33 @@ impl Controller {
             for store in deleting.flat_map(|object| self.stores_of(object)) {
                 self.queue.add(Task::StoreFinalizer(store), Vec::new(), Urgency::Fresh);
             }
+        }
+    }
+
+    /// Another writer of an address that `old` gives up may have been overwritten by it.
+    fn wake_rivals(&self, old: &PushSecret, new: Option<&PushSecret>) {
+        let is_dropped = |record: &&Record| {
+            record.standing.is_receipt() && new.is_none_or(|new| new.ledger.get(&record.key()).is_none())
+        };
+        let dropped: Vec<_> =
+            old.ledger.records().filter(is_dropped).filter_map(|it| it.location.as_ref()).collect();
+        if dropped.is_empty() {
+            return;
+        }
+        // A generator would replace the value that its readers now have.
+        let rivals = self.cache.select("", |_, other| {
+            let wants = |at: &&Location| {
+                other
+                    .ledger
+                    .near(at)
+                    .any(|it| !it.stale && it.location.as_ref().is_some_and(|own| own.overlaps(at)))
+            };
+            (other.origin.is_none() && is_rival(old, other) && dropped.iter().any(wants))
+                .then(|| other.clone())
+        });
+        for rival in rivals {
+            self.followed.postpone(&rival.meta.key());
+            self.enqueue(&rival);
         }
     }
 
@@ -296,6 +328,11 @@ impl Controller {
             attempt.survey.ledger.attribute(origin);
             attempt.save(json!({})).await?;
             return Ok(if has_failed { Outcome::Retry } else { Outcome::Done });
+        }
+        if !has_failed && object.is_edited_in_vain() {
+            attempt.save(json!({"syncedResourceVersion": object.version()})).await?;
+            let wait = attempt.journal.current.next_push(interval, now);
+            return Ok(wait.map_or(Outcome::Done, Outcome::After));
         }
         if has_failed || !self.followed.has_pushed(&key) && self.missed_change(object) {
             // After a restart or an undone edit, only the status shows that a push is missing.

@@ -24,6 +24,9 @@ pub(super) struct Origin {
     /// A digest of the force-sync annotations, if there are any.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     forced: String,
+    /// A digest of the annotations and the spec, without what affects no push.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    settings: String,
     /// Identifies the generator's run, if this PushSecret wrote the value.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) run: String,
@@ -44,6 +47,7 @@ impl Origin {
             } else {
                 digest(json!(forced))
             },
+            settings: digest(settings(object)),
             run: String::new(),
         })
     }
@@ -58,6 +62,12 @@ impl Origin {
         Self { forced: if self.forced.is_empty() { forced } else { self.forced }, run, ..self }
     }
 
+    /// Whether `record` is the receipt of a push with these settings.
+    pub(super) fn has_written(&self, record: &Record) -> bool {
+        record.standing.is_receipt()
+            && record.origin.as_ref().is_some_and(|old| old.settings == self.settings)
+    }
+
     /// Whether this asks for a new value in place of the recorded one. Removing force-sync asks for nothing.
     pub(super) fn replaces(&self, record: &Record) -> bool {
         match &record.origin {
@@ -67,6 +77,17 @@ impl Origin {
             None => Standing::Legacy <= record.standing,
         }
     }
+}
+
+fn settings(object: &Json) -> Json {
+    let without = |json: &Json, key: &str| {
+        let mut members = json.as_object().cloned().unwrap_or_default();
+        members.remove(key);
+        members
+    };
+    let annotations =
+        without(&object["metadata"]["annotations"], "kubectl.kubernetes.io/last-applied-configuration");
+    json!([without(&object["spec"], "deletionPolicy"), annotations])
 }
 
 /// What one push would do to the values that differ from those of its run.

@@ -107,6 +107,15 @@ impl PushSecret {
         self.origin.as_ref().filter(|_| is_once)
     }
 
+    /// Whether a periodic generator has pushed all of the current settings, although the object was edited since.
+    fn is_edited_in_vain(&self) -> bool {
+        let mut records = self.ledger.records().filter(|record| !record.stale).peekable();
+        !self.seeds()
+            && !["", &self.version()].contains(&self.status.synced_resource_version.as_str())
+            && records.peek().is_some()
+            && self.origin.as_ref().is_some_and(|origin| records.all(|record| origin.has_written(record)))
+    }
+
     /// Whether its pushes leave a value that someone else has replaced.
     fn seeds(&self) -> bool {
         self.spec.as_ref().is_ok_and(|spec| {

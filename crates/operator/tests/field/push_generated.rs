@@ -369,3 +369,22 @@ async fn a_foreign_value_stops_all_generated_ones_and_adoption_alone_replaces_no
     let objects = test.backends.objects.lock();
     assert_eq!(objects["main/t"].fields, objects["main/u"].fields);
 }
+
+#[tokio::test]
+async fn an_edit_of_the_deletion_policy_or_a_label_replaces_no_periodic_value() {
+    let test = setting();
+    test.start().await;
+    test.apply("p", with(once(&["token>t"]), "refreshInterval", json!("1h"))).await;
+    test.world.pass(seconds(1800)).await;
+    test.edit("p", "deletionPolicy", json!("None")).await;
+    test.world.api.edit(PUSHES, "ns", "p", |p| p["metadata"]["labels"] = json!({"chart": "2"}));
+    test.world.pass(seconds(60)).await;
+    assert_eq!(test.backends.shown(), "main/t=1");
+    assert_eq!(test.get("p")["metadata"]["finalizers"].as_array().map_or(0, Vec::len), 0);
+    test.world.pass(seconds(1800)).await;
+    assert_eq!(test.backends.shown(), "main/t=2");
+    annotate(&test, json!({"force-sync": "now"})).await;
+    assert_eq!(test.backends.shown(), "main/t=3");
+    test.edit("p", "data", entries(&["token>t", "token>u"])).await;
+    assert_eq!(test.backends.shown(), "main/t=4 main/u=4");
+}

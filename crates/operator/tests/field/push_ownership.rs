@@ -447,7 +447,6 @@ async fn an_equal_value_follows_the_source_once_the_holder_of_its_receipt_is_gon
     test.source("3");
     test.world.pass(seconds(60)).await;
     test.expect_message("p", "delete that one to take over the same address");
-    assert_eq!(test.finalize("old").await, "main/k=1");
-    test.world.pass(seconds(4000)).await;
-    assert_eq!(test.backends.shown(), "main/k=3");
+    assert_eq!(test.backends.shown(), "main/k=1");
+    assert_eq!(test.finalize("old").await, "main/k=3");
 }

@@ -103,3 +103,13 @@ async fn a_kill_after_the_write_does_not_make_a_replaced_value_ours() {
     test.backends.set("main/k", "", "rotated");
     assert_eq!(test.finalize("p").await, "main/k=rotated");
 }
+
+#[tokio::test]
+async fn a_value_stays_if_its_entry_moves_to_an_occupied_address() {
+    let test = seeded(with(push_secret(&["a>k", "b>l"]), "updatePolicy", json!("IfNotExists")), "all").await;
+    test.backends.set("main/taken", "", "foreign");
+    test.edit("p", "data", entries(&["a>taken", "b>l"])).await;
+    assert_eq!(test.backends.shown(), "main/k=1 main/l=2 main/taken=foreign");
+    test.edit("p", "data", entries(&["a>k"])).await;
+    assert_eq!(test.backends.shown(), "main/k=1 main/taken=foreign");
+}

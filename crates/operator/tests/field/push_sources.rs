@@ -305,3 +305,19 @@ async fn a_busy_secret_causes_few_searches_for_new_matches() {
     let lists = api.take().iter().filter(|seen| seen.query.contains("labelSelector")).count();
     assert!((1..=4).contains(&lists), "{lists}");
 }
+
+#[tokio::test]
+async fn the_remaining_writer_of_an_address_pushes_when_the_other_is_gone() {
+    for policy in ["Delete", "None"] {
+        let test = Pushing::new();
+        test.start().await;
+        test.apply("old", with(push_secret(&["a>k"]), "deletionPolicy", json!(policy))).await;
+        test.apply("new", push_secret(&["b>k"])).await;
+        test.adopt("new").await;
+        test.adopt("old").await;
+        assert_eq!(test.backends.shown(), "main/k=1");
+        test.delete("old").await;
+        test.world.pass(seconds(30)).await;
+        assert_eq!(test.backends.shown(), "main/k=2", "{policy}");
+    }
+}

@@ -7,7 +7,7 @@ use super::Kind;
 use super::spec::Spec;
 use crate::external_secret::machine::SYNCED;
 use crate::external_secret::versions::ANNOTATION as SOURCE_VERSIONS;
-use crate::object::{ADOPT, Meta, merge_diff};
+use crate::object::{Meta, merge_diff};
 
 const FORCE_SYNC: &str = "external-secrets.io/force-sync";
 
@@ -98,12 +98,15 @@ impl Child {
 
     /// The merge patch to `desired`, or `None` if the child is current.
     pub(super) fn patch(&self, kind: &Kind, desired: &Json, resource_version: &str) -> Option<Json> {
-        let same_spec = canonical(&self.spec, "") == desired["spec"];
         let mut metadata = self.metadata.clone();
-        // Removing what someone added would be a second edit, and would retire the credential that is still in use.
-        if !(same_spec && self.has_generator() && self.has_metadata_of(desired)) {
-            for field in METADATA {
-                metadata[field] = desired["metadata"][field].clone();
+        for field in ["labels", "annotations"] {
+            metadata[field] = desired["metadata"][field].clone();
+        }
+        // Removing it would be a second edit, and would retire a generated credential that is still in use.
+        for key in ["force-sync", FORCE_SYNC] {
+            let forced = &self.metadata["annotations"][key];
+            if self.has_generator() && forced.is_string() && metadata["annotations"][key].is_null() {
+                metadata["annotations"][key] = forced.clone();
             }
         }
         for owner in metadata["ownerReferences"].as_array_mut().into_iter().flatten() {
@@ -111,6 +114,7 @@ impl Child {
                 *owner = desired["metadata"]["ownerReferences"][0].clone();
             }
         }
+        let same_spec = canonical(&self.spec, "") == desired["spec"];
         if same_spec && metadata == self.metadata {
             return None;
         }
@@ -131,15 +135,6 @@ impl Child {
             self.spec["dataFrom"].as_array().into_iter().flatten().map(|entry| &entry["sourceRef"]);
         self.spec["selector"]["generatorRef"].is_object()
             || sources.any(|source| source["generatorRef"].is_object())
-    }
-
-    /// Whether it has all labels and annotations of `desired`, and adopts only if that does.
-    fn has_metadata_of(&self, desired: &Json) -> bool {
-        let (own, wanted) = (&self.metadata, &desired["metadata"]);
-        let has_all = |field: &str| {
-            wanted[field].as_object().into_iter().flatten().all(|(key, value)| own[field][key] == *value)
-        };
-        METADATA.into_iter().all(has_all) && own["annotations"][ADOPT] == wanted["annotations"][ADOPT]
     }
 
     /// The owner references with `added` in place of those to the parents `removed`, or `None` if nothing changes.
@@ -244,9 +239,6 @@ fn canonical(value: &Json, within: &str) -> Json {
     });
     fields.collect()
 }
-
-/// The parts of the metadata that a parent sets.
-const METADATA: [&str; 2] = ["labels", "annotations"];
 
 /// Fields that are required, or whose empty value differs from their absence.
 const SIGNIFICANT_WHEN_EMPTY: [&str; 13] = [

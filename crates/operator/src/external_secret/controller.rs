@@ -92,7 +92,8 @@ impl Memory {
         };
         let mut restored = secret.clone();
         restored.metadata.annotations.get_or_insert_default().insert(name, record.to_owned());
-        let applies = |it: Provenance| it.is_by(owner) && it.accounts_for(spec, &restored);
+        let applies =
+            |it: Provenance| it.is_by(owner) && it.locates(spec) && it.accounts_for(spec, &restored);
         if Provenance::of(&restored, owner).is_some_and(applies) { restored } else { secret }
     }
 

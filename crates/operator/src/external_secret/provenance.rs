@@ -244,7 +244,7 @@ impl Provenance {
     /// Whether `owner` wrote it and was edited since, but in nothing that affects a value.
     pub(crate) fn precedes_policy_edit(&self, owner: &ExternalSecret, spec: &Spec) -> bool {
         self.is_by(owner)
-            && !self.version.starts_with(&format!("{}-", owner.generation))
+            && self.version != owner.current()
             && self.inputs.is_some()
             && self.inputs == inputs(owner, spec)
     }
@@ -323,11 +323,10 @@ fn inputs(owner: &ExternalSecret, spec: &Spec) -> Option<String> {
     let mut annotations = owner.annotations.clone();
     // `kubectl apply` copies the spec into this annotation, so it changes with the policies.
     annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
-    Some(hash::text_hash(&format!("{digest} {}", hash::metadata_hash(&owner.labels, &annotations))))
+    Some(hash::text_hash(&format!("{digest} {}", hash::metadata_hash(&BTreeMap::new(), &annotations))))
 }
 
 /// Several ExternalSecrets can merge into one Secret, so each name has its own annotation.
-/// The name of the annotation with the record of `owner`.
 pub(super) fn annotation(owner: &ExternalSecret) -> String {
     format!("{PREFIX}{}", &hash::text_hash(&owner.key.name)[..12])
 }

@@ -169,8 +169,7 @@ impl Case<'_> {
     async fn wait_for(&self, holder: Option<&Holder>) -> Result<Outcome, ApiError> {
         let holds = match holder {
             Some(holder) if self.is_wanted(holder).await => {
-                "another ExternalSecret writes the same target, whose readers may hold the credential"
-                    .to_owned()
+                "an ExternalSecret still writes the target, whose readers may hold the credential".to_owned()
             }
             Some(Holder::Secret(name)) => format!("Secret {name} still holds the credential"),
             Some(Holder::Object { kind, name, .. }) => format!("{kind} {name} still holds the credential"),

@@ -109,11 +109,19 @@ impl PushSecret {
 
     /// Whether a periodic generator has pushed all of the current settings, although the object was edited since.
     fn is_edited_in_vain(&self) -> bool {
+        let synced = &self.status.synced_resource_version;
+        // A record from a later generation is from a push that was interrupted.
+        let completed = synced.split_once('-').and_then(|(generation, _)| generation.parse::<i64>().ok());
+        let is_complete =
+            |record: &Record| record.input.as_ref().is_some_and(|it| Some(it.generation) <= completed);
         let mut records = self.ledger.records().filter(|record| !record.stale).peekable();
         !self.seeds()
-            && !["", &self.version()].contains(&self.status.synced_resource_version.as_str())
+            && *synced != self.version()
             && records.peek().is_some()
-            && self.origin.as_ref().is_some_and(|origin| records.all(|record| origin.has_written(record)))
+            && self
+                .origin
+                .as_ref()
+                .is_some_and(|origin| records.all(|it| origin.has_written(it) && is_complete(it)))
     }
 
     /// Whether its pushes leave a value that someone else has replaced.

@@ -138,6 +138,14 @@ impl<'a> Review<'a> {
         if unwanted.predates() && !survey.object.adopts() {
             return Ok(Verdict::Leave(Reason::Predates));
         }
+        let is_occupied = |other: &Record| {
+            !other.stale
+                && other.standing == Standing::Skipped
+                && other.entry.route.secret_key == record.entry.route.secret_key
+        };
+        if survey.object.seeds() && survey.ledger.records().any(is_occupied) {
+            return Ok(Verdict::Leave(Reason::OnlyCopy));
+        }
         let routes = routes.as_ref().map_err(String::clone)?;
         let Some(remote) = routes.first() else { return Ok(Verdict::Leave(Reason::Moved)) };
         let may_want = |want: &&Want| {

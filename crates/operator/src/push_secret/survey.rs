@@ -184,23 +184,16 @@ impl<'a> Survey<'a> {
         self.ledger.records().filter(|record| !self.is_other_class(&record.store))
     }
 
-    /// A written value that is not `wanted`, if it may be the only copy. Nothing shows that a value which was found at
-    /// a wanted address is the same.
+    /// A written value that is not `wanted`, if it may be the only copy of a generated one. Nothing shows that a
+    /// value which was found at a wanted address is the same.
     pub(super) fn only_copy(&self, rules: Rules, wanted: &BTreeSet<Key>) -> Option<String> {
         let is_found =
-            |record: &&Record| record.standing == Standing::Skipped && wanted.contains(&record.key());
-        let found: BTreeSet<&str> =
-            self.records().filter(is_found).map(|it| it.entry.route.secret_key.as_str()).collect();
-        let has_moved = |record: &&Record| match self.object.origin {
-            Some(_) => !found.is_empty(),
-            None => found.contains(record.entry.route.secret_key.as_str()),
-        };
-        let copy = self
-            .dropped(wanted)
-            .find(has_moved)
-            .filter(|_| self.object.deletes() && rules.leaves_values())?;
+            |record: &Record| record.standing == Standing::Skipped && wanted.contains(&record.key());
+        let is_kept = self.object.origin.is_some() && rules.leaves_values();
+        let is_unproven = self.object.deletes() && is_kept && self.records().any(is_found);
+        let copy = self.dropped(wanted).next().filter(|_| is_unproven)?;
         Some(format!(
-            "did not delete {}: it may be the only copy, because its new address has another value; it goes with the PushSecret",
+            "did not delete {}: it may be the only copy of a generated value; it goes with the PushSecret",
             copy.describe()
         ))
     }

@@ -521,3 +521,23 @@ async fn a_neighbour_does_not_drop_a_token_that_would_then_be_issued_again() {
     );
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_new_label_reaches_the_secret_and_keeps_its_password() {
+    for policy in ["OnChange", "Periodic"] {
+        let (world, _) = setting();
+        world.api.put(ES, "ns", "es", password(policy, json!({})));
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("es").unwrap();
+        for version in ["1", "2"] {
+            world.api.edit(ES, "ns", "es", |es| es["metadata"]["labels"] = json!({"chart": version}));
+            world.pass(seconds(5)).await;
+            assert!(world.secret("es").unwrap() == before, "{policy}");
+            assert_eq!(world.api.get(SECRETS, "ns", "es").unwrap()["metadata"]["labels"]["chart"], version);
+        }
+        world.api.edit(ES, "ns", "es", |es| es["metadata"]["annotations"] = json!({"force-sync": "now"}));
+        world.pass(seconds(5)).await;
+        assert!(world.secret("es").unwrap() != before, "{policy}");
+        operator.end().await;
+    }
+}

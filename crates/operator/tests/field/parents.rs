@@ -771,14 +771,15 @@ async fn an_object_that_is_pruned_in_favour_of_a_parent_leaves_its_password_and_
 
 #[tokio::test]
 async fn a_label_or_an_annotation_on_a_child_rotates_its_token_at_most_once() {
-    for (kind, field) in [(PULL, "annotations"), (PULL, "labels"), (PUSH, "annotations")] {
+    for (kind, field, live) in
+        [(PULL, "annotations", 2), (PULL, "labels", 1), (PUSH, "annotations", 2), (PUSH, "labels", 1)]
+    {
         let family = Family::running(kind, &json!({})).await;
         let world = &family.test.world;
         world
             .api
             .edit(kind.children, "ns", "app", |child| child["metadata"][field]["force-sync"] = "now".into());
         world.pass_collecting(seconds(600)).await;
-        assert_eq!(family.tokens.0.lock().live, [1, 2], "{field}");
-        assert_eq!(family.child("app")["metadata"][field]["force-sync"], "now");
+        assert_eq!(family.tokens.0.lock().live, [1, 2][..live], "{field}");
     }
 }

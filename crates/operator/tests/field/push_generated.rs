@@ -388,3 +388,20 @@ async fn an_edit_of_the_deletion_policy_or_a_label_replaces_no_periodic_value() 
     test.edit("p", "data", entries(&["token>t", "token>u"])).await;
     assert_eq!(test.backends.shown(), "main/t=4 main/u=4");
 }
+
+#[tokio::test]
+async fn a_push_that_a_shutdown_interrupted_is_not_taken_for_a_harmless_edit() {
+    let test = setting();
+    test.store("z", json!({"backend": "second"}));
+    let (stop, operator) = test.start().await;
+    test.apply("p", with(once(&["token>t"]), "refreshInterval", json!("720h"))).await;
+    test.backends.fail(|call| if call.verb == Verb::Write { Fault::Slow(seconds(5)) } else { Fault::None });
+    test.edit("p", "secretStoreRefs", json!([{"name": "s"}, {"name": "z"}])).await;
+    stop.cancel();
+    test.world.pass(seconds(30)).await;
+    operator.await.unwrap();
+    assert_eq!(test.backends.shown(), "main/t=2");
+    test.start().await;
+    test.world.pass(seconds(60)).await;
+    assert_eq!(test.backends.shown(), "main/t=3 second/t=3");
+}

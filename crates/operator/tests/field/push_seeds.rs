@@ -108,8 +108,7 @@ async fn a_kill_after_the_write_does_not_make_a_replaced_value_ours() {
 async fn a_value_stays_if_its_entry_moves_to_an_occupied_address() {
     let test = seeded(with(push_secret(&["a>k", "b>l"]), "updatePolicy", json!("IfNotExists")), "all").await;
     test.backends.set("main/taken", "", "foreign");
-    test.edit("p", "data", entries(&["a>taken", "b>l"])).await;
-    assert_eq!(test.backends.shown(), "main/k=1 main/l=2 main/taken=foreign");
-    test.edit("p", "data", entries(&["a>k"])).await;
+    test.edit("p", "data", entries(&["a>taken"])).await;
     assert_eq!(test.backends.shown(), "main/k=1 main/taken=foreign");
+    test.expect_event("p", "it may be the only copy");
 }

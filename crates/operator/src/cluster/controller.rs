@@ -183,7 +183,8 @@ impl Controller {
             return Ok(Outcome::Done);
         }
         let mut report = Report::default();
-        let unwanted = self.pass_on(parent, self.children_of(object), &mut report).await?;
+        let unwanted =
+            self.pass_on(parent, self.children_of(object), |child| &child.key, &mut report).await?;
         if !self.kind.is_external_secret() {
             for child in unwanted.iter().filter(|child| child.is_too_destructive) {
                 self.leave_values(&child.key, &mut report).await;
@@ -271,7 +272,7 @@ impl Controller {
                 self.leave_values(key, &mut report).await;
             }
         }
-        for removal in decision.removals {
+        for removal in self.pass_on(meta, decision.removals, Removal::key, &mut report).await? {
             self.delete_child(removal, &mut report).await;
         }
         if let Some(selectors) = decision.record {

@@ -1,4 +1,4 @@
-//! Passes the children of a deleted parent to other parents that want them.
+//! Passes the children that a parent gives up to other parents that want them.
 //!
 //! A parent that waits for a child is its second owner, which keeps the garbage collector away. That takes a
 //! reconcile, so a deleted parent also searches for successors while its finalizer holds it.
@@ -14,7 +14,6 @@ use serde_json::{Value as Json, json};
 use super::Kind;
 use super::child::owner_reference;
 use super::controller::{Controller, Parent};
-use super::removal::Existing;
 use super::report::Report;
 use crate::object::{FIELD_MANAGER, Meta};
 use crate::wire;
@@ -47,23 +46,24 @@ impl Controller {
         }
     }
 
-    /// Passes the `children` of the deleted `parent` to their successors, and returns those that have none.
-    pub(super) async fn pass_on(
+    /// Passes the `children` that `parent` gives up to their successors, and returns those that have none.
+    pub(super) async fn pass_on<T>(
         &self,
         parent: &Meta,
-        children: Vec<Existing>,
+        children: Vec<T>,
+        key: fn(&T) -> &ObjectKey,
         report: &mut Report,
-    ) -> Result<Vec<Existing>, ApiError> {
+    ) -> Result<Vec<T>, ApiError> {
         let mut unwanted = Vec::new();
         if children.is_empty() {
             return Ok(unwanted);
         }
         let living = living_parents(&self.shared.api, self.kind).await?;
         for child in children {
-            match living.iter().find(|other| self.wants(other, &child.key)) {
+            match living.iter().find(|other| self.wants(other, key(&child))) {
                 Some(successor) => {
                     let change = Owners::Passed { from: &parent.name, to: &successor.meta };
-                    self.change_owners(&child.key, change, report).await;
+                    self.change_owners(key(&child), change, report).await;
                 }
                 None => unwanted.push(child),
             }

@@ -783,3 +783,18 @@ async fn a_label_or_an_annotation_on_a_child_rotates_its_token_at_most_once() {
         assert_eq!(family.tokens.0.lock().live, [1, 2][..live], "{field}");
     }
 }
+
+#[tokio::test]
+async fn a_child_passes_on_when_its_namespace_moves_to_another_parent() {
+    for kind in [PULL, PUSH] {
+        let mut family = Family::running(kind, &json!({})).await;
+        let before = family.state();
+        family.apply_successor("next");
+        let api = &family.test.world.api;
+        api.edit(kind.parents, "", "next", |next| next["spec"]["namespaceSelectors"] = json!([team("b")]));
+        family.restart().await;
+        family.label("b").await;
+        assert_eq!(family.state(), before);
+        assert_eq!(family.child("app")["metadata"]["ownerReferences"][0]["name"], "next");
+    }
+}

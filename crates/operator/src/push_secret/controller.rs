@@ -17,9 +17,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::cleanup::Cleared;
 use super::follow::Followed;
-use super::ledger::{Location, Record};
+use super::ledger::Location;
 use super::locks::{Claims, Locks};
 use super::orphaning::{Cascade, Deletions};
+use super::ownership::Standing;
 use super::remote::STOPPING;
 use super::review::is_rival;
 use super::source::{self, GENERATOR_STATE_KEY};
@@ -123,25 +124,27 @@ impl Controller {
         }
     }
 
-    /// Another writer of an address that `old` gives up may have been overwritten by it.
+    /// Queues the PushSecrets whose value `old` may have overwritten, if they can now restore it or have not noticed.
     fn wake_rivals(&self, old: &PushSecret, new: Option<&PushSecret>) {
-        let is_dropped = |record: &&Record| {
-            record.standing.is_receipt() && new.is_none_or(|new| new.ledger.get(&record.key()).is_none())
-        };
-        let dropped: Vec<_> =
-            old.ledger.records().filter(is_dropped).filter_map(|it| it.location.as_ref()).collect();
-        if dropped.is_empty() {
+        let mut changed = Vec::new();
+        for record in old.ledger.records().filter(|record| record.standing.is_receipt()) {
+            let now = new.and_then(|new| new.ledger.get(&record.key()));
+            if now.is_none_or(|now| now.input != record.input) {
+                changed.extend(record.location.as_ref().map(|at| (at, now.is_none())));
+            }
+        }
+        if changed.is_empty() {
             return;
         }
         // A generator would replace the value that its readers now have.
         let rivals = self.cache.select("", |_, other| {
-            let wants = |at: &&Location| {
-                other
-                    .ledger
-                    .near(at)
-                    .any(|it| !it.stale && it.location.as_ref().is_some_and(|own| own.overlaps(at)))
+            let wants = |(at, is_given_up): &(&Location, bool)| {
+                // Two with receipts would wake each other forever.
+                let mut records =
+                    other.ledger.near(at).filter(|it| *is_given_up || it.standing == Standing::Equal);
+                records.any(|it| !it.stale && it.location.as_ref().is_some_and(|own| own.overlaps(at)))
             };
-            (other.origin.is_none() && is_rival(old, other) && dropped.iter().any(wants))
+            (other.origin.is_none() && is_rival(old, other) && changed.iter().any(wants))
                 .then(|| other.clone())
         });
         for rival in rivals {

@@ -321,3 +321,16 @@ async fn the_remaining_writer_of_an_address_pushes_when_the_other_is_gone() {
         assert_eq!(test.backends.shown(), "main/k=2", "{policy}");
     }
 }
+
+#[tokio::test]
+async fn a_push_secret_that_found_its_value_is_not_ready_once_another_has_changed_it() {
+    let test = Pushing::new();
+    test.world.api.put(SECRETS, "ns", "copy", json!({"data": {"a": encode("1")}}));
+    test.start().await;
+    test.apply("first", push_secret(&["a>k"])).await;
+    test.apply("second", with(push_secret(&["a>k"]), "selector", json!({"secret": {"name": "copy"}}))).await;
+    test.source("new");
+    test.world.pass(seconds(60)).await;
+    test.expect_message("second", "holds a different value");
+    assert_eq!(test.backends.shown(), "main/k=new");
+}

@@ -243,8 +243,11 @@ impl Provenance {
 
     /// Whether `owner` wrote it and was edited since, but in nothing that affects a value.
     pub(crate) fn precedes_policy_edit(&self, owner: &ExternalSecret, spec: &Spec) -> bool {
+        // After an undone edit, the version is that of the record again.
+        let is_undone = owner.status.synced != owner.current()
+            && self.time().map(Timestamp::as_second) <= owner.status.refresh_time.map(Timestamp::as_second);
         self.is_by(owner)
-            && self.version != owner.current()
+            && (self.version != owner.current() || is_undone)
             && self.inputs.is_some()
             && self.inputs == inputs(owner, spec)
     }

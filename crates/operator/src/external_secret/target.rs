@@ -66,7 +66,7 @@ impl Own {
 }
 
 /// Whether `secret` is managed and still has what `owner` wrote, whatever became of the keys of others.
-/// The Secret alone decides; `remembered` adds only what the last write of this process knew.
+/// The Secret alone decides about generated values; `remembered` adds only what this process last saw of it.
 pub(crate) fn is_intact(
     owner: &ExternalSecret,
     spec: &Spec,
@@ -79,6 +79,10 @@ pub(crate) fn is_intact(
     let stored = secret.annotation(HASH_ANNOTATION);
     if remembered.is_some_and(|own| own.is_in(secret)) {
         return true;
+    }
+    // An older copy has a hash that matches its own values.
+    if remembered.is_some() && spec.target.creation == CreationPolicy::Owner && !provenance::is_needed(spec) {
+        return false;
     }
     // Another ExternalSecret that drops the keys of this one also renews the hash.
     let were_dropped = |record: &Option<Provenance>| {

@@ -10,7 +10,7 @@ use super::origin;
 use super::provenance::{self, Provenance, Refresh};
 use super::refresh::{End, failed};
 use super::release;
-use super::spec::{ExternalSecret, Spec};
+use super::spec::{CreationPolicy, ExternalSecret, Spec};
 use super::takeover::{self, Blocked, NothingOmitted, Replaceable};
 use super::target::{self, Refusal, Wanted};
 use super::template::Rendered;
@@ -49,7 +49,9 @@ impl Controller {
         let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &key).await? else { return Ok(false) };
         let own = self.remember(object, |memory| memory.own.clone());
         let intact = target::is_intact(object, spec, &secret, own.as_ref());
-        let found = (intact && own.is_none() && provenance::is_needed(spec))
+        let found = (intact
+            && own.is_none()
+            && (provenance::is_needed(spec) || spec.target.creation == CreationPolicy::Owner))
             .then(|| target::Own::found(object, &secret));
         self.remember(object, |memory| {
             memory.saw(&key, secret.resource_version(), intact, None);

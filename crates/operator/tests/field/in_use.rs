@@ -529,8 +529,9 @@ async fn a_new_label_reaches_the_secret_and_keeps_its_password() {
         world.api.put(ES, "ns", "es", password(policy, json!({})));
         let operator = world.start("operator", |_| {}).await;
         let before = world.secret("es").unwrap();
-        for version in ["1", "2"] {
-            world.api.edit(ES, "ns", "es", |es| es["metadata"]["labels"] = json!({"chart": version}));
+        for version in [json!("1"), json!("2"), Json::Null] {
+            let labels = if version.is_null() { json!({}) } else { json!({"chart": version}) };
+            world.api.edit(ES, "ns", "es", |es| es["metadata"]["labels"] = labels);
             world.pass(seconds(5)).await;
             assert!(world.secret("es").unwrap() == before, "{policy}");
             assert_eq!(world.api.get(SECRETS, "ns", "es").unwrap()["metadata"]["labels"]["chart"], version);
@@ -538,6 +539,26 @@ async fn a_new_label_reaches_the_secret_and_keeps_its_password() {
         world.api.edit(ES, "ns", "es", |es| es["metadata"]["annotations"] = json!({"force-sync": "now"}));
         world.pass(seconds(5)).await;
         assert!(world.secret("es").unwrap() != before, "{policy}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn an_older_copy_of_an_owned_secret_is_repaired() {
+    for restarts in [false, true] {
+        let (world, _) = setting();
+        world.api.put(ES, "ns", "es", external_secret("s", "1h", &["k=k"]));
+        let mut operator = world.start("operator", |_| {}).await;
+        let backup = world.api.get(SECRETS, "ns", "es").unwrap();
+        world.remote.set("k", "rotated");
+        world.pass(seconds(3700)).await;
+        if restarts {
+            operator.end().await;
+            operator = world.start("operator", |_| {}).await;
+        }
+        world.api.put(SECRETS, "ns", "es", backup);
+        world.pass(seconds(10)).await;
+        assert_eq!(shown(world.secret("es")), "k=rotated", "{restarts}");
         operator.end().await;
     }
 }

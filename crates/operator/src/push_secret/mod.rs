@@ -112,8 +112,12 @@ impl PushSecret {
         let synced = &self.status.synced_resource_version;
         // A record from a later generation is from a push that was interrupted.
         let completed = synced.split_once('-').and_then(|(generation, _)| generation.parse::<i64>().ok());
-        let is_complete =
-            |record: &Record| record.input.as_ref().is_some_and(|it| Some(it.generation) <= completed);
+        let is_complete = |record: &Record| {
+            // A restore starts the generation again.
+            record.input.as_ref().zip(completed).is_some_and(|(it, completed)| {
+                it.generation <= completed || self.meta.generation < it.generation
+            })
+        };
         let mut records = self.ledger.records().filter(|record| !record.stale).peekable();
         !self.seeds()
             && *synced != self.version()

@@ -23,7 +23,7 @@ pub(super) enum Verdict {
     /// The record stands for nothing, or another one has replaced it.
     Forget,
     Leave(Reason),
-    /// A current entry of this PushSecret needs some of the value.
+    /// A current entry of this PushSecret needs some of the value, or could not take it along.
     Keep,
     /// Another PushSecret needs some of the value.
     Shared(Box<Want>),
@@ -143,8 +143,9 @@ impl<'a> Review<'a> {
                 && other.standing == Standing::Skipped
                 && other.entry.route.secret_key == record.entry.route.secret_key
         };
-        if survey.object.seeds() && survey.ledger.records().any(is_occupied) {
-            return Ok(Verdict::Leave(Reason::OnlyCopy));
+        if survey.object.seeds() && survey.records().any(is_occupied) {
+            // It may be the only copy, because the value at its new address is someone else's.
+            return Ok(Verdict::Keep);
         }
         let routes = routes.as_ref().map_err(String::clone)?;
         let Some(remote) = routes.first() else { return Ok(Verdict::Leave(Reason::Moved)) };

@@ -110,5 +110,5 @@ async fn a_value_stays_if_its_entry_moves_to_an_occupied_address() {
     test.backends.set("main/taken", "", "foreign");
     test.edit("p", "data", entries(&["a>taken"])).await;
     assert_eq!(test.backends.shown(), "main/k=1 main/taken=foreign");
-    test.expect_event("p", "it may be the only copy");
+    assert_eq!(test.finalize("p").await, "main/taken=foreign");
 }

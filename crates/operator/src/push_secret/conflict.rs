@@ -35,7 +35,8 @@ fn held(cache: &Informer<PushSecret>, object: &PushSecret, location: &Location) 
 /// Why `object` may not add the property at `location`, if another PushSecret replaces the whole secret.
 fn enclosed(cache: &Informer<PushSecret>, object: &PushSecret, location: &Location) -> Option<String> {
     let other = find(cache, object, location, |other, record| {
-        Standing::Legacy <= record.standing
+        // Its receipt is saved only after all its writes.
+        Standing::Intended <= record.standing
             && record.location.as_ref().is_some_and(|at| at != location && at.encloses(location))
             && other.spec.as_ref().is_ok_and(|spec| spec.update_policy == UpdatePolicy::Replace)
     })?;

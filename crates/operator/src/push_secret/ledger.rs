@@ -80,7 +80,7 @@ pub(super) struct Record {
     pub(super) origin: Option<Origin>,
     /// As of the last push that wrote the value or found it equal.
     pub(super) input: Option<Input>,
-    /// The store's version after a write that later pushes do not repeat, or "" if it is unknown.
+    /// The store's version when the value was written once or found equal, or "" if it is unknown.
     pub(super) version: Option<String>,
 }
 

@@ -269,7 +269,10 @@ impl Rehearsal<'_> {
                 Ok(Verdict::Forget) => continue,
                 Ok(Verdict::Delete(_)) => (Action::Delete, String::new()),
                 Ok(Verdict::Leave(reason)) => (Action::Leave, reason.to_string()),
-                Ok(Verdict::Keep) => (Action::Leave, "a current entry overlaps it, or has moved to an occupied address".to_owned()),
+                Ok(Verdict::Keep) => (
+                    Action::Leave,
+                    "a current entry overlaps it, or has moved to an occupied address".to_owned(),
+                ),
                 Ok(Verdict::Shared(want)) => {
                     (Action::Leave, want.describe(&self.survey.object.meta.namespace))
                 }

@@ -1,11 +1,12 @@
-//! Values that are written once and then left to others, so that a receipt does not show whose they are now.
+//! Values that were written once or only found equal. Only the store's versions show whose they are now.
 
 use std::collections::BTreeMap;
 
 use coffer_providers::contract::Found;
 
 use super::ledger::{Key, Record};
-use super::ownership::Reason;
+use super::ownership::{Reason, Standing};
+use super::remote::Remote;
 use super::survey::Survey;
 
 /// What the store's versions say about a value since it was written.
@@ -28,6 +29,18 @@ impl Seed {
             (Self::Unknown, _) => Err(Reason::MayBeReplaced),
         }
     }
+}
+
+/// Whether someone has changed a value since a push found it equal. Its source may have changed as well.
+pub(super) async fn is_taken(remote: &Remote, record: &Record) -> Result<bool, String> {
+    let version = record.version.as_deref().filter(|it| record.standing == Standing::Equal && !it.is_empty());
+    let Some(version) = version else { return Ok(false) };
+    Ok(match remote.compare(&record.entry, version).await? {
+        Seed::Ours => false,
+        Seed::Replaced => true,
+        // The write of any other property changes the version too.
+        Seed::Unknown => record.location.as_ref().is_some_and(|at| at.address.part.is_empty()),
+    })
 }
 
 pub(super) type Seeds = BTreeMap<Key, Result<Seed, String>>;

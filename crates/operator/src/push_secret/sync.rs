@@ -20,10 +20,10 @@ use super::ledger::{Key, Location, Record, SIZE_LIMIT};
 use super::locks::Claimant;
 use super::ownership::{Rules, Standing, Step, differs};
 use super::remote::{Remote, STOPPING};
-use super::source;
 use super::spec::{Spec, UpdatePolicy, store_id};
 use super::survey::Survey;
 use super::{PUSH_SECRETS, PushSecret, UNPUSHED_SOURCE, blocked, unverifiable};
+use super::{seed, source};
 use crate::generator::{Holder, Run};
 use crate::store::spec::Store;
 
@@ -58,7 +58,7 @@ pub(super) struct Attempt<'a> {
     pub(super) skipped: bool,
     /// Whether a deletion may have been an orphaning one, so that values are passed on but not deleted.
     pub(super) may_orphan: bool,
-    /// The receipts that still need the store's version.
+    /// The records that still need the store's version.
     seeded: Vec<Record>,
     /// The bytes that new records may take.
     room: usize,
@@ -69,6 +69,23 @@ pub(super) struct Item<'s> {
     pub(super) source: &'s SourceSecret,
     pub(super) write: Write<'s>,
     pub(super) location: Location,
+}
+
+impl Item<'_> {
+    /// A message if this replaces the whole secret with keys that lack the property of `part`.
+    fn erases(&self, part: &Self) -> Option<String> {
+        let (whole, at) = (&self.location, &part.location);
+        let is_erased = whole != at
+            && whole.encloses(at)
+            && self.write.entry.route.secret_key.is_empty()
+            && !self.write.data.contains_key(&part.write.entry.route.remote_ref.property);
+        is_erased.then(|| {
+            format!(
+                "the entry for {} would erase {}; use another remote key for one of them",
+                whole.address, at.address
+            )
+        })
+    }
 }
 
 impl<'a> Attempt<'a> {
@@ -319,9 +336,14 @@ impl<'a> Attempt<'a> {
                 }
                 // `rules` also has IfNotExists while a push under Replace restores what went missing.
                 let policy = object.spec.as_ref().map_or(rules.policy, |spec| spec.update_policy);
+                let is_taken = match &known {
+                    Some(known) if differs(found) => seed::is_taken(remote, known).await?,
+                    _ => false,
+                };
                 let prior = known.map(|mut known| {
                     // Saved at once, because the next change of the source would hide it.
-                    known.standing = known.standing_at(policy, &input, found);
+                    known.standing =
+                        if is_taken { Standing::Skipped } else { known.standing_at(policy, &input, found) };
                     self.survey.ledger.put(known.clone());
                     known.standing
                 });
@@ -339,6 +361,8 @@ impl<'a> Attempt<'a> {
             }
         };
         remote.check().map_err(|error| remote.write_failed(write, &error))?;
+        let is_watched = matches!(step, Step::Skip(Standing::Equal) | Step::Write(Standing::Equal))
+            && remote.has_versions(&write.entry).await?;
         let standing = match step {
             Step::Block => return Err(blocked(location)),
             Step::Unverifiable => return Err(unverifiable(&location.address)),
@@ -346,7 +370,9 @@ impl<'a> Attempt<'a> {
                 // Otherwise Replace skips only a value that is equal.
                 self.skipped |= rules.leaves_values();
                 let record = Record { standing, origin: unchanged, ..record };
-                if is_equal && standing.is_receipt() && unread.is_some() && record.version <= unread {
+                if is_watched
+                    || is_equal && standing.is_receipt() && unread.is_some() && record.version <= unread
+                {
                     self.seeded.push(record.clone());
                 }
                 self.survey.ledger.put(record);
@@ -374,7 +400,7 @@ impl<'a> Attempt<'a> {
         }
         let receipt =
             Record { location: Some(delivered?), standing, input: Some(input), version: unread, ..record };
-        self.seeded.extend(receipt.version.is_some().then(|| receipt.clone()));
+        self.seeded.extend((is_watched || receipt.version.is_some()).then(|| receipt.clone()));
         self.wanted.insert(receipt.key());
         self.survey.ledger.put(receipt);
         Ok(None)
@@ -442,7 +468,7 @@ fn set_failed(error: &str) -> String {
     format!("set secret failed: {error}")
 }
 
-/// The first address to which two sources bring different values. One may be a pushed copy of the other.
+/// The first address at which two writes undo each other. One source may be a pushed copy of the other.
 pub(super) fn colliding_sources(items: &[Item<'_>]) -> Option<String> {
     let mut by_object = HashMap::<&str, Vec<&Item<'_>>>::new();
     // A source without the key brings no value, and gets an error of its own.
@@ -458,6 +484,10 @@ pub(super) fn colliding_sources(items: &[Item<'_>]) -> Option<String> {
                 "the Secrets {} and {} both lead to {} with different values; select only one of them",
                 other.source.name, item.source.name, item.location.address
             ));
+        }
+        let erasing = earlier.iter().find_map(|other| other.erases(item).or_else(|| item.erases(other)));
+        if erasing.is_some() {
+            return erasing;
         }
         earlier.push(item);
     }

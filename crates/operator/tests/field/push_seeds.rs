@@ -112,3 +112,20 @@ async fn a_value_stays_if_its_entry_moves_to_an_occupied_address() {
     assert_eq!(test.backends.shown(), "main/k=1 main/taken=foreign");
     assert_eq!(test.finalize("p").await, "main/taken=foreign");
 }
+
+#[tokio::test]
+async fn a_value_that_was_only_found_equal_is_not_overwritten_after_its_owner_changed_it() {
+    for (entry, field, versions) in [("a>k", "", "newest"), ("a>k#x", "x", "all")] {
+        for (owners, expected) in [("theirs", "theirs"), ("1", "new")] {
+            let test = Pushing::new();
+            test.store("s", json!({"versions": versions}));
+            test.backends.set("main/k", field, "1");
+            test.start().await;
+            test.apply("p", push_secret(&[entry])).await;
+            test.backends.set("main/k", field, owners);
+            test.source("new");
+            test.world.pass(seconds(60)).await;
+            assert_eq!(test.backends.objects.lock()["main/k"].fields[field], expected, "{entry}");
+        }
+    }
+}

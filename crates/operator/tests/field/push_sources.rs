@@ -334,3 +334,20 @@ async fn a_push_secret_that_found_its_value_is_not_ready_once_another_has_change
     test.expect_message("second", "holds a different value");
     assert_eq!(test.backends.shown(), "main/k=new");
 }
+
+#[tokio::test]
+async fn a_property_that_a_whole_push_would_erase_is_rejected() {
+    let test = Pushing::new();
+    test.start().await;
+    test.apply("both", push_secret(&[">k", "a>k#extra"])).await;
+    test.expect_message("both", "would erase");
+    assert_eq!(test.backends.shown(), "");
+
+    // The second PushSecret arrives between the write of the first and its receipt.
+    test.backends.fail(|call| if call.verb == Verb::Write { Fault::Slow(seconds(5)) } else { Fault::None });
+    test.store("twin", json!({}));
+    test.apply("whole", push_secret(&[">l", "a>other"])).await;
+    test.apply("part", with(push_secret(&["a>l#extra"]), "secretStoreRefs", json!([{"name": "twin"}]))).await;
+    test.world.pass(seconds(60)).await;
+    test.expect_message("part", "would be erased");
+}

@@ -16,7 +16,7 @@ use crate::peers::{cache, cargo, install, install_eso, run};
 const FIRST_FILE: Duration = Duration::from_secs(5);
 /// How much memory the demo may have used at most, in kB of 1,024 bytes.
 const DEMO_MEMORY: u64 = 60 * 1_000_000 / 1024;
-/// How long a release build from nothing may take, on 2 cores that do nothing else.
+/// How long a quick build from nothing may take, on 2 cores that do nothing else.
 const COLD_BUILD: Duration = Duration::from_secs(6 * 60);
 
 /// The whole API path beside kube-apiserver.
@@ -71,7 +71,7 @@ pub(crate) fn transform() -> anyhow::Result<()> {
 pub(crate) fn cel() -> anyhow::Result<()> {
     install(&["cel"])?;
     run(cargo()
-        .args(["bench", "--profile=dist", "--package", "coffer-lang", "--features", "peers"])
+        .args(["bench", "--profile=release", "--package", "coffer-lang", "--features", "peers"])
         .args(["--bench", "cel", "--bench", "hostile", "--", "cel"])
         .env("COFFER_PEERS", cache()?))
 }
@@ -115,7 +115,7 @@ fn measure_with(name: &str, arguments: &[&str]) -> anyhow::Result<()> {
     run(cargo()
         .args([
             "bench",
-            "--profile=dist",
+            "--profile=release",
             "--package",
             "coffer",
             "--features",
@@ -129,7 +129,7 @@ fn measure_with(name: &str, arguments: &[&str]) -> anyhow::Result<()> {
         .env("COFFER_PEERS", cache()?))
 }
 
-/// A `dist` build of `coffer demo --once`: its first file, and its memory at its highest.
+/// A release build of `coffer demo --once`: its first file, and its memory at its highest.
 pub(crate) fn demo() -> anyhow::Result<()> {
     let coffer = binary()?;
     let directory = Scratch::make("demo")?;
@@ -173,13 +173,13 @@ fn high_water(status: &Path) -> Option<u64> {
     line.trim().strip_suffix(" kB")?.trim().parse().ok()
 }
 
-/// A release build of the program with nothing built before; sources of dependencies are there already.
+/// A quick build of the program with nothing built before; sources of dependencies are there already.
 pub(crate) fn build() -> anyhow::Result<()> {
     run(cargo().args(["fetch", "--locked"]))?;
     let directory = Scratch::make("build")?;
     let started = Instant::now();
     run(cargo()
-        .args(["build", "--release", "--locked", "--package", "coffer"])
+        .args(["build", "--profile=quick", "--locked", "--package", "coffer"])
         .env("CARGO_TARGET_DIR", &directory.0))?;
     let took = started.elapsed();
     println!("cold build   {:>6.0} s    limit {} s", took.as_secs_f64(), COLD_BUILD.as_secs());

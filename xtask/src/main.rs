@@ -124,7 +124,7 @@ Benchmarks:
                          Compare the first sync of SIZE ExternalSecrets with ESO (default: 1000 10000)
   bench audit            Compare the audit of a 1 GiB snapshot with etcdutl
   bench demo             Measure the demo's memory and the time to its first file
-  bench build            Time a cold release build
+  bench build            Time a cold build for `cargo quick`
 
 COFFER_ESO=PATH makes conformance providers, conformance switch and bench operator run that binary of the
 External Secrets Operator.

@@ -16,6 +16,6 @@ pub(crate) fn conformance() -> anyhow::Result<()> {
 pub(crate) fn bench() -> anyhow::Result<()> {
     install(&["templates"])?;
     run(cargo()
-        .args(["bench", "--profile=dist", "--package", "coffer-template", "--bench", "render"])
+        .args(["bench", "--profile=release", "--package", "coffer-template", "--bench", "render"])
         .env("COFFER_PEERS", cache()?))
 }

@@ -53,13 +53,13 @@ pub(crate) fn build() -> anyhow::Result<PathBuf> {
     run(cargo().args([
         "build",
         "--locked",
-        "--profile=dist",
+        "--profile=release",
         "--package",
         "coffer",
         "--features",
         FEATURES,
     ]))?;
-    Ok(target_directory()?.join("dist/coffer"))
+    Ok(target_directory()?.join("release/coffer"))
 }
 
 /// Writes the image `coffer:VERSION` around any build of Coffer. It has no SBOM, which describes one build.

@@ -247,16 +247,16 @@ fn the_sbom_lists_the_crates_of_the_packaged_build_only() {
 }
 
 #[test]
-fn the_packaged_binary_inherits_no_unoptimized_crate() {
+fn the_release_profile_leaves_no_crate_unoptimized() {
     let manifest = std::fs::read_to_string(crate::peers::root().join("Cargo.toml")).unwrap();
-    let levels = |profile: &str| -> BTreeMap<&str, &str> {
-        let (_, table) = manifest.split_once(&format!("[profile.{profile}.package]\n")).unwrap();
-        let lines = table.lines().take_while(|line| !line.starts_with('['));
-        lines.filter_map(|line| line.split_once(".opt-level = ")).collect()
+    let table = |name: &str| {
+        let (_, table) = manifest.split_once(&format!("[profile.{name}]\n")).unwrap();
+        table.lines().take_while(|line| !line.starts_with('['))
     };
-    let (mut effective, dist) = (levels("release"), levels("dist"));
+    assert!(table("release").all(|line| !line.starts_with("opt-level")));
+    let mut effective: BTreeMap<&str, &str> =
+        table("release.package").filter_map(|line| line.split_once(".opt-level = ")).collect();
     assert!(effective.contains_key("coffer"));
-    effective.extend(dist);
     effective.retain(|_, level| !matches!(*level, "3" | "\"s\""));
     assert_eq!(effective, BTreeMap::new());
 }

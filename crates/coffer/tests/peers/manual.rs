@@ -78,7 +78,7 @@ fn the_readme_example_syncs_a_secret_on_kube_apiserver() {
 
 #[test]
 fn the_first_readme_command_runs() {
-    let arguments = readme_block("sh").strip_prefix("cargo run --release -- ").expect("the first command");
+    let arguments = readme_block("sh").strip_prefix("cargo quick ").expect("the first command");
     let arguments = arguments.split_whitespace().take_while(|word| *word != "#");
     let output = run(quiet().args(arguments).arg("--once"));
     assert_eq!(output.code, 0, "{}{}", output.stdout, output.stderr);

@@ -138,6 +138,12 @@ impl Attempt<'_> {
                     .map_err(|error| format!("could not pass its receipt to another PushSecret: {error}"))?;
                 return Ok(Some((HANDED_OVER, want.describe(&meta.namespace))));
             }
+            Verdict::Hold(reason) => {
+                let message =
+                    format!("did not delete {}: {reason}; it goes with the PushSecret", record.describe());
+                self.controller.event(meta, Severity::Warning, LEFT, &message);
+                return Ok(None);
+            }
             Verdict::Keep => return Ok(None),
             Verdict::Delete(_) if self.may_orphan => return Ok(Some((LEFT, Reason::MayOrphan.to_string()))),
             Verdict::Delete(_) if contested => return Err("another PushSecret is writing to it".to_owned()),

@@ -202,6 +202,8 @@ pub(super) enum Reason {
         "its remote secret has changed, so it may have been replaced; delete it by hand if nothing needs it"
     )]
     MayBeReplaced,
+    #[error("it may be the only copy, because the remaining address of its key had a value already")]
+    OnlyCopy,
     #[error("its marker was removed")]
     Unmarked,
     #[error("it may be a value that is still pushed under another server name")]

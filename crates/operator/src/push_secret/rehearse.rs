@@ -157,7 +157,7 @@ impl Rehearsal<'_> {
                 }
             }
         }
-        colliding_sources(&items)
+        colliding_sources(&items, !self.survey.object.seeds())
     }
 
     async fn owns_generator(&self, spec: &Spec) -> Result<bool, String> {
@@ -182,8 +182,14 @@ impl Rehearsal<'_> {
         // Unlike the controller, the plan reads even where it has a receipt, to report whether the value changes.
         let found = remote.inspect(source, write).await;
         let (input, seen) = (self.survey.input(source), *found.as_ref().unwrap_or(&Found::Unknown));
-        let prior =
-            self.survey.ledger.best(&location).map(|prior| prior.standing_at(rules.policy, &input, seen));
+        let prior = match self.survey.ledger.best(&location) {
+            Some(prior) if rules.without_reading(Some(prior.standing)).is_some() => Some(prior.standing),
+            Some(prior) => match super::seed::standing(remote, prior, (rules.policy, &input, seen)).await {
+                Ok(standing) => Some(standing),
+                Err(error) => return self.add(Action::Unknown, &record, &error),
+            },
+            None => None,
+        };
         if let Ok(found) = found
             && (rules.without_reading(prior).is_none() || write.is_empty())
             && let Some(detail) =
@@ -268,11 +274,8 @@ impl Rehearsal<'_> {
             let (action, detail) = match review.verdict(&self.survey, record, &routes).await {
                 Ok(Verdict::Forget) => continue,
                 Ok(Verdict::Delete(_)) => (Action::Delete, String::new()),
-                Ok(Verdict::Leave(reason)) => (Action::Leave, reason.to_string()),
-                Ok(Verdict::Keep) => (
-                    Action::Leave,
-                    "a current entry overlaps it, or has moved to an occupied address".to_owned(),
-                ),
+                Ok(Verdict::Leave(reason) | Verdict::Hold(reason)) => (Action::Leave, reason.to_string()),
+                Ok(Verdict::Keep) => (Action::Leave, "a current entry overlaps it".to_owned()),
                 Ok(Verdict::Shared(want)) => {
                     (Action::Leave, want.describe(&self.survey.object.meta.namespace))
                 }

@@ -23,7 +23,9 @@ pub(super) enum Verdict {
     /// The record stands for nothing, or another one has replaced it.
     Forget,
     Leave(Reason),
-    /// A current entry of this PushSecret needs some of the value, or could not take it along.
+    /// The value and its record stay for now.
+    Hold(Reason),
+    /// A current entry of this PushSecret needs some of the value.
     Keep,
     /// Another PushSecret needs some of the value.
     Shared(Box<Want>),
@@ -144,8 +146,14 @@ impl<'a> Review<'a> {
                 && other.entry.route.secret_key == record.entry.route.secret_key
         };
         if survey.object.seeds() && survey.records().any(is_occupied) {
-            // It may be the only copy, because the value at its new address is someone else's.
-            return Ok(Verdict::Keep);
+            // A record would keep its store from being deleted.
+            let stays =
+                survey.shared.store(&survey.key_of(&record.store)).is_some_and(|store| !store.deleting);
+            return Ok(if stays {
+                Verdict::Hold(Reason::OnlyCopy)
+            } else {
+                Verdict::Leave(Reason::OnlyCopy)
+            });
         }
         let routes = routes.as_ref().map_err(String::clone)?;
         let Some(remote) = routes.first() else { return Ok(Verdict::Leave(Reason::Moved)) };

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use coffer_providers::contract::Found;
 
-use super::ledger::{Key, Record};
-use super::ownership::{Reason, Standing};
+use super::ledger::{Input, Key, Record};
+use super::ownership::{Reason, Standing, differs};
 use super::remote::Remote;
+use super::spec::UpdatePolicy;
 use super::survey::Survey;
 
 /// What the store's versions say about a value since it was written.
@@ -31,16 +32,25 @@ impl Seed {
     }
 }
 
-/// Whether someone has changed a value since a push found it equal. Its source may have changed as well.
-pub(super) async fn is_taken(remote: &Remote, record: &Record) -> Result<bool, String> {
-    let version = record.version.as_deref().filter(|it| record.standing == Standing::Equal && !it.is_empty());
-    let Some(version) = version else { return Ok(false) };
-    Ok(match remote.compare(&record.entry, version).await? {
-        Seed::Ours => false,
-        Seed::Replaced => true,
+/// [`Record::standing_at`], and also whether someone changed a value that was found equal while its source changed.
+pub(super) async fn standing(
+    remote: &Remote,
+    record: &Record,
+    (policy, input, found): (UpdatePolicy, &Input, Found),
+) -> Result<Standing, String> {
+    let standing = record.standing_at(policy, input, found);
+    let version = record.version.as_deref().filter(|_| standing == Standing::Equal && differs(found));
+    let (Some(version), Some(at)) = (version, &record.location) else { return Ok(standing) };
+    match remote.compare(&record.entry, version).await? {
+        Seed::Replaced => Ok(Standing::Skipped),
         // The write of any other property changes the version too.
-        Seed::Unknown => record.location.as_ref().is_some_and(|at| at.address.part.is_empty()),
-    })
+        Seed::Unknown if at.address.part.is_empty() && policy == UpdatePolicy::Replace => Err(format!(
+            "{} was only found equal, and someone may have changed it since; {}",
+            at.address,
+            super::remedy(at)
+        )),
+        Seed::Ours | Seed::Unknown => Ok(standing),
+    }
 }
 
 pub(super) type Seeds = BTreeMap<Key, Result<Seed, String>>;

@@ -194,13 +194,14 @@ impl<'a> Attempt<'a> {
                 Ok(remote) => {
                     let _charge = Budget::current().temporary();
                     let items = self.items(store, &remote, secrets, &mut errors).await;
-                    match colliding_sources(&items) {
+                    match colliding_sources(&items, !self.survey.object.seeds()) {
                         Some(message) => errors.push(message),
                         None => self.push_to(&remote, &items, rules, &mut errors).await,
                     }
                     // Each write of a property changes the version of the others.
                     for receipt in std::mem::take(&mut self.seeded) {
-                        let version = Some(remote.version(&receipt.entry).await);
+                        let read = remote.version(&receipt.entry).await;
+                        let version = receipt.version.clone().filter(|_| read.is_empty()).or(Some(read));
                         self.survey.ledger.put(Record { version, ..receipt });
                     }
                 }
@@ -336,17 +337,13 @@ impl<'a> Attempt<'a> {
                 }
                 // `rules` also has IfNotExists while a push under Replace restores what went missing.
                 let policy = object.spec.as_ref().map_or(rules.policy, |spec| spec.update_policy);
-                let is_taken = match &known {
-                    Some(known) if differs(found) => seed::is_taken(remote, known).await?,
-                    _ => false,
-                };
-                let prior = known.map(|mut known| {
+                let mut prior = None;
+                if let Some(mut known) = known {
+                    known.standing = seed::standing(remote, &known, (policy, &input, found)).await?;
+                    prior = Some(known.standing);
                     // Saved at once, because the next change of the source would hide it.
-                    known.standing =
-                        if is_taken { Standing::Skipped } else { known.standing_at(policy, &input, found) };
-                    self.survey.ledger.put(known.clone());
-                    known.standing
-                });
+                    self.survey.ledger.put(known);
+                }
                 if let Some(message) =
                     conflict::obstacle(&controller.cache, object, location, (rules, prior, found))
                 {
@@ -398,8 +395,8 @@ impl<'a> Attempt<'a> {
         {
             self.survey.ledger.remove(&record);
         }
-        let receipt =
-            Record { location: Some(delivered?), standing, input: Some(input), version: unread, ..record };
+        let version = if is_watched { record.version.clone() } else { unread };
+        let receipt = Record { location: Some(delivered?), standing, input: Some(input), version, ..record };
         self.seeded.extend((is_watched || receipt.version.is_some()).then(|| receipt.clone()));
         self.wanted.insert(receipt.key());
         self.survey.ledger.put(receipt);
@@ -469,7 +466,8 @@ fn set_failed(error: &str) -> String {
 }
 
 /// The first address at which two writes undo each other. One source may be a pushed copy of the other.
-pub(super) fn colliding_sources(items: &[Item<'_>]) -> Option<String> {
+/// Unless each push `repeats` its writes, a whole secret erases only the properties before it.
+pub(super) fn colliding_sources(items: &[Item<'_>], repeats: bool) -> Option<String> {
     let mut by_object = HashMap::<&str, Vec<&Item<'_>>>::new();
     // A source without the key brings no value, and gets an error of its own.
     for item in items.iter().filter(|item| item.write.check_key().is_ok()) {
@@ -485,7 +483,9 @@ pub(super) fn colliding_sources(items: &[Item<'_>]) -> Option<String> {
                 other.source.name, item.source.name, item.location.address
             ));
         }
-        let erasing = earlier.iter().find_map(|other| other.erases(item).or_else(|| item.erases(other)));
+        let erasing = earlier
+            .iter()
+            .find_map(|other| item.erases(other).or_else(|| other.erases(item).filter(|_| repeats)));
         if erasing.is_some() {
             return erasing;
         }

@@ -3,7 +3,7 @@
 use serde_json::{Value as Json, json};
 
 use crate::push_world::{Pushing, entries, push_secret};
-use crate::world::{SECRETS, seconds, with};
+use crate::world::{SECRETS, STORES, seconds, with};
 use crate::writable::{Fault, Verb};
 
 /// PushSecrets that write the properties `x` and `y` of `k` once.
@@ -110,6 +110,7 @@ async fn a_value_stays_if_its_entry_moves_to_an_occupied_address() {
     test.backends.set("main/taken", "", "foreign");
     test.edit("p", "data", entries(&["a>taken"])).await;
     assert_eq!(test.backends.shown(), "main/k=1 main/taken=foreign");
+    test.expect_event("p", "it may be the only copy");
     assert_eq!(test.finalize("p").await, "main/taken=foreign");
 }
 
@@ -128,4 +129,24 @@ async fn a_value_that_was_only_found_equal_is_not_overwritten_after_its_owner_ch
             assert_eq!(test.backends.objects.lock()["main/k"].fields[field], expected, "{entry}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_whole_entry_that_is_written_once_may_precede_a_property() {
+    let test =
+        seeded(with(push_secret(&[">k", "a>k#extra"]), "updatePolicy", json!("IfNotExists")), "all").await;
+    assert_eq!(test.backends.shown(), "main/k#a=1 main/k#b=2 main/k#extra=1");
+    test.expect_message("p", "synced successfully");
+}
+
+#[tokio::test]
+async fn a_held_value_does_not_keep_its_store_from_being_deleted() {
+    let test = seeded(with(push_secret(&["a>k"]), "updatePolicy", json!("IfNotExists")), "all").await;
+    test.store("next", json!({"backend": "next"}));
+    test.backends.set("next/k", "", "copied");
+    test.edit("p", "secretStoreRefs", json!([{"name": "next"}])).await;
+    test.world.api.delete_object(STORES, "ns", "s");
+    test.world.pass(seconds(3700)).await;
+    assert_eq!(test.world.api.get(STORES, "ns", "s"), None);
+    assert_eq!(test.backends.shown(), "main/k=1 next/k=copied");
 }

@@ -148,7 +148,13 @@ async fn o13_the_metric_is_the_stores_own_count_and_one_login_serves_all() {
         // A read that the stop interrupted would be in the audit log only.
         for name in (0..5).flat_map(|index| [format!("yes-{index}"), format!("no-{index}")]) {
             world.patch(&EXTERNAL_SECRETS, &name, json!({"spec": {"data": []}})).await;
-            world.ready(&name, "True SecretSynced secret retained due to DeletionPolicy=Retain").await;
+            let condition = match name.starts_with("yes") {
+                true => "True SecretSynced secret retained due to DeletionPolicy=Retain",
+                false => {
+                    "False SecretMissing the target does not exist, and the store returned no values. Check the remote keys"
+                }
+            };
+            world.ready(&name, condition).await;
         }
         // The token is given back: a call like any other.
         let metrics = world.operator().metrics.clone();

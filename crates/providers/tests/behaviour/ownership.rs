@@ -95,7 +95,10 @@ impl Suite<'_> {
         let is_kept = self.subject.key() != "kubernetes";
         assert_eq!((earlier.version == written, earlier.content == first.content), (is_kept, is_kept));
         entry.writer.retract(&receipt).await.unwrap();
-        assert_eq!(fetch(String::new()).await.err(), Some(ProviderError::NotFound));
+        // A transient error would hold a repeated deletion. Secrets Manager rejects a read in its recovery window.
+        let gone = fetch(String::new()).await.err();
+        assert!(matches!(gone, Some(ProviderError::NotFound | ProviderError::Config(_))), "{gone:?}");
+        assert_eq!(entry.inspect(OURS).await, Ok(Found::Absent));
     }
 
     async fn a_property_is_retracted_alone(&self, clients: &Clients) {

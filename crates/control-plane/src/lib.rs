@@ -1,0 +1,1 @@
+//! Runs the API server with its store, keys and data directory.

@@ -1,0 +1,1 @@
+//! The resources and annotations that several parts of Coffer read.

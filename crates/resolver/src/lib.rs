@@ -1,0 +1,1 @@
+//! Computes what an ExternalSecret produces, from its stores to the rendered Secret.

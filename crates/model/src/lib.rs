@@ -1,1 +1,27 @@
-//! The resources and annotations that several parts of Coffer read.
+//! The resources and annotations that several parts of Coffer read. Pure.
+//!
+//! [`eso`] declares each kind of the External Secrets Operator once: the same struct decodes an object and gives
+//! the schema of its CRD.
+//!
+//! ```
+//! use coffer_model::eso::{self, external_secret::Spec};
+//!
+//! let manifest = serde_json::json!({"data": [{"secretKey": "password", "remoteRef": {"key": "db"}}]});
+//! let spec: Spec = eso::decode(&manifest)?;
+//! assert_eq!(spec.data[0].remote_ref.key, "db");
+//! # Ok::<(), eso::DecodeError>(())
+//! ```
+
+pub mod annotations;
+pub mod eso;
+pub mod hash;
+mod object;
+pub mod secret;
+mod selector;
+pub mod tree;
+
+pub use object::Object;
+pub use selector::Selector;
+
+/// Labels or annotations.
+pub type Labels = std::collections::BTreeMap<String, String>;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use coffer_model::secret::Secret;
 use coffer_providers::contract::{Access, ProviderError, SecretMap, ServiceAccount};
 use coffer_runtime::api::{Api, CONFIG_MAPS, ObjectKey, SECRETS, SERVICE_ACCOUNTS};
 use coffer_runtime::informer::Informer;
@@ -11,8 +12,6 @@ use coffer_types::SecretBytes;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
-
-use crate::secret::Secret;
 
 /// Where a pod finds its own token.
 const POD_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";

@@ -7,6 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::annotations::HASH_ANNOTATION;
+use coffer_model::eso::store::StoreKey;
+use coffer_model::secret::Secret;
+use coffer_model::{Object, hash};
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Ambient, SecretMap};
 use coffer_runtime::api::{Api, ApiError, NAMESPACES, ObjectKey, Resource};
@@ -26,11 +30,9 @@ use crate::external_secret::sources::TemplateSources;
 use crate::external_secret::spec::{ExternalSecret, Spec};
 use crate::external_secret::{budgeted, target};
 use crate::reads::WINDOW;
-use crate::secret::Secret;
 use crate::shared::{CLUSTER_SECRET_STORES, SECRET_STORES, Shared};
-use crate::store::StoreKey;
 use crate::watches::{keep_namespace, keep_store};
-use crate::{OperatorConfig, Options, hash, wire};
+use crate::{OperatorConfig, Options};
 
 /// The time for all reads of one ExternalSecret.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -67,7 +69,8 @@ pub fn run<'a>(
     external: &'a Json,
     (metadata, data): (&ObjectMeta, &SecretMap),
 ) -> BoxFuture<'a, Result<Comparison, String>> {
-    let secret = Secret { metadata: metadata.clone(), data: data.clone(), ..Secret::new("", "") };
+    let mut secret = Secret::new("", "");
+    (secret.metadata, secret.data) = (metadata.clone(), data.clone());
     config.enable_flood_gate = false;
     let api = Api::new(config.client.clone());
     let (recorder, _) = events::channel("trace", api.clone(), config.clock.clone());
@@ -102,7 +105,7 @@ pub fn is_overdue(external: &Json, now: Timestamp) -> bool {
 
 /// Whether a Secret's data differs from what an operator last wrote. `None` if no operator marked it.
 pub fn is_edited(metadata: &ObjectMeta, data: &SecretMap) -> Option<bool> {
-    let written = metadata.annotations.as_ref()?.get(target::HASH_ANNOTATION)?;
+    let written = metadata.annotations.as_ref()?.get(HASH_ANNOTATION)?;
     let actual = hash::data_hash(data);
     // A hash of another length was made with another algorithm.
     Some(written.len() == actual.len() && *written != actual)
@@ -166,7 +169,7 @@ async fn load_store(shared: &Shared, key: &StoreKey, namespace: &str) -> Result<
         false => (SECRET_STORES, &shared.caches.secret_stores),
     };
     let name = ObjectKey::new(&key.namespace, &key.name);
-    let mut store: Option<wire::Object> = shared.api.get(&resource, &name).await?;
+    let mut store: Option<Object> = shared.api.get(&resource, &name).await?;
     if store.is_none() {
         store = shared.api.get(&Resource { version: "v1beta1", ..resource }, &name).await?;
     }

@@ -15,8 +15,6 @@ pub mod compare;
 pub mod crd;
 mod external_secret;
 mod generator;
-mod hash;
-pub mod key_changes;
 mod lookup;
 mod metrics;
 pub mod notify;
@@ -27,14 +25,12 @@ mod probes;
 pub mod push_secret;
 mod reads;
 mod schedule;
-mod secret;
 mod shared;
 mod shutdown;
 pub mod source;
 mod standby;
 mod store;
 pub mod store_check;
-mod tree;
 mod watches;
 pub mod webhook;
 mod wire;
@@ -42,6 +38,8 @@ mod wire;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::eso::store::StoreKey;
+use coffer_model::hash;
 use coffer_providers::budget::Pool;
 use coffer_providers::contract::Provider;
 use coffer_runtime::api::{Api, ObjectKey};
@@ -56,17 +54,18 @@ use futures::future::{BoxFuture, join_all};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use access::Credentials;
+use self::access::Credentials;
+use self::probes::Probes;
+use self::shared::{Caches, Settings, Shared};
+use self::store::manager::Manager;
+use self::watches::Watches;
+
 pub use coffer_lang::regex::Pattern;
+pub use coffer_model::annotations::key_changes;
+pub use coffer_model::eso::validate_external_secret;
 pub use external_secret::offline::render_external_secret;
 pub use external_secret::sources::TemplateSources;
-pub use external_secret::validate::validate_external_secret;
 pub use options::{LeaderTask, Options};
-use probes::Probes;
-use shared::{Caches, Settings, Shared};
-use store::StoreKey;
-use store::manager::Manager;
-use watches::Watches;
 
 /// How long after a stop the controllers may finish their calls and the Lease may be released. With
 /// [`CLEANUP_TIMEOUT`], this fits into a pod's default grace period of 30 seconds.

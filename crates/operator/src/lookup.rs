@@ -1,10 +1,10 @@
 //! Current reads of objects that the operator's role may list, but not get.
 
+use coffer_model::Object;
 use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey, Resource, percent_encode};
 use serde::Deserialize;
 
 use crate::shared::Shared;
-use crate::wire;
 
 impl Shared {
     /// Reads one object past the cache.
@@ -12,10 +12,10 @@ impl Shared {
         &self,
         resource: &Resource,
         key: &ObjectKey,
-    ) -> Result<Option<wire::Object>, ApiError> {
+    ) -> Result<Option<Object>, ApiError> {
         #[derive(Deserialize)]
         struct List {
-            items: Vec<wire::Object>,
+            items: Vec<Object>,
         }
         let mut path = resource.path(&key.namespace, "", "") + "?fieldSelector=metadata.name%3D";
         percent_encode(&key.name, &mut path);

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::eso::Condition;
 use coffer_providers::contract::Calls;
 use coffer_runtime::metrics::{Family, Registry};
-
-use crate::external_secret::spec::Condition;
 
 const OBJECT: &[&str] = &["name", "namespace"];
 const CONDITION: &[&str] = &["name", "namespace", "condition", "status"];

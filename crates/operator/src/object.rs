@@ -1,8 +1,6 @@
 //! Metadata, label selectors, finalizers and patches of API objects.
 
-use std::collections::BTreeMap;
-
-use coffer_lang::label_selector::LabelSelector;
+use coffer_model::{Labels, Object};
 use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource};
 use coffer_runtime::events::Reference;
 use coffer_runtime::informer::{Change, Informer, Kept};
@@ -11,17 +9,12 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
+use crate::shared::FIELD_MANAGER;
 use crate::watches::Watches;
-use crate::wire;
-
-/// Upstream's field manager for everything except target Secrets.
-pub(crate) const FIELD_MANAGER: &str = "external-secrets";
+use crate::wire::Detail;
 
 /// With the value "true", this annotation lets an object overwrite what it did not write.
 pub(crate) const ADOPT: &str = "coffer.dev/adopt";
-
-/// Labels or annotations.
-pub(crate) type Labels = BTreeMap<String, String>;
 
 /// The metadata fields that controllers use.
 #[derive(Clone, Default, Deserialize)]
@@ -108,7 +101,7 @@ impl Meta {
         subresource: &str,
         patch: &Json,
     ) -> Result<Json, ApiError> {
-        let written: wire::Object =
+        let written: Object =
             api.merge_patch(resource, &self.key(), subresource, patch, FIELD_MANAGER).await?;
         Ok(written.into_json())
     }
@@ -143,31 +136,6 @@ pub(crate) fn retry(object: &dyn std::fmt::Debug, error: &ApiError) -> Outcome {
     Outcome::Retry
 }
 
-/// A label selector. An invalid one still parses, and reports its error when it is used.
-#[derive(Debug, Clone, PartialEq, Deserialize)]
-#[serde(from = "Json")]
-pub(crate) struct Selector(Result<LabelSelector, String>);
-
-impl From<Json> for Selector {
-    fn from(json: Json) -> Self {
-        let decoded = coffer_types::codec::json::decode_untyped(json.to_string().as_bytes());
-        Self(decoded.map_err(|error| error.to_string()).and_then(|decoded| {
-            LabelSelector::from_object(Some(&decoded.object)).map_err(|error| error.to_string())
-        }))
-    }
-}
-
-impl Selector {
-    pub(crate) fn valid(&self) -> Result<&LabelSelector, String> {
-        self.0.as_ref().map_err(String::clone)
-    }
-
-    /// An invalid selector matches nothing.
-    pub(crate) fn matches(&self, labels: &Labels) -> bool {
-        self.0.as_ref().is_ok_and(|selector| selector.matches_with(|key| labels.get(key).map(String::as_str)))
-    }
-}
-
 /// The cache entry for an object.
 pub(crate) fn kept<T>(object: &Json, parse: impl Fn(Meta, &Json) -> T) -> Option<Kept<T>> {
     let meta = Meta::of(object)?;
@@ -187,8 +155,8 @@ impl Watches {
         parse: impl Fn(Meta, &Json) -> T,
         changed: impl Fn(Change<'_, T>),
     ) {
-        let events = self.shared.probes.watch(self.events(resource));
-        let keep = |object: wire::Object| kept(&object.into_json(), &parse);
+        let events = self.shared.probes.watch(self.events(resource, Detail::Whole));
+        let keep = |object: Object| kept(&object.into_json(), &parse);
         cache.run(events, keep, changed, self.shared.clock.as_ref(), self.stop.clone()).await;
     }
 }

@@ -38,7 +38,7 @@ pub struct Options {
     pub template_left_delimiter: String,
     /// `--template-right-delimiter`.
     pub template_right_delimiter: String,
-    /// Whether updates of a Secret record when each key changed; see [`crate::key_changes`].
+    /// Whether updates of a Secret record when each key changed; see [`coffer_model::annotations::key_changes`].
     pub record_key_changes: bool,
     /// A further controller, which runs while this operator is the leader.
     pub leader_task: Option<LeaderTask>,

@@ -24,7 +24,8 @@ pub(crate) fn floored(interval: Duration) -> Duration {
 pub(crate) fn period(object: &impl Hash, interval: Duration, last: Timestamp) -> Duration {
     let interval = interval.max(MIN_INTERVAL);
     let length = i128::try_from(interval.as_nanos()).unwrap_or(i128::MAX);
-    let past_phase = (last.as_nanosecond() - i128::from(crate::hash::digest(object))).rem_euclid(length);
+    let past_phase =
+        (last.as_nanosecond() - i128::from(coffer_model::hash::digest(object))).rem_euclid(length);
     let early = Duration::from_nanos(u64::try_from(past_phase).unwrap_or(u64::MAX)) / EARLY_DIVISOR;
     (interval - early).max(MIN_INTERVAL)
 }

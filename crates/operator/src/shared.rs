@@ -6,6 +6,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::eso::store::StoreKey;
 use coffer_providers::budget::Pool;
 use coffer_runtime::api::{Api, ObjectKey, Resource};
 use coffer_runtime::events::Recorder;
@@ -22,7 +23,6 @@ use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::probes::Probes;
 use crate::reads::Reads;
-use crate::store::StoreKey;
 use crate::store::manager::Manager;
 use crate::store::spec::Store;
 

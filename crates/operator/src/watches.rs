@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::Object;
+use coffer_model::annotations::{MANAGED_LABEL, OWNER_LABEL};
 use coffer_runtime::api::{NAMESPACES, ObjectKey, Resource, SECRETS};
 use coffer_runtime::events::Severity;
 use coffer_runtime::informer::{Change, Informer, Kept, Source};
@@ -18,12 +20,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::access::SecretMeta;
 use crate::external_secret::spec::ExternalSecret;
-use crate::external_secret::target::{MANAGED_LABEL, OWNER_LABEL};
 use crate::generator::state::{self, GENERATOR_STATES, State};
 use crate::object::Meta;
 use crate::shared::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES, Shared};
 use crate::store::spec::Store;
-use crate::{external_secret, push_secret, store, wire};
+use crate::wire::{self, Detail};
+use crate::{external_secret, push_secret, store};
 
 const RETRY: Duration = Duration::from_secs(5);
 
@@ -54,9 +56,12 @@ impl Watches {
         let keep = move |object| {
             ExternalSecret::from_wire(object, Some(&cache), Some(&engine)).map(ExternalSecret::into_kept)
         };
-        tasks.spawn(self.feed(&EXTERNAL_SECRETS, &caches.external_secrets, keep, move |change| {
-            controller.changed(&change)
-        }));
+        tasks.spawn(self.feed(
+            (&EXTERNAL_SECRETS, Detail::Whole),
+            &caches.external_secrets,
+            keep,
+            move |change| controller.changed(&change),
+        ));
 
         for (resource, cache, validated) in [
             (&SECRET_STORES, &caches.secret_stores, self.shared.settings.secret_stores),
@@ -79,7 +84,7 @@ impl Watches {
             };
             // A withheld watch ends through a token of its own, so that its end is not a fault.
             let watches = Self { stop: self.stop.child_token(), ..self.clone() };
-            let mut feed = watches.feed(resource, cache, keep_store, changed);
+            let mut feed = watches.feed((resource, Detail::Whole), cache, keep_store, changed);
             tasks.spawn(async move {
                 tokio::select! {
                     () = &mut feed => {}
@@ -96,9 +101,14 @@ impl Watches {
             stores.secret_changed(&change);
             secrets.secret_changed(&change);
         };
-        tasks.spawn(self.feed(&SECRETS, &caches.secrets, keep_secret, changed));
+        tasks.spawn(self.feed((&SECRETS, Detail::Metadata), &caches.secrets, keep_secret, changed));
         if self.namespace.is_empty() {
-            tasks.spawn(self.feed(&NAMESPACES, &caches.namespaces, keep_namespace, |_| {}));
+            tasks.spawn(self.feed(
+                (&NAMESPACES, Detail::Metadata),
+                &caches.namespaces,
+                keep_namespace,
+                |_| {},
+            ));
         }
     }
 
@@ -109,14 +119,16 @@ impl Watches {
         queue: Arc<WorkQueue<ObjectKey, u64>>,
     ) {
         let changed = move |change: Change<'_, State>| match change.new {
-            Some(_) => {
-                queue.add(change.key.clone(), crate::hash::digest(&change.key.namespace), Urgency::Fresh)
-            }
+            Some(_) => queue.add(
+                change.key.clone(),
+                coffer_model::hash::digest(&change.key.namespace),
+                Urgency::Fresh,
+            ),
             None => queue.forget(change.key),
         };
         if self.shared.options.generator_state {
             tasks.spawn(self.feed(
-                &GENERATOR_STATES,
+                (&GENERATOR_STATES, Detail::Whole),
                 &self.shared.caches.generator_states,
                 state::keep,
                 changed,
@@ -133,15 +145,15 @@ impl Watches {
         self.shared.probes.task(&format!("watch-{plural}"), &self.stop, task)
     }
 
-    /// Keeps `cache` current until the operator stops. The argument type of `keep` selects a metadata-only watch.
-    fn feed<T: Send + Sync + 'static, const METADATA_ONLY: bool>(
+    /// Keeps `cache` current until the operator stops.
+    fn feed<T: Send + Sync + 'static>(
         &self,
-        resource: &Resource,
+        (resource, detail): (&Resource, Detail),
         cache: &Arc<Informer<T>>,
-        keep: impl Fn(wire::Object<METADATA_ONLY>) -> Option<Kept<T>> + Send + 'static,
+        keep: impl Fn(Object) -> Option<Kept<T>> + Send + 'static,
         changed: impl Fn(Change<'_, T>) + Send + 'static,
     ) -> BoxFuture<'static, ()> {
-        let events = self.shared.probes.watch(self.events(resource));
+        let events = self.shared.probes.watch(self.events(resource, detail));
         let (cache, clock, stop) = (cache.clone(), self.shared.clock.clone(), self.stop.clone());
         self.task(
             resource.plural,
@@ -154,22 +166,19 @@ impl Watches {
         &self,
         resource: &Resource,
         cache: &Arc<Informer<T>>,
-        keep: impl Fn(wire::Metadata) -> Option<Kept<T>> + Send + 'static,
+        keep: impl Fn(Object) -> Option<Kept<T>> + Send + 'static,
         changed: impl Fn(Change<'_, T>) + Send + 'static,
     ) -> BoxFuture<'static, ()> {
-        let events = self.events(resource);
+        let events = self.events(resource, Detail::Metadata);
         let (cache, clock, stop) = (cache.clone(), self.shared.clock.clone(), self.stop.clone());
         async move { cache.run(events, keep, changed, clock.as_ref(), stop).await }.boxed()
     }
 
     /// The list and watch of `resource`. An object that exceeds a limit gets an event.
-    pub(crate) fn events<const METADATA_ONLY: bool>(
-        &self,
-        resource: &Resource,
-    ) -> wire::Events<wire::Object<METADATA_ONLY>> {
-        let Source { plural, events } = wire::Object::watch(&self.client, resource, &self.namespace);
+    pub(crate) fn events(&self, resource: &Resource, detail: Detail) -> wire::Events<Object> {
+        let Source { plural, events } = wire::watch(&self.client, resource, &self.namespace, detail);
         let (shared, resource) = (self.shared.clone(), *resource);
-        let events = events.inspect_ok(move |event: &Event<wire::Object<METADATA_ONLY>>| {
+        let events = events.inspect_ok(move |event: &Event<Object>| {
             if let Event::Apply(object) | Event::InitApply(object) = event
                 && let Some(problem) = object.problem
                 && let Some(meta) = Meta::of(&json!({"metadata": object.metadata}))
@@ -216,16 +225,12 @@ impl Watches {
     }
 }
 
-pub(crate) fn keep_store(object: wire::Object) -> Option<Kept<Store>> {
-    let json = json!({"metadata": object.metadata, "spec": object.spec, "status": object.status});
-    let mut store = Store::parse(&json, object.metadata.namespace.as_deref().is_none_or(str::is_empty))?;
-    if let Some(problem) = object.problem {
-        store.provider = Err(problem.to_string());
-    }
-    object.keep(store)
+pub(crate) fn keep_store(object: Object) -> Option<Kept<Store>> {
+    let store = Store::of(&object, object.metadata.namespace.as_deref().is_none_or(str::is_empty))?;
+    wire::keep(object, store)
 }
 
-pub(crate) fn keep_secret(mut object: wire::Metadata) -> Option<Kept<SecretMeta>> {
+pub(crate) fn keep_secret(mut object: Object) -> Option<Kept<SecretMeta>> {
     let mut owners = object.metadata.owner_references.take().into_iter().flatten();
     let meta = SecretMeta {
         uid: object.metadata.uid.take().unwrap_or_default(),
@@ -236,10 +241,10 @@ pub(crate) fn keep_secret(mut object: wire::Metadata) -> Option<Kept<SecretMeta>
             .map(|owner| owner.uid)
             .unwrap_or_default(),
     };
-    object.keep(meta)
+    wire::keep(object, meta)
 }
 
-pub(crate) fn keep_namespace(mut object: wire::Metadata) -> Option<Kept<BTreeMap<String, String>>> {
+pub(crate) fn keep_namespace(mut object: Object) -> Option<Kept<BTreeMap<String, String>>> {
     let labels = object.metadata.labels.take().unwrap_or_default();
-    object.keep(labels)
+    wire::keep(object, labels)
 }

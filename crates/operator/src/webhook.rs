@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use coffer_model::tree::{self, Tree};
 use coffer_providers::contract::Scope;
 use coffer_providers::registry;
 use coffer_runtime::metrics::{Family, Registry};
@@ -15,7 +16,6 @@ use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value as Json, json};
 
 use crate::store::spec::Store;
-use crate::tree::{self, Tree};
 
 /// Room for two objects of the API server's largest size, as in controller-runtime.
 const BODY_LIMIT: usize = 7 * 1024 * 1024;

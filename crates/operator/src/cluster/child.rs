@@ -1,12 +1,12 @@
 //! The child that a parent asks for, and the patch that brings an existing child there. No I/O.
 
+use coffer_model::annotations::SOURCE_VERSIONS;
 use coffer_types::go::duration;
 use serde_json::{Value as Json, json};
 
 use super::Kind;
 use super::spec::Spec;
 use crate::external_secret::machine::SYNCED;
-use crate::external_secret::versions::ANNOTATION as SOURCE_VERSIONS;
 use crate::object::{Meta, merge_diff};
 
 const FORCE_SYNC: &str = "external-secrets.io/force-sync";
@@ -50,7 +50,7 @@ impl Child {
         }
         // The ExternalSecret controller writes these, so they are not the parent's to remove.
         meta.annotations.remove(SOURCE_VERSIONS);
-        meta.annotations.remove(crate::notify::ANNOTATION);
+        meta.annotations.remove(coffer_model::annotations::NOTIFIED);
         let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
         let ready = conditions.find(|condition| condition["type"] == "Ready");
         let has_delivered = if kind.is_external_secret() {
@@ -195,7 +195,7 @@ pub(super) fn target(kind: &Kind, spec: &Json, name: &str) -> Option<String> {
 pub(super) fn desired(kind: &Kind, parent: &Meta, spec: &Spec, name: &str) -> Json {
     let mut annotations = spec.metadata.annotations.clone();
     annotations.remove(SOURCE_VERSIONS);
-    annotations.remove(crate::notify::ANNOTATION);
+    annotations.remove(coffer_model::annotations::NOTIFIED);
     if kind.is_external_secret() {
         annotations.remove(FORCE_SYNC);
         annotations

@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::eso::Condition;
+use coffer_model::eso::cluster::Failure;
+use coffer_model::secret::Secret;
 use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey, SECRETS};
 use coffer_runtime::events::Severity;
 use coffer_runtime::informer::{Change, Informer};
@@ -20,14 +23,11 @@ use super::child::{self, Child, Readiness};
 use super::removal::{self, Existing, Goal, Removal, SELECTORS};
 use super::report::{NAMESPACES_FAILED, Report};
 use super::spec::Spec;
-use crate::external_secret::spec::Condition;
-use crate::external_secret::status::conditions_json;
 use crate::external_secret::takeover;
 use crate::metrics::KindMetrics;
-use crate::object::{FIELD_MANAGER, Meta, kept, merge_diff, retry};
+use crate::object::{Meta, kept, merge_diff, retry};
 use crate::schedule;
-use crate::secret::Secret;
-use crate::shared::Shared;
+use crate::shared::{FIELD_MANAGER, Shared};
 use crate::watches::Watches;
 
 const NAMESPACE_FINALIZER: &str = "externalsecrets.external-secrets.io/ces-";
@@ -44,7 +44,7 @@ impl Parent {
     pub(super) fn parse(kind: &Kind, meta: Meta, object: &Json) -> Self {
         Self {
             meta,
-            spec: crate::tree::check(object).and_then(|()| Self::parse_spec(kind, &object["spec"])),
+            spec: coffer_model::tree::check(object).and_then(|()| Self::parse_spec(kind, &object["spec"])),
             status: object["status"].clone(),
         }
     }
@@ -211,7 +211,7 @@ impl Controller {
         let keep = |namespace: &Meta| namespace.has_finalizer(&finalizer) && !namespace.is_deleting();
         self.hold_namespaces(&parent.meta, keep, &mut report).await;
         let mut status = parent.status.clone();
-        status["failedNamespaces"] = json!([{"namespace": "unknown", "reason": error}]);
+        status["failedNamespaces"] = json!([Failure::new("unknown", error.to_string())]);
         if self.kind.is_external_secret() {
             self.write_status(parent, status, "", NAMESPACES_FAILED).await?;
         } else {
@@ -454,15 +454,9 @@ impl Controller {
         reason: &str,
         message: &str,
     ) -> Result<(), ApiError> {
-        let condition = Condition {
-            kind: "Ready".into(),
-            status: if message.is_empty() { "True" } else { "False" }.into(),
-            reason: reason.into(),
-            message: message.into(),
-            ..Condition::default()
-        };
+        let condition = Condition::new("Ready", (message.is_empty(), reason, message), String::new());
         self.metrics.condition(&parent.meta.name, "", &condition);
-        status["conditions"] = conditions_json(&[condition]);
+        status["conditions"] = json!([condition]);
         if status != parent.status {
             parent
                 .meta

@@ -58,7 +58,7 @@ const CLUSTER_EXTERNAL_SECRET: Kind = Kind {
     name_field: "externalSecretName",
     finalizer: "externalsecrets.external-secrets.io/clusterexternalsecret-cleanup",
     metrics: ("clusterexternalsecret_status_condition", "clusterexternalsecret_reconcile_duration"),
-    parse: spec::ClusterExternalSecretSpec::parse,
+    parse: spec::Spec::of_external_secrets,
 };
 
 const CLUSTER_PUSH_SECRET: Kind = Kind {
@@ -69,7 +69,7 @@ const CLUSTER_PUSH_SECRET: Kind = Kind {
     name_field: "pushSecretName",
     finalizer: "externalsecrets.external-secrets.io/coffer-succession",
     metrics: ("clusterpushsecret_status_condition", "clusterpushsecret_reconcile_duration"),
-    parse: spec::ClusterPushSecretSpec::parse,
+    parse: spec::Spec::of_push_secrets,
 };
 
 impl Kind {

@@ -1,5 +1,6 @@
 //! Keeps the values of a deleted object whose name a parent wants for its child, as after an apply and a prune.
 
+use coffer_model::Object;
 use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey, Preconditions, Resource};
 use coffer_runtime::events::Severity;
 
@@ -8,7 +9,6 @@ use super::succession::living_parents;
 use super::{CLUSTER_EXTERNAL_SECRET, CLUSTER_PUSH_SECRET, Kind};
 use crate::object::Meta;
 use crate::shared::Shared;
-use crate::wire;
 
 /// Attempts to remove the finalizer while the garbage collector edits the same list.
 const ATTEMPTS: usize = 3;
@@ -32,7 +32,7 @@ pub(crate) async fn make_way(
     };
     let api = &shared.api;
     let read = async || {
-        let object = shared.look_up(resource, key).await?.map(wire::Object::into_json).unwrap_or_default();
+        let object = shared.look_up(resource, key).await?.map(Object::into_json).unwrap_or_default();
         Ok::<_, ApiError>(Meta::of(&object).filter(|meta| meta.uid == uid).map(|meta| (meta, object)))
     };
     let Some((meta, object)) = read().await? else { return Ok(true) };
@@ -67,7 +67,7 @@ async fn waiting_parent(shared: &Shared, kind: &Kind, key: &ObjectKey) -> Result
         return Ok(None);
     }
     let namespace =
-        shared.look_up(&NAMESPACES, &ObjectKey::new("", &key.namespace)).await?.map(wire::Object::into_json);
+        shared.look_up(&NAMESPACES, &ObjectKey::new("", &key.namespace)).await?.map(Object::into_json);
     let Some(namespace) = namespace.as_ref().and_then(Meta::of).filter(|it| !it.is_deleting()) else {
         return Ok(None);
     };

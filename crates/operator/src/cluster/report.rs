@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coffer_model::eso::cluster::{Failure, Namespaces};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use serde_json::{Value as Json, json};
 
@@ -95,17 +96,13 @@ impl Report {
 
     /// The status without its conditions.
     pub(super) fn status(&self, kind: &Kind, name: &str) -> Json {
-        let mut status = json!({kind.name_field: name});
-        if !self.provisioned.is_empty() {
-            status["provisionedNamespaces"] = json!(self.provisioned);
-        }
-        if !self.failed.is_empty() {
-            status["failedNamespaces"] = self
-                .failed
-                .iter()
-                .map(|(namespace, reasons)| json!({"namespace": namespace, "reason": reasons.join("; ")}))
-                .collect();
-        }
+        let mut namespaces = Namespaces::default();
+        namespaces.provisioned_namespaces.extend(self.provisioned.iter().cloned());
+        let failed =
+            self.failed.iter().map(|(namespace, reasons)| Failure::new(namespace, reasons.join("; ")));
+        namespaces.failed_namespaces.extend(failed);
+        let mut status = json!(namespaces);
+        status[kind.name_field] = name.into();
         status
     }
 

@@ -1,63 +1,13 @@
-//! The specs of both kinds, and their common form. Doc comments on fields become CRD descriptions.
+//! The common form of the specs of both kinds.
 
+use coffer_model::Selector;
+use coffer_model::eso::cluster::{ChildMetadata, ClusterExternalSecretSpec, ClusterPushSecretSpec};
+use coffer_model::eso::{Name, NamespaceName};
+use coffer_model::hash::text_hash;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-use crate::crd::types::{Name, NamespaceName};
-use crate::hash::text_hash;
-use crate::object::{Labels, Meta, Selector};
-
-/// The ExternalSecret and the namespaces that receive it.
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct ClusterExternalSecretSpec {
-    #[cfg_attr(test, schemars(with = "crate::crd::generate::external_secret::Spec"))]
-    external_secret_spec: Json,
-    /// Name of the ExternalSecrets. Defaults to the name of this object.
-    external_secret_name: Option<Name>,
-    #[serde(default)]
-    external_secret_metadata: ChildMetadata,
-    /// Deprecated: use namespaceSelectors.
-    namespace_selector: Option<Selector>,
-    /// Selects the namespaces that match any entry.
-    #[serde(default)]
-    namespace_selectors: Vec<Selector>,
-    /// Further namespaces by name. Deprecated: use namespaceSelectors.
-    #[serde(default)]
-    namespaces: Vec<NamespaceName>,
-    /// Time between checks of all namespaces. Defaults to one hour. Changes apply immediately.
-    refresh_time: Option<String>,
-}
-
-/// The PushSecret and the namespaces that receive it.
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct ClusterPushSecretSpec {
-    #[cfg_attr(test, schemars(with = "crate::push_secret::spec::Spec"))]
-    push_secret_spec: Json,
-    /// Name of the PushSecrets. Defaults to the name of this object.
-    push_secret_name: Option<Name>,
-    #[serde(default)]
-    push_secret_metadata: ChildMetadata,
-    /// Selects the namespaces that match any entry.
-    #[serde(default)]
-    namespace_selectors: Vec<Selector>,
-    /// Time between checks of all namespaces. Defaults to one hour. Changes apply immediately.
-    refresh_time: Option<String>,
-}
-
-/// Metadata of the created objects.
-#[derive(Default, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(default)]
-pub(super) struct ChildMetadata {
-    /// Replaces all their labels.
-    pub(super) labels: Labels,
-    /// Replaces all their annotations.
-    pub(super) annotations: Labels,
-}
+use crate::object::Meta;
 
 /// The spec of either kind.
 pub(super) struct Spec {
@@ -69,9 +19,9 @@ pub(super) struct Spec {
     pub(super) refresh_time: Option<String>,
 }
 
-impl ClusterExternalSecretSpec {
-    pub(super) fn parse(spec: &Json) -> Result<Spec, serde_json::Error> {
-        Self::deserialize(spec).map(|spec| Spec {
+impl Spec {
+    pub(super) fn of_external_secrets(spec: &Json) -> Result<Self, serde_json::Error> {
+        ClusterExternalSecretSpec::deserialize(spec).map(|spec| Self {
             child: spec.external_secret_spec,
             name: spec.external_secret_name,
             metadata: spec.external_secret_metadata,
@@ -80,11 +30,9 @@ impl ClusterExternalSecretSpec {
             refresh_time: spec.refresh_time,
         })
     }
-}
 
-impl ClusterPushSecretSpec {
-    pub(super) fn parse(spec: &Json) -> Result<Spec, serde_json::Error> {
-        Self::deserialize(spec).map(|spec| Spec {
+    pub(super) fn of_push_secrets(spec: &Json) -> Result<Self, serde_json::Error> {
+        ClusterPushSecretSpec::deserialize(spec).map(|spec| Self {
             child: spec.push_secret_spec,
             name: spec.push_secret_name,
             metadata: spec.push_secret_metadata,
@@ -93,9 +41,7 @@ impl ClusterPushSecretSpec {
             refresh_time: spec.refresh_time,
         })
     }
-}
 
-impl Spec {
     pub(super) fn child_name<'a>(&'a self, parent: &'a Meta) -> &'a str {
         self.name.as_ref().map_or(&parent.name, |name| &name.0)
     }

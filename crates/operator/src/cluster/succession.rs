@@ -15,7 +15,8 @@ use super::Kind;
 use super::child::owner_reference;
 use super::controller::{Controller, Parent};
 use super::report::Report;
-use crate::object::{FIELD_MANAGER, Meta};
+use crate::object::Meta;
+use crate::shared::FIELD_MANAGER;
 use crate::wire;
 
 /// Parents per list response, which bounds its size.
@@ -111,12 +112,12 @@ impl Controller {
 
 /// Reads from the API server, because the cache may still show a successor that is gone, or miss a new one.
 pub(super) async fn living_parents(api: &Api, kind: &Kind) -> Result<Vec<Parent>, ApiError> {
-    let api: kube::Api<wire::Object> = informer::dynamic(api.client().clone(), &kind.parent, "");
+    let api: kube::Api<wire::Watched> = informer::dynamic(api.client().clone(), &kind.parent, "");
     let (mut living, mut params) = (Vec::new(), ListParams::default().limit(PAGE_SIZE));
     loop {
         let page = api.list(&params).await?;
         for object in page.items {
-            let object = object.into_json();
+            let object = object.0.into_json();
             let meta = Meta::of(&object).filter(|meta| !meta.is_deleting());
             living.extend(meta.map(|meta| Parent::parse(kind, meta, &object)));
         }

@@ -4,8 +4,7 @@
 //! features. `deploy/crds` holds them as YAML.
 
 #[cfg(test)]
-pub(crate) mod generate;
-pub(crate) mod types;
+mod generate;
 
 use serde_json::Value as Json;
 

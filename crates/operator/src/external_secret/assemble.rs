@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::eso::external_secret::StoreRef;
 use coffer_providers::budget::{self, Budget};
 use coffer_providers::contract::{Document, ProviderError, RemoteRef, SecretMap, SecretsClient};
 use coffer_providers::strategies;
@@ -12,7 +13,7 @@ use coffer_types::SecretBytes;
 use parking_lot::Mutex;
 
 use super::rewrite;
-use super::spec::{DataEntry, DeletionPolicy, ExternalSecret, FromEntry, Source, Spec, StoreRef};
+use super::spec::{DataEntry, DeletionPolicy, ExternalSecret, FromEntry, Source, Spec};
 use super::unmatched::Unmatched;
 use super::versions::SourceVersions;
 use crate::generator::{self, Resolved, Run, Unresolved};

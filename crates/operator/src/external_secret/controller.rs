@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
+use coffer_model::secret::Secret;
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::Severity;
 use coffer_runtime::informer::Change;
@@ -18,7 +19,6 @@ use super::triggers::{Indexes, Writing, counts};
 use super::{takeover, versions};
 use crate::cluster;
 use crate::generator::{Holder, Run, Undelivered};
-use crate::secret::Secret;
 use crate::shared::{EXTERNAL_SECRETS, FIELD_MANAGER, Shared};
 use crate::watches::Watches;
 
@@ -75,7 +75,7 @@ pub(super) struct Seen {
 
 impl Memory {
     pub(super) fn saw(&mut self, key: &ObjectKey, version: &str, intact: bool, content: Option<u64>) {
-        self.secret = Some(Seen { version: crate::hash::digest(&(key, version)), intact, content });
+        self.secret = Some(Seen { version: coffer_model::hash::digest(&(key, version)), intact, content });
     }
 
     pub(super) fn saw_provenance(&mut self, owner: &ExternalSecret, secret: &Secret) {
@@ -98,7 +98,7 @@ impl Memory {
     }
 
     pub(super) fn seen(&self, key: &ObjectKey, version: &str) -> Option<Seen> {
-        self.secret.filter(|seen| seen.version == crate::hash::digest(&(key, version)))
+        self.secret.filter(|seen| seen.version == coffer_model::hash::digest(&(key, version)))
     }
 }
 

@@ -1,17 +1,16 @@
 //! Deletions of Secrets, each with the proof that its ExternalSecret wrote and controls it.
 
+use coffer_model::hash;
+use coffer_model::secret::Secret;
 use coffer_runtime::api::{ApiError, ObjectKey, Preconditions, SECRETS};
 use coffer_runtime::events::Severity;
 
 use super::controller::Controller;
 use super::machine::Ending;
-use super::origin;
 use super::refresh::{End, failed};
 use super::spec::ExternalSecret;
-use super::target;
 use super::triggers::Link;
-use crate::hash;
-use crate::secret::Secret;
+use super::{origin, target};
 
 /// One version of a Secret that an ExternalSecret wrote and controls.
 struct Controlled {

@@ -1,15 +1,15 @@
 //! Keeps the Ready condition true to the target while no refresh is due.
 
+use coffer_model::eso::SyncWindows;
+use coffer_model::secret::Secret;
 use coffer_runtime::api::{ApiError, SECRETS};
 
 use super::controller::Controller;
-use super::machine::Ending;
+use super::machine::{self, Ending};
 use super::provenance::{self, Provenance};
 use super::refresh::End;
 use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use super::target;
-use super::windows::SyncWindows;
-use crate::secret::Secret;
 
 impl Controller {
     /// Reports an `Orphan` target that is gone or lacks keys and sync windows that never open, and withdraws a failure
@@ -20,7 +20,7 @@ impl Controller {
         spec: &Spec,
     ) -> Result<(), ApiError> {
         let (status, key) = (&object.status, object.target());
-        let says_missing = status.says_missing();
+        let says_missing = machine::says_missing(status);
         let has_failed = status.ready() == "False";
         let seems_deleted = spec.target.creation == CreationPolicy::Orphan
             && spec.target.manifest.is_none()

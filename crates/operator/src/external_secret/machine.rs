@@ -6,10 +6,11 @@
 
 use std::time::Duration;
 
+use coffer_model::eso::external_secret::Status;
 use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
 
-use super::spec::{CreationPolicy, DeletionPolicy, RefreshPolicy, Spec, Status};
+use super::spec::{CreationPolicy, DeletionPolicy, RefreshPolicy, Spec};
 use crate::schedule;
 
 /// Reasons of the Ready condition.
@@ -17,6 +18,11 @@ pub(crate) const SYNCED: &str = "SecretSynced";
 pub(crate) const SYNC_ERROR: &str = "SecretSyncedError";
 pub(crate) const DELETED: &str = "SecretDeleted";
 pub(crate) const MISSING: &str = "SecretMissing";
+
+/// Whether the target did not exist when it was last needed.
+pub(crate) fn says_missing(status: &Status) -> bool {
+    status.conditions.iter().any(|ready| ready.reason == MISSING)
+}
 
 /// Everything that [`observe`] looks at.
 #[derive(Debug, Clone)]

@@ -23,9 +23,7 @@ pub(crate) mod target;
 pub(crate) mod template;
 mod triggers;
 pub(crate) mod unmatched;
-pub(crate) mod validate;
 pub(crate) mod versions;
-mod windows;
 mod write;
 
 #[cfg(test)]

@@ -1,14 +1,13 @@
 //! Rendering an ExternalSecret without a cluster. Pure.
 
+use coffer_model::secret::Secret;
 use coffer_providers::contract::SecretMap;
 use coffer_template::{Engine, Meter};
 use serde_json::Value as Json;
 
-use super::generic;
 use super::sources::TemplateSources;
 use super::spec::ExternalSecret;
-use super::target;
-use crate::secret::Secret;
+use super::{generic, target};
 
 /// The Secret or generic target that the ExternalSecret `manifest` makes of the fetched values `data`. The
 /// operator's own labels, hash annotation and owner reference are left out.

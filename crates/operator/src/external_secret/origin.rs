@@ -1,8 +1,9 @@
 //! How an ExternalSecret came by its Secret, which decides whether it may delete it. Pure.
 
+use coffer_model::secret::Secret;
+
 use super::spec::{CreationPolicy, ExternalSecret, Spec};
 use super::takeover;
-use crate::secret::Secret;
 
 /// Present if the Secret had values before an ExternalSecret first wrote to it. It outlasts hand-overs and releases.
 pub(crate) const TAKEN_OVER: &str = "coffer.dev/taken-over";

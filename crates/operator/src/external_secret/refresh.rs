@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coffer_model::eso::external_secret::{DEFAULT_INTERVAL, Status};
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::ApiError;
@@ -13,15 +14,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::assemble::{Assembled, Failure, assemble, resolve_generators};
 use super::controller::Controller;
-use super::generic::{self, render::Inputs};
+use super::generic::render::Inputs;
 use super::machine::{self, Conclusion, Ending, Next, Snapshot, Why};
 use super::provenance::Refresh;
 use super::resume::Cleared;
-use super::sources::TemplateSources;
-use super::spec::{CreationPolicy, DEFAULT_INTERVAL, ExternalSecret, Spec, Status};
+use super::sources::{self, TemplateSources};
+use super::spec::{CreationPolicy, ExternalSecret, Spec};
 use super::unmatched::Unmatched;
 use super::write::Fetched;
-use super::{budgeted, status, takeover, target};
+use super::{budgeted, generic, status, takeover, target};
 use crate::generator::{Delivery, Holder, Run};
 use crate::reads::WINDOW;
 
@@ -141,7 +142,7 @@ impl Controller {
                 false
             }
             // The hash of a target that another ExternalSecret has created since would show no drift.
-            None if object.status.says_missing()
+            None if machine::says_missing(&object.status)
                 && spec.target.creation == CreationPolicy::Merge
                 && !(object.is_bound() && spec.has_generators()) =>
             {
@@ -171,7 +172,7 @@ impl Controller {
 
     async fn load_sources(&self, object: &ExternalSecret, spec: &Spec) -> Result<TemplateSources, String> {
         let Some(template) = &spec.target.template else { return Ok(TemplateSources::default()) };
-        template.sources().for_each(|(kind, _)| self.watch(kind.resource()));
+        template.sources().for_each(|(kind, _)| self.watch(sources::resource(kind)));
         TemplateSources::load(&self.shared.api, &object.key.namespace, template).await
     }
 
@@ -185,7 +186,7 @@ impl Controller {
         cancelled: &CancellationToken,
     ) -> Option<End> {
         let version = object.synced_version(None);
-        let attempt = crate::hash::digest(&version);
+        let attempt = coffer_model::hash::digest(&version);
         let edited = self
             .remember(object, |memory| memory.attempted.replace(attempt))
             .is_some_and(|last| last != attempt);

@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL};
+use coffer_model::secret::Secret;
+use coffer_model::{Object, hash};
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_runtime::events::Severity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
@@ -10,8 +13,6 @@ use super::controller::Controller;
 use super::provenance::Provenance;
 use super::spec::{CreationPolicy, ExternalSecret, Spec};
 use super::{origin, takeover, target};
-use crate::secret::Secret;
-use crate::{hash, wire};
 
 impl Controller {
     /// Removes the owner reference once the policy is no longer Owner. That must not wait for a refresh, which may
@@ -132,8 +133,8 @@ impl Controller {
         mut secret: Secret,
     ) -> Result<(), ApiError> {
         disown(object, &mut secret);
-        secret.metadata.labels.get_or_insert_default().remove(target::MANAGED_LABEL);
-        secret.metadata.annotations.get_or_insert_default().remove(target::HASH_ANNOTATION);
+        secret.metadata.labels.get_or_insert_default().remove(MANAGED_LABEL);
+        secret.metadata.annotations.get_or_insert_default().remove(HASH_ANNOTATION);
         set_waiting(object, &mut secret, None);
         self.update_metadata(object, key, &secret).await?;
         let text = format!("secret {} was released instead of deleted, because it was taken over", key.name);
@@ -157,13 +158,13 @@ impl Controller {
         secret: &Secret,
     ) -> Result<(), ApiError> {
         let manager = target::field_manager(object, Some(secret));
-        self.shared.api.update::<wire::Object>(&SECRETS, key, secret, &manager).await.map(drop)
+        self.shared.api.update::<Object>(&SECRETS, key, secret, &manager).await.map(drop)
     }
 }
 
 fn disown(owner: &ExternalSecret, secret: &mut Secret) {
     secret.metadata.owner_references.get_or_insert_default().retain(|reference| reference.uid != owner.uid);
-    secret.metadata.labels.get_or_insert_default().remove(target::OWNER_LABEL);
+    secret.metadata.labels.get_or_insert_default().remove(OWNER_LABEL);
 }
 
 fn is_waiting(owner: &ExternalSecret, reference: &OwnerReference) -> bool {
@@ -218,7 +219,7 @@ fn hand_over<'a>(
     let (successor, spec) = waiting.find(|(other, spec)| can_continue(owner, other, spec, secret))?;
     // With its label, the successor's first write is no takeover.
     let label = hash::owner_label(&successor.key.namespace, &successor.key.name);
-    secret.metadata.labels.get_or_insert_default().insert(target::OWNER_LABEL.to_owned(), label);
+    secret.metadata.labels.get_or_insert_default().insert(OWNER_LABEL.to_owned(), label);
     if spec.target.creation == CreationPolicy::Owner && !origin::must_stay(successor, secret) {
         // The Secret goes with a successor that never syncs.
         set_waiting(owner, secret, Some(successor));

@@ -1,6 +1,9 @@
 //! Refreshes that already happened. A target can be ahead of the status after a crash, a failed status write or
 //! a restore, and repeating the refresh would replace values that cannot be read again.
 
+use coffer_model::annotations::HASH_ANNOTATION;
+use coffer_model::hash;
+use coffer_model::secret::Secret;
 use coffer_runtime::api::{ApiError, SECRETS};
 use coffer_types::time::Timestamp;
 
@@ -12,8 +15,6 @@ use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use super::write::refused;
 use super::{generic, takeover, target};
 use crate::generator::Run;
-use crate::hash;
-use crate::secret::Secret;
 
 /// What the target says about a refresh that seems due.
 #[derive(Default)]
@@ -51,7 +52,7 @@ impl Controller {
                 && why != Why::Changed;
             let existing = if is_once || lasts { self.existing_generic(object, kind).await? } else { None };
             let Some(existing) = existing else { return Ok(Evidence::default()) };
-            let has_hash = existing["metadata"]["annotations"][target::HASH_ANNOTATION].is_string();
+            let has_hash = existing["metadata"]["annotations"][HASH_ANNOTATION].is_string();
             let written = is_once && has_hash && generic::controls(object, &existing);
             // The hash of a shared target may be that of a neighbor, so it does not show a first write.
             let may_have_written = if spec.target.creation.keeps_foreign_keys() {
@@ -106,9 +107,7 @@ impl Controller {
             // If only its labels or annotations are gone, as after `kubectl replace`, no value was lost.
             let stripped = why == Why::Drifted
                 && (spec.has_generators() || spec.renders_random)
-                && secret
-                    .annotation(target::HASH_ANNOTATION)
-                    .is_none_or(|it| it == hash::data_hash(&secret.data))
+                && secret.annotation(HASH_ANNOTATION).is_none_or(|it| it == hash::data_hash(&secret.data))
                 && target::written_hash(object, &secret).is_some();
             let completed = written.then_some(now).or(object.status.refresh_time.filter(|_| stripped));
             return Ok(Evidence { secret: Some(secret), completed, ..Evidence::default() });

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use coffer_model::eso::external_secret::{Merge, Rewrite};
 use coffer_providers::budget;
 use coffer_providers::contract::SecretMap;
 use coffer_providers::json::{self, Numbers};
@@ -9,7 +10,6 @@ use coffer_template::{Data, Engine, Meter, MissingKey, Regexp};
 use coffer_types::SecretBytes;
 use serde_json::value::RawValue;
 
-use super::spec::{MergeRewrite, Rewrite};
 use super::template::text;
 
 /// The longest key between two operations. A Secret's keys have at most 253 bytes.
@@ -33,9 +33,10 @@ fn apply_one(engine: &Engine, rewrite: &Rewrite, map: SecretMap) -> Result<Secre
     let meter = &engine.meter();
     meter.spend(ENTRY_STEPS * (1 + map.len()))?;
     let (name, result) = match rewrite {
-        Rewrite::Regexp { source, target } => ("regexp", regexp(meter, source, target, map)),
-        Rewrite::Transform { template } => ("transform", transform(engine, template.as_bytes(), map)),
+        Rewrite::Regexp(rule) => ("regexp", regexp(meter, &rule.source, &rule.target, map)),
+        Rewrite::Transform(rule) => ("transform", transform(engine, rule.template.as_bytes(), map)),
         Rewrite::Merge(merge) => ("merge", merge_values(meter, merge, map)),
+        _ => return Err("the operation is not supported".to_owned()),
     };
     result.map_err(|why| format!("{name} failed with {why}"))
 }
@@ -81,7 +82,7 @@ fn too_long() -> String {
     format!("a key longer than {KEY_LIMIT} bytes")
 }
 
-fn merge_values(meter: &Meter, merge: &MergeRewrite, mut map: SecretMap) -> Result<SecretMap, String> {
+fn merge_values(meter: &Meter, merge: &Merge, mut map: SecretMap) -> Result<SecretMap, String> {
     meter.spend(map.len().saturating_mul(merge.priority.len()) / 16)?;
     let strict = merge.priority_policy != "IgnoreNotFound";
     let mut order: Vec<&String> = map.keys().filter(|key| !merge.priority.contains(key)).collect();

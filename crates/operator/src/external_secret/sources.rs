@@ -5,28 +5,17 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use coffer_model::eso::template::{SourceKind, Template};
+use coffer_model::hash;
 use coffer_providers::budget::{self, Budget};
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{Api, CONFIG_MAPS, ObjectKey, Resource, SECRETS};
 use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 
-use super::template::Template;
-use crate::hash;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum SourceKind {
-    ConfigMap,
-    Secret,
-}
-
-impl SourceKind {
-    pub(crate) fn resource(self) -> &'static Resource {
-        match self {
-            Self::ConfigMap => &CONFIG_MAPS,
-            Self::Secret => &SECRETS,
-        }
-    }
+/// The resource of the objects of `kind`.
+pub(crate) fn resource(kind: SourceKind) -> &'static Resource {
+    if kind == SourceKind::Secret { &SECRETS } else { &CONFIG_MAPS }
 }
 
 /// The ConfigMaps and Secrets that a template's `templateFrom` can read, by name.
@@ -55,7 +44,7 @@ impl TemplateSources {
         wanted.sort_unstable();
         wanted.dedup();
         for (kind, name) in wanted {
-            let found = api.get::<Json>(kind.resource(), &ObjectKey::new(namespace, name)).await;
+            let found = api.get::<Json>(resource(kind), &ObjectKey::new(namespace, name)).await;
             if let Some(object) =
                 found.map_err(|error| format!("error fetching templateFrom data: {error}"))?
             {
@@ -72,7 +61,7 @@ impl TemplateSources {
         let mut data = SecretMap::new();
         for (field, encoded) in [("data", kind == SourceKind::Secret), ("stringData", false)] {
             for (key, value) in object[field].as_object().into_iter().flatten() {
-                let invalid = |what| format!("{} {name}: {field}.{key} is not {what}", kind.resource().kind);
+                let invalid = |what| format!("{} {name}: {field}.{key} is not {what}", resource(kind).kind);
                 let text =
                     if value.is_null() { "" } else { value.as_str().ok_or_else(|| invalid("a string"))? };
                 let bytes = if encoded {
@@ -89,7 +78,7 @@ impl TemplateSources {
     }
 
     pub(super) fn text(&self, kind: SourceKind, name: &str, key: &str) -> Result<&[u8], String> {
-        let resource = kind.resource();
+        let resource = resource(kind);
         let data = self.0.get(&(kind, name.to_owned()));
         let data = data.ok_or_else(|| format!("{} {name:?} not found", resource.plural))?;
         let missing = || format!("error in {} {name}: missing key {key}", resource.kind.to_lowercase());

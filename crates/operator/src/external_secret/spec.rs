@@ -4,24 +4,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::annotations::SOURCE_VERSIONS;
+use coffer_model::eso::external_secret::{Manifest, Rewrite, Status, StoreRef};
+use coffer_model::eso::generator::GeneratorRef;
+use coffer_model::eso::store::StoreKey;
+use coffer_model::eso::template::Template;
+use coffer_model::eso::{self, API_VERSION, SyncWindows};
+use coffer_model::{Object, hash};
 use coffer_providers::contract::{Find, RemoteRef};
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::events::Reference;
 use coffer_runtime::informer::{Informer, Kept};
 use coffer_template::Engine;
-use coffer_types::time::Timestamp;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-use super::template::Template;
-use super::windows::SyncWindows;
-use super::{parse, target, versions};
-use crate::generator::GeneratorRef;
-use crate::store::StoreKey;
-use crate::{hash, wire};
-
-/// Without `spec.refreshInterval`.
-pub(crate) const DEFAULT_INTERVAL: Duration = Duration::from_secs(3600);
+use super::parse;
 
 /// One ExternalSecret.
 #[derive(Debug, Clone)]
@@ -145,39 +143,6 @@ pub(crate) struct Target {
     pub(crate) manifest: Option<Box<Manifest>>,
 }
 
-/// The kind of a generic target.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(crate) struct Manifest {
-    pub(crate) api_version: String,
-    pub(crate) kind: String,
-}
-
-impl Manifest {
-    pub(crate) fn is_secret(&self) -> bool {
-        self.api_version == "v1" && self.kind == "Secret"
-    }
-}
-
-/// A store by kind and name; its namespace is the ExternalSecret's.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct StoreRef {
-    pub(crate) name: String,
-    pub(crate) kind: String,
-}
-
-impl StoreRef {
-    /// Which store that is for an ExternalSecret in `namespace`.
-    pub(crate) fn key(&self, namespace: &str) -> StoreKey {
-        if self.kind == "ClusterSecretStore" {
-            StoreKey { cluster: true, namespace: String::new(), name: self.name.clone() }
-        } else {
-            StoreKey { cluster: false, namespace: namespace.to_owned(), name: self.name.clone() }
-        }
-    }
-}
-
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct DataEntry {
     pub(crate) secret_key: String,
@@ -206,66 +171,15 @@ pub(crate) enum Source {
     Nothing,
 }
 
-#[derive(Debug, Clone, PartialEq, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) enum Rewrite {
-    Regexp { source: String, target: String },
-    Merge(MergeRewrite),
-    Transform { template: String },
-}
-
-#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(crate) struct MergeRewrite {
-    pub(crate) into: String,
-    pub(crate) priority: Vec<String>,
-    pub(crate) priority_policy: String,
-    pub(crate) conflict_policy: String,
-    pub(crate) strategy: String,
-}
-
-/// `status`.
-#[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct Status {
-    pub(crate) refresh_time: Option<Timestamp>,
-    pub(crate) synced: String,
-    pub(crate) binding: String,
-    pub(crate) conditions: Vec<Condition>,
-}
-
-/// One condition.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(crate) struct Condition {
-    #[serde(rename = "type")]
-    pub(crate) kind: String,
-    pub(crate) status: String,
-    pub(crate) reason: String,
-    pub(crate) message: String,
-    pub(crate) last_transition_time: String,
-}
-
-impl Status {
-    /// Whether the target did not exist when it was last needed.
-    pub(crate) fn says_missing(&self) -> bool {
-        self.conditions.iter().any(|ready| ready.reason == super::machine::MISSING)
-    }
-
-    /// The status of the Ready condition, or "".
-    pub(crate) fn ready(&self) -> &str {
-        self.conditions.iter().find(|condition| condition.kind == "Ready").map_or("", |ready| &ready.status)
-    }
-}
-
 impl ExternalSecret {
     /// From the API's JSON; `None` when it has no name.
     pub(crate) fn parse(object: &Json) -> Option<Self> {
-        Self::from_wire(wire::Object::deserialize(object).ok()?, None, None)
+        Self::from_wire(Object::deserialize(object).ok()?, None, None)
     }
 
     /// Shares the parsed spec with the copy in `cache` if the generation is the same.
     pub(crate) fn from_wire(
-        object: wire::Object,
+        object: Object,
         cache: Option<&Informer<Self>>,
         engine: Option<&Engine>,
     ) -> Option<Self> {
@@ -279,7 +193,9 @@ impl ExternalSecret {
             _ => parse::parse_spec(&object.spec, engine).map(Arc::new),
         };
         let mut annotations = metadata.annotations.unwrap_or_default();
-        let source_versions = annotations.remove(versions::ANNOTATION);
+        let source_versions = annotations.remove(SOURCE_VERSIONS);
+        let mut status: Status = eso::decode_partly(&object.status);
+        status.conditions.shrink_to_fit();
         Some(Self {
             key,
             uid,
@@ -292,7 +208,7 @@ impl ExternalSecret {
             finalizers: metadata.finalizers.unwrap_or_default(),
             deleting: metadata.deletion_timestamp.is_some(),
             spec,
-            status: parse_status(&object.status),
+            status,
         })
     }
 
@@ -302,7 +218,7 @@ impl ExternalSecret {
 
     pub(crate) fn reference(&self) -> Reference {
         Reference {
-            api_version: target::API_VERSION.to_owned(),
+            api_version: API_VERSION.to_owned(),
             kind: "ExternalSecret".to_owned(),
             namespace: self.key.namespace.clone(),
             name: self.key.name.clone(),
@@ -314,7 +230,7 @@ impl ExternalSecret {
     /// The annotations that a target without a template receives.
     pub(crate) fn inherited_annotations(&self) -> BTreeMap<String, String> {
         let mut annotations = self.annotations.clone();
-        annotations.remove(crate::notify::ANNOTATION);
+        annotations.remove(coffer_model::annotations::NOTIFIED);
         annotations
     }
 
@@ -358,7 +274,7 @@ impl ExternalSecret {
             return hash::synced_version(self.generation, &self.labels, &self.annotations);
         };
         let mut annotations = self.annotations.clone();
-        annotations.insert(versions::ANNOTATION.to_owned(), versions.to_owned());
+        annotations.insert(SOURCE_VERSIONS.to_owned(), versions.to_owned());
         hash::synced_version(self.generation, &self.labels, &annotations)
     }
 
@@ -382,24 +298,6 @@ impl ExternalSecret {
         keys.sort();
         keys.dedup();
         keys
-    }
-}
-
-pub(crate) fn texts(map: &Json) -> BTreeMap<String, String> {
-    let members = map.as_object().into_iter().flatten();
-    members.map(|(key, value)| (key.clone(), value.as_str().unwrap_or_default().to_owned())).collect()
-}
-
-fn parse_status(status: &Json) -> Status {
-    let conditions = status["conditions"].as_array().into_iter().flatten();
-    let mut conditions: Vec<_> =
-        conditions.filter_map(|condition| Condition::deserialize(condition).ok()).collect();
-    conditions.shrink_to_fit();
-    Status {
-        refresh_time: status["refreshTime"].as_str().and_then(|time| time.parse().ok()),
-        synced: status["syncedResourceVersion"].as_str().unwrap_or_default().to_owned(),
-        binding: status["binding"]["name"].as_str().unwrap_or_default().to_owned(),
-        conditions,
     }
 }
 

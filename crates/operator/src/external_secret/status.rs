@@ -1,9 +1,9 @@
 //! The status that is written: pure.
 
+use coffer_model::eso::Condition;
+use coffer_model::eso::external_secret::Status;
 use coffer_types::time::{Timestamp, rfc3339};
 use serde_json::{Value as Json, json};
-
-use super::spec::{Condition, Status};
 
 /// The conditions with `kind` replaced; unchanged when all of it is the same. The time of the last transition
 /// stays while the status does.
@@ -30,32 +30,8 @@ pub(crate) fn set_condition(
     };
     let mut out: Vec<Condition> =
         conditions.iter().filter(|condition| condition.kind != kind).cloned().collect();
-    out.push(Condition {
-        kind: kind.to_owned(),
-        status: status.to_owned(),
-        reason: ready.1.to_owned(),
-        message: ready.2.to_owned(),
-        last_transition_time: time,
-    });
+    out.push(Condition::new(kind, ready, time));
     out
-}
-
-/// Conditions as the API has them.
-pub(crate) fn conditions_json(conditions: &[Condition]) -> Json {
-    let all = conditions.iter().map(|condition| {
-        let mut object = json!({"type": condition.kind, "status": condition.status});
-        for (field, text) in [
-            ("reason", &condition.reason),
-            ("message", &condition.message),
-            ("lastTransitionTime", &condition.last_transition_time),
-        ] {
-            if !text.is_empty() {
-                object[field] = text.as_str().into();
-            }
-        }
-        object
-    });
-    all.collect()
 }
 
 /// The merge patch from `old` to `new`, or `None` when they are the same.
@@ -76,7 +52,7 @@ pub(crate) fn patch(uid: &str, old: &Status, new: &Status) -> Option<Json> {
         status["binding"] = json!({"name": new.binding});
     }
     if old.conditions != new.conditions {
-        status["conditions"] = conditions_json(&new.conditions);
+        status["conditions"] = json!(new.conditions);
     }
     // The UID makes sure that an object of the same name that was made since is not touched.
     Some(json!({"metadata": {"uid": uid}, "status": status}))
@@ -109,7 +85,8 @@ mod tests {
     fn a_patch_holds_what_changed() {
         let old = Status::default();
         assert_eq!(patch("u", &old, &old), None);
-        let new = Status { synced: "1-h".to_owned(), refresh_time: Some(at(0)), ..Status::default() };
+        let mut new = Status::default();
+        (new.synced, new.refresh_time) = ("1-h".to_owned(), Some(at(0)));
         assert_eq!(
             patch("u", &old, &new),
             Some(json!({"metadata": {"uid": "u"}, "status": {

@@ -5,17 +5,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use coffer_model::annotations::{HASH_ANNOTATION, OWNER_LABEL};
+use coffer_model::eso::external_secret::Rewrite;
+use coffer_model::hash;
+use coffer_model::secret::Secret;
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::informer::Informer;
 
 use super::origin;
 use super::provenance::Provenance;
-use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Rewrite, Spec};
+use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use super::target::{self, Wanted};
 use super::unmatched::Unmatched;
-use crate::hash;
 use crate::object::ADOPT;
-use crate::secret::Secret;
 
 /// The most keys that one list in a message names.
 const MAX_NAMED: usize = 10;
@@ -197,7 +199,7 @@ impl<'a> Write<'a> {
         };
         let applies = !self.spec.target.creation.keeps_foreign_keys()
             && self.is_takeover()
-            && (self.existing.annotation(target::HASH_ANNOTATION).is_none() || has_writer());
+            && (self.existing.annotation(HASH_ANNOTATION).is_none() || has_writer());
         let filled = self.existing.data.iter().filter(|(_, value)| applies && !value.expose().is_empty());
         filled.map(|(key, _)| key.clone()).collect()
     }
@@ -295,7 +297,7 @@ pub(super) fn is_takeover(owner: &ExternalSecret, spec: &Spec, existing: &Secret
 /// Whether an ExternalSecret of this name has written it under the policy Owner.
 pub(super) fn is_labelled(owner: &ExternalSecret, existing: &Secret) -> bool {
     let label = hash::owner_label(&owner.key.namespace, &owner.key.name);
-    existing.label(target::OWNER_LABEL) == Some(&label)
+    existing.label(OWNER_LABEL) == Some(&label)
 }
 
 /// Whether the status shows a write to this Secret. ESO sets the binding before a write that may fail, and
@@ -307,8 +309,8 @@ fn has_synced(owner: &ExternalSecret) -> bool {
 /// Whether anything stronger than a label shows an earlier write under this ExternalSecret's name.
 fn has_written(owner: &ExternalSecret, spec: &Spec, existing: &Secret) -> bool {
     // Nothing restores a deleted Orphan at once, so a person may have made another of its name.
-    let is_replaced = spec.target.creation == CreationPolicy::Orphan
-        && existing.annotation(target::HASH_ANNOTATION).is_none();
+    let is_replaced =
+        spec.target.creation == CreationPolicy::Orphan && existing.annotation(HASH_ANNOTATION).is_none();
     let mut references = existing.metadata.owner_references.iter().flatten();
     has_synced(owner) && !is_replaced
         || target::manages_content(owner, existing)

@@ -2,6 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL};
+use coffer_model::eso::{API_VERSION, GROUP};
+use coffer_model::hash;
+use coffer_model::secret::Secret;
 use coffer_providers::contract::SecretMap;
 use coffer_template::Engine;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -9,15 +13,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use super::provenance::{self, Provenance};
 use super::sources::TemplateSources;
 use super::spec::{CreationPolicy, ExternalSecret, Spec};
-use super::template::Rendered;
-use crate::hash;
-use crate::secret::Secret;
-
-pub(crate) const MANAGED_LABEL: &str = "reconcile.external-secrets.io/managed";
-pub(crate) const OWNER_LABEL: &str = "reconcile.external-secrets.io/created-by";
-pub(crate) const HASH_ANNOTATION: &str = "reconcile.external-secrets.io/data-hash";
-pub(crate) const API_VERSION: &str = "external-secrets.io/v1";
-pub(crate) const GROUP: &str = "external-secrets.io";
+use super::template::{self, Rendered};
 
 /// Why the Secret cannot become what is wanted; the text is upstream's event.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -168,7 +164,7 @@ pub(crate) fn content(
         });
     };
     template.check(true)?;
-    let mut rendered = template.render(engine, &fetched, sources)?;
+    let mut rendered = template::render(template, engine, &fetched, sources)?;
     if template.keeps_fetched() {
         fetched.append(&mut rendered.data);
         rendered.data = fetched;

@@ -3,16 +3,18 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
+use coffer_model::annotations::MANAGED_LABEL;
+use coffer_model::{Object, hash};
 use coffer_runtime::api::{ObjectKey, Resource, SECRETS};
 use coffer_runtime::informer::Change;
 use coffer_runtime::queue::Urgency;
 
 use super::controller::{Controller, FINALIZER};
 use super::spec::ExternalSecret;
-use super::takeover;
+use super::{machine, sources, takeover};
 use crate::access::SecretMeta;
 use crate::store::spec::Store;
-use crate::{hash, wire};
+use crate::wire;
 
 /// What the watch told of a Secret while it was being written.
 #[derive(Debug, Clone, Copy, Default)]
@@ -64,7 +66,7 @@ impl Indexes {
             spec.target.manifest.as_ref().map(|manifest| Link::GenericTarget(&manifest.kind, &name));
         self.set(&generic.unwrap_or(Link::Secret(&name)), &object.key, present);
         for (kind, name) in spec.target.template.iter().flat_map(|template| template.sources()) {
-            self.set(&Link::TemplateSource(kind.resource().kind, name), &object.key, present);
+            self.set(&Link::TemplateSource(sources::resource(kind).kind, name), &object.key, present);
         }
     }
 }
@@ -119,7 +121,7 @@ impl Controller {
         let managed = [&change.old, &change.new].into_iter().flatten().any(|meta| meta.managed);
         // A Secret of others concerns only those that could not take it.
         self.wake(change.key, &Link::Secret(&change.key.name), &|object| {
-            (managed || object.status.ready() != "True" || object.status.says_missing())
+            (managed || object.status.ready() != "True" || machine::says_missing(&object.status))
                 && !self.is_own_echo(&object.key, change)
         });
         self.related_changed(SECRETS.kind, change.key, managed);
@@ -131,9 +133,9 @@ impl Controller {
             return;
         }
         let (Some(this), kind) = (self.this.upgrade(), resource.kind) else { return };
-        let keep = |object: wire::Metadata| {
-            let managed = object.label(super::target::MANAGED_LABEL) == "true";
-            object.keep(managed)
+        let keep = |object: Object| {
+            let managed = object.label(MANAGED_LABEL) == "true";
+            wire::keep(object, managed)
         };
         let changed = move |change: Change<'_, bool>| {
             this.related_changed(kind, change.key, change.new.is_some_and(|managed| *managed));

@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use coffer_model::eso::external_secret::StoreRef;
+use coffer_model::hash;
+use coffer_model::secret::Secret;
 use coffer_providers::contract::Find;
 use serde_json::json;
 
-use super::spec::{ExternalSecret, StoreRef};
-use crate::hash;
-use crate::secret::Secret;
+use super::spec::ExternalSecret;
 
 pub(crate) const PREFIX: &str = "coffer.dev/unmatched-";
 

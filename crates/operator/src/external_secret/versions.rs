@@ -6,11 +6,10 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
+use coffer_model::annotations::SOURCE_VERSIONS;
 use coffer_providers::contract::RemoteKey;
 use serde_json::{Value as Json, json};
 
-/// A JSON object of remote keys and their versions.
-pub(crate) const ANNOTATION: &str = "coffer.dev/source-versions";
 /// The longest value; of the 256 KiB that an object's annotations may hold the rest is left to others.
 const MAX_BYTES: usize = 64 * 1024;
 
@@ -71,7 +70,7 @@ impl SourceVersions {
 /// The merge patch that makes the annotation `wanted`, or `None` when it is that already.
 pub(crate) fn patch(uid: &str, current: Option<&str>, wanted: Option<&str>) -> Option<Json> {
     // The UID makes sure that an object of the same name that was made since is not touched.
-    (current != wanted).then(|| json!({"metadata": {"uid": uid, "annotations": {ANNOTATION: wanted}}}))
+    (current != wanted).then(|| json!({"metadata": {"uid": uid, "annotations": {SOURCE_VERSIONS: wanted}}}))
 }
 
 #[cfg(test)]
@@ -117,7 +116,8 @@ mod tests {
 
     #[test]
     fn o5_it_is_written_only_when_it_differs() {
-        let set = |value: Json| Some(json!({"metadata": {"uid": "u", "annotations": {ANNOTATION: value}}}));
+        let set =
+            |value: Json| Some(json!({"metadata": {"uid": "u", "annotations": {SOURCE_VERSIONS: value}}}));
         let cases = [
             (None, None, None),
             (Some("x"), Some("x"), None),

@@ -1,23 +1,23 @@
 //! Reads and writes of the target Secret.
 
+use coffer_model::annotations::{HASH_ANNOTATION, key_changes};
+use coffer_model::secret::Secret;
+use coffer_model::{Object, hash};
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_runtime::events::Severity;
 
 use super::controller::Controller;
 use super::machine::{self, Ending, Step};
-use super::origin;
 use super::provenance::{self, Provenance, Refresh};
 use super::refresh::{End, failed};
-use super::release;
 use super::spec::{CreationPolicy, ExternalSecret, Spec};
 use super::takeover::{self, Blocked, NothingOmitted, Replaceable};
 use super::target::{self, Refusal, Wanted};
 use super::template::Rendered;
 use super::unmatched::Unmatched;
+use super::{origin, release};
 use crate::generator::Delivery;
-use crate::secret::Secret;
-use crate::{hash, key_changes, wire};
 
 /// What a refresh has for the Secret.
 pub(super) struct Fetched<'a> {
@@ -116,7 +116,7 @@ impl Controller {
         current: &Secret,
     ) -> Result<(), End> {
         let mut wanted = current.clone();
-        let hash = current.annotation(target::HASH_ANNOTATION).map(str::to_owned);
+        let hash = current.annotation(HASH_ANNOTATION).map(str::to_owned);
         let hash = hash
             .or_else(|| target::written_hash(object, current))
             .unwrap_or_else(|| hash::data_hash(&current.data));
@@ -283,7 +283,7 @@ impl Controller {
     ) -> Result<String, End> {
         let current = replaced.as_ref().map(Replaceable::secret);
         let (api, manager) = (&self.shared.api, target::field_manager(object, current));
-        let (result, reason, text): (Result<wire::Object, _>, _, _) = match current {
+        let (result, reason, text): (Result<Object, _>, _, _) = match current {
             Some(current) if target::same(current, wanted) => {
                 return Ok(current.resource_version().to_owned());
             }

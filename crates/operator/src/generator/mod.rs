@@ -7,29 +7,20 @@ pub(crate) mod state;
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
+use coffer_model::eso::generator::{ClusterSpec, GROUP, GeneratorRef, VERSION};
+use coffer_model::{Object, eso};
 use coffer_providers::contract::Generator;
 use coffer_runtime::api::{ObjectKey, Resource};
 use parking_lot::Mutex;
-use serde::Deserialize;
 use serde_json::{Value as Json, json};
+
+use crate::shared::Shared;
 
 pub(crate) use self::record::Holder;
 pub(crate) use self::run::{Delivery, Run, Undelivered};
-use crate::shared::Shared;
 
-const GROUP: &str = "generators.external-secrets.io";
-const VERSION: &str = "v1alpha1";
 const CLUSTER_GENERATORS: Resource =
     Resource::cluster(GROUP, VERSION, "clustergenerators", "ClusterGenerator");
-
-/// A `generatorRef`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(crate) struct GeneratorRef {
-    pub(crate) api_version: String,
-    pub(crate) kind: String,
-    pub(crate) name: String,
-}
 
 /// A generator resource and its implementation.
 #[derive(Clone)]
@@ -75,9 +66,8 @@ pub(crate) async fn resolve(
             .ok_or_else(|| Unresolved::Unsupported(format!("{by} has unknown kind {kind}")))
     };
     let (generator, spec) = if reference.kind == CLUSTER_GENERATORS.kind {
-        let outer = read_spec(shared, &CLUSTER_GENERATORS, &key).await?;
-        let kind = outer["kind"].as_str().unwrap_or_default();
-        (find(kind, "ClusterGenerator")?, inner_spec(&outer, kind)?)
+        let outer: ClusterSpec = eso::decode_partly(&read_spec(shared, &CLUSTER_GENERATORS, &key).await?);
+        (find(&outer.kind, "ClusterGenerator")?, outer.into_inner().map_err(Unresolved::Failed)?)
     } else {
         let generator = find(&reference.kind, "generatorRef")?;
         let spec = read_spec(shared, &resource(generator.kind()), &key).await?;
@@ -86,20 +76,6 @@ pub(crate) async fn resolve(
     let resource =
         json!({"apiVersion": CLUSTER_GENERATORS.api_version(), "kind": generator.kind(), "spec": spec});
     Ok(Resolved { generator, resource })
-}
-
-impl GeneratorRef {
-    fn check_version(&self) -> Result<(), String> {
-        match self.api_version.split_once('/').unwrap_or(("", &self.api_version)) {
-            ("", "") | (GROUP, VERSION) => Ok(()),
-            (GROUP, _) => {
-                Err(format!("generatorRef references unknown GVK {}, Kind={}", self.api_version, self.kind))
-            }
-            (group, _) => {
-                Err(format!("generatorRef may only reference the generators group, but got {group}"))
-            }
-        }
-    }
 }
 
 fn implementation(shared: &Shared, kind: &str) -> Option<Arc<dyn Generator>> {
@@ -114,7 +90,7 @@ fn resource(kind: &'static str) -> Resource {
 }
 
 async fn read_spec(shared: &Shared, resource: &Resource, key: &ObjectKey) -> Result<Json, Unresolved> {
-    match shared.api.get::<crate::wire::Object>(resource, key).await {
+    match shared.api.get::<Object>(resource, key).await {
         Ok(Some(object)) if let Some(problem) = object.problem => {
             Err(Unresolved::Failed(problem.to_string()))
         }
@@ -122,14 +98,4 @@ async fn read_spec(shared: &Shared, resource: &Resource, key: &ObjectKey) -> Res
         Ok(_) => Err(Unresolved::Failed(format!("{}.{GROUP} {:?} not found", resource.kind, key.name))),
         Err(error) => Err(Unresolved::Failed(error.to_string())),
     }
-}
-
-/// The spec that a ClusterGenerator holds under `passwordSpec`, `sshKeySpec` and so on.
-fn inner_spec(outer: &Json, kind: &str) -> Result<Json, Unresolved> {
-    let field = format!("{kind}Spec");
-    let mut specs = outer["generator"].as_object().into_iter().flatten();
-    let spec = specs.find(|(name, _)| name.eq_ignore_ascii_case(&field)).map(|(_, spec)| spec.clone());
-    spec.ok_or_else(|| {
-        Unresolved::Failed(format!("invalid ClusterGenerator: when kind is {kind}, {field} must be set"))
-    })
 }

@@ -1,5 +1,8 @@
 //! A GeneratorState: the durable record of one credential that has to be revoked.
 
+use coffer_model::eso::external_secret::Manifest;
+use coffer_model::eso::generator::{GROUP, VERSION};
+use coffer_model::{Object, hash};
 use coffer_runtime::api::Resource;
 use coffer_runtime::events::Reference;
 use coffer_runtime::informer::Kept;
@@ -7,9 +10,8 @@ use coffer_types::time::{Timestamp, rfc3339};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
-use super::{GROUP, VERSION};
-use crate::external_secret::spec::{ExternalSecret, Manifest};
-use crate::{hash, wire};
+use crate::external_secret::spec::ExternalSecret;
+use crate::wire;
 
 pub(crate) const GENERATOR_STATES: Resource =
     Resource::namespaced(GROUP, VERSION, "generatorstates", "GeneratorState");
@@ -40,7 +42,7 @@ impl Holder {
     pub(crate) fn target_of(object: &ExternalSecret) -> Self {
         let name = object.target().name;
         match object.spec.as_ref().ok().and_then(|spec| spec.target.manifest.as_deref().cloned()) {
-            Some(Manifest { api_version, kind }) => Self::Object { api_version, kind, name },
+            Some(Manifest { api_version, kind, .. }) => Self::Object { api_version, kind, name },
             None => Self::Secret(name),
         }
     }
@@ -63,7 +65,7 @@ pub(super) struct Note {
 }
 
 impl Note {
-    pub(super) fn of(object: &wire::Object) -> Option<Self> {
+    pub(super) fn of(object: &Object) -> Option<Self> {
         serde_json::from_str(object.metadata.annotations.as_ref()?.get(NOTE)?).ok()
     }
 }
@@ -80,7 +82,7 @@ pub(crate) struct State {
 }
 
 impl State {
-    pub(super) fn of(object: &wire::Object) -> Self {
+    pub(super) fn of(object: &Object) -> Self {
         let (metadata, note) = (&object.metadata, Note::of(object));
         let issued = note.as_ref().and_then(|note| note.issued.parse().ok());
         let has = |key: &str| metadata.annotations.as_ref().is_some_and(|all| all.contains_key(key));
@@ -96,9 +98,9 @@ impl State {
     }
 }
 
-pub(crate) fn keep(object: wire::Object) -> Option<Kept<State>> {
+pub(crate) fn keep(object: Object) -> Option<Kept<State>> {
     let state = State::of(&object);
-    object.keep(state)
+    wire::keep(object, state)
 }
 
 /// The label that the states of one generator entry share, as ESO computes it.

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::Object;
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::Reference;
@@ -21,8 +22,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::Resolved;
 use super::record::{self, GENERATOR_STATES, Holder, LEFT, Note, State, UNCONFIRMED};
+use crate::schedule;
 use crate::shared::{FIELD_MANAGER, Shared};
-use crate::{schedule, wire};
 
 /// What became of the values of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -230,10 +231,10 @@ impl Run {
     }
 
     /// The states of `key` that the owner has, read past the cache, which may not have the newest one yet.
-    pub(crate) async fn states(&self, key: &str) -> Result<Vec<wire::Object>, ApiError> {
+    pub(crate) async fn states(&self, key: &str) -> Result<Vec<Object>, ApiError> {
         #[derive(Deserialize)]
         struct List {
-            items: Vec<wire::Object>,
+            items: Vec<Object>,
         }
         if !self.shared.options.generator_state {
             return Ok(Vec::new());

@@ -13,20 +13,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::eso::external_secret::Manifest;
+use coffer_model::eso::generator::StateStatus;
+use coffer_model::{Object, eso};
 use coffer_runtime::api::{ApiError, ObjectKey, Preconditions, SECRETS};
 use coffer_runtime::queue::{Outcome, Work};
-use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
 use super::record::{FINALIZER, Holder, NOTE, Note};
-pub(crate) use super::record::{GENERATOR_STATES, State, keep};
 use super::{Resolved, implementation};
-use crate::external_secret::spec::{Condition, CreationPolicy, Manifest, Spec};
-use crate::external_secret::status::{conditions_json, set_condition};
+use crate::external_secret::spec::{CreationPolicy, Spec};
+use crate::external_secret::status::set_condition;
 use crate::push_secret::PUSH_SECRETS;
 use crate::shared::{FIELD_MANAGER, Shared};
-use crate::wire;
+
+pub(crate) use super::record::{GENERATOR_STATES, State, keep};
 
 /// How often the Secrets that a revocation needs are brought up to date in memory.
 const LOGIN_REFRESH: Duration = Duration::from_secs(300);
@@ -42,7 +44,7 @@ pub(crate) async fn reconcile(shared: Arc<Shared>, work: Work<ObjectKey>) -> Out
 }
 
 async fn step(shared: &Shared, key: &ObjectKey) -> Result<Outcome, ApiError> {
-    let Some(object) = shared.api.get::<wire::Object>(&GENERATOR_STATES, key).await? else {
+    let Some(object) = shared.api.get::<Object>(&GENERATOR_STATES, key).await? else {
         return Ok(Outcome::Done);
     };
     let case = Case { shared, key, object: &object };
@@ -58,7 +60,7 @@ async fn step(shared: &Shared, key: &ObjectKey) -> Result<Outcome, ApiError> {
 struct Case<'a> {
     shared: &'a Shared,
     key: &'a ObjectKey,
-    object: &'a wire::Object,
+    object: &'a Object,
 }
 
 impl Case<'_> {
@@ -127,7 +129,7 @@ impl Case<'_> {
             Some(holder) if self.is_wanted(holder).await => false,
             Some(Holder::Secret(name)) => api.get::<IgnoredAny>(&SECRETS, &key(name)).await?.is_none(),
             Some(Holder::Object { api_version, kind, name }) => {
-                let kind = Manifest { api_version: api_version.clone(), kind: kind.clone() };
+                let kind = Manifest::new(api_version, kind);
                 match self.shared.kinds.get(api, &kind, &key(name)).await {
                     Err(error) if error.is_not_found() => true,
                     result => result?.1.is_none(),
@@ -246,13 +248,9 @@ impl Case<'_> {
     }
 
     async fn report(&self, reason: &str, message: &str) -> Result<(), ApiError> {
-        let old = Vec::<Condition>::deserialize(&self.object.status["conditions"]).unwrap_or_default();
+        let old = eso::decode_partly::<StateStatus>(&self.object.status).conditions;
         let new = set_condition(&old, "Ready", (false, reason, message), self.shared.clock.now());
-        if old == new {
-            Ok(())
-        } else {
-            self.patch(json!({"status": {"conditions": conditions_json(&new)}})).await
-        }
+        if old == new { Ok(()) } else { self.patch(json!({"status": {"conditions": new}})).await }
     }
 
     async fn set_finalizer(&self, wanted: bool) -> Result<Outcome, ApiError> {

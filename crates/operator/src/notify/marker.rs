@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::annotations::NOTIFIED;
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::queue::{Outcome, QueueConfig, Work, WorkQueue};
 use futures::StreamExt as _;
@@ -12,8 +13,8 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
+use super::matching;
 use super::message::Change;
-use super::{ANNOTATION, matching};
 use crate::external_secret::spec::ExternalSecret;
 use crate::shared::{EXTERNAL_SECRETS, FIELD_MANAGER, Shared};
 
@@ -108,7 +109,7 @@ impl Marker {
         let object = self.shared.caches.external_secrets.get(key);
         let Some(object) = object.filter(|object| self.may_refresh(object)) else { return true };
         let now = self.shared.clock.now().to_string();
-        let patch = json!({"metadata": {"uid": object.uid, "annotations": {ANNOTATION: now}}});
+        let patch = json!({"metadata": {"uid": object.uid, "annotations": {NOTIFIED: now}}});
         let response: Result<IgnoredAny, _> =
             self.shared.api.merge_patch(&EXTERNAL_SECRETS, key, "", &patch, FIELD_MANAGER).await;
         match response {

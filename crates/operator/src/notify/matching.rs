@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use coffer_model::eso::store::StoreKey;
 use coffer_providers::contract::Find;
 use coffer_providers::strategies::compile_name;
 use coffer_types::time::Timestamp;
@@ -11,7 +12,6 @@ use serde_json::Value as Json;
 
 use super::message::{Change, Origin, text};
 use crate::external_secret::spec::{ExternalSecret, Source, Spec};
-use crate::store::StoreKey;
 use crate::store::spec::Store;
 
 /// The length of the hyphen and the random characters that end the ARN of a secret.

@@ -1,6 +1,6 @@
 //! Refresh on notification: an HTTP endpoint for the change events of external stores.
 //!
-//! A message names remote keys and is never a source of values. Any replica accepts it and sets [`ANNOTATION`] on
+//! A message names remote keys and is never a source of values. Any replica accepts it and sets `coffer.dev/notified-at` on
 //! the ExternalSecrets that read those keys. The leader treats that like any edit, so it bypasses shared reads,
 //! and the request survives a failover.
 
@@ -34,8 +34,6 @@ use crate::shared::Shared;
 
 /// The endpoint's path.
 pub const PATH: &str = "/notify";
-/// The time of the last notification about an ExternalSecret. It is not copied to the target.
-pub(crate) const ANNOTATION: &str = "coffer.dev/notified-at";
 /// An event has a few kilobytes; this leaves room for a batch.
 const BODY_LIMIT: usize = 256 * 1024;
 

@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL, SOURCE_VERSIONS};
 use serde_json::Value as Json;
 
-use crate::external_secret::target::{HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL};
-use crate::external_secret::{origin, unmatched, versions};
+use crate::external_secret::{origin, unmatched};
 
 /// Metadata that only the operator reads.
 const BOOKKEEPING: [&str; 7] = [
     HASH_ANNOTATION,
     MANAGED_LABEL,
     OWNER_LABEL,
-    versions::ANNOTATION,
-    crate::key_changes::ANNOTATION,
+    SOURCE_VERSIONS,
+    coffer_model::annotations::key_changes::ANNOTATION,
     origin::TAKEN_OVER,
     origin::HANDED_TO,
 ];

@@ -7,6 +7,7 @@ mod difference;
 mod push;
 mod rehearse;
 
+use coffer_model::Object;
 use coffer_runtime::api::{Api, ApiError, NAMESPACES, Resource, SECRETS};
 use coffer_runtime::events;
 use coffer_runtime::informer::{Informer, Kept, Source};
@@ -16,11 +17,13 @@ use kube::runtime::watcher::{self, Event};
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 
-pub use self::push::{Action, Effect, PushEntry};
 use crate::external_secret::spec::ExternalSecret;
 use crate::shared::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES, Shared};
 use crate::watches::{keep_namespace, keep_secret, keep_store};
-use crate::{OperatorConfig, Options, wire};
+use crate::wire::{self, Detail};
+use crate::{OperatorConfig, Options};
+
+pub use self::push::{Action, Effect, PushEntry};
 
 /// What the operator would do to one target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -119,7 +122,7 @@ pub fn run(mut config: OperatorConfig, options: Options) -> BoxFuture<'static, R
 
 async fn list_all(shared: &Shared, namespace: &str) -> Result<(), ApiError> {
     let caches = &shared.caches;
-    let keep = |object: wire::Object| {
+    let keep = |object: Object| {
         ExternalSecret::from_wire(object, None, Some(&shared.engine)).map(ExternalSecret::into_kept)
     };
     list(shared, &EXTERNAL_SECRETS, namespace, &caches.external_secrets, keep).await?;
@@ -136,14 +139,15 @@ async fn list_all(shared: &Shared, namespace: &str) -> Result<(), ApiError> {
 }
 
 /// Fills `cache` once, without retrying or watching.
-async fn list<T, const METADATA_ONLY: bool>(
+async fn list<T>(
     shared: &Shared,
     resource: &Resource,
     namespace: &str,
     cache: &Informer<T>,
-    keep: impl Fn(wire::Object<METADATA_ONLY>) -> Option<Kept<T>>,
+    keep: impl Fn(Object) -> Option<Kept<T>>,
 ) -> Result<(), ApiError> {
-    let Source { plural, mut events } = wire::Object::watch(shared.api.client(), resource, namespace);
+    let detail = if [SECRETS, NAMESPACES].contains(resource) { Detail::Metadata } else { Detail::Whole };
+    let Source { plural, mut events } = wire::watch(shared.api.client(), resource, namespace, detail);
     let mut listed = Vec::new();
     let error: ApiError = loop {
         match events.next().await {

@@ -1,5 +1,6 @@
 //! The part of the plan that covers PushSecrets.
 
+use coffer_model::Object;
 use coffer_providers::contract::Address;
 use coffer_runtime::api::{ApiError, NAMESPACES, SECRETS};
 use coffer_runtime::informer::Informer;
@@ -11,7 +12,6 @@ use crate::object::kept;
 use crate::push_secret::{PUSH_SECRETS, PushSecret, rehearse};
 use crate::shared::{CLUSTER_SECRET_STORES, Shared};
 use crate::watches::{keep_namespace, keep_secret, keep_store};
-use crate::wire;
 
 /// What the operator would do at one address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -87,7 +87,7 @@ pub(super) async fn run(
         return Ok(Vec::new());
     }
     let cache = Informer::default();
-    let keep = |object: wire::Object| kept(&object.into_json(), PushSecret::parse);
+    let keep = |object: Object| kept(&object.into_json(), PushSecret::parse);
     match list(shared, &PUSH_SECRETS, namespace, &cache, keep).await {
         // The CRD is optional.
         Err(error) if error.is_not_found() => return Ok(Vec::new()),

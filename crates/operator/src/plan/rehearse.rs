@@ -3,6 +3,8 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use coffer_model::eso::store::StoreKey;
+use coffer_model::secret::Secret;
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Scope, SecretMap};
 use coffer_runtime::api::SECRETS;
@@ -13,22 +15,18 @@ use tokio::sync::OnceCell;
 
 use super::{Entry, Verdict, difference};
 use crate::external_secret::assemble::{assemble, resolve_generators};
-use crate::external_secret::budgeted;
-use crate::external_secret::delete;
-use crate::external_secret::generic::{self, Kinds, render::Inputs};
+use crate::external_secret::generic::render::Inputs;
+use crate::external_secret::generic::{self, Kinds};
 use crate::external_secret::machine::{self, Ending, Snapshot, Step, Why};
-use crate::external_secret::origin;
 use crate::external_secret::provenance::Provenance;
 use crate::external_secret::sources::TemplateSources;
 use crate::external_secret::spec::{CreationPolicy, ExternalSecret, Spec};
 use crate::external_secret::takeover::{self, Blocked};
-use crate::external_secret::target;
 use crate::external_secret::unmatched::Unmatched;
+use crate::external_secret::{budgeted, delete, origin, target, template};
 use crate::generator::Unresolved;
 use crate::reads::WINDOW;
-use crate::secret::Secret;
 use crate::shared::Shared;
-use crate::store::StoreKey;
 
 const NOT_MANAGED: &str =
     "this operator would ignore it; see --controller-class and --enable-cluster-store-reconciler";
@@ -185,9 +183,12 @@ impl Case<'_> {
             template
                 .check(target.manifest.as_ref().is_none_or(|kind| kind.is_secret()))
                 .map_err(unsupported)?;
-            template
-                .check_syntax(&self.shared.engine.with_meter(&Meter::default()), &self.sources)
-                .map_err(unknown)?;
+            template::check_syntax(
+                template,
+                &self.shared.engine.with_meter(&Meter::default()),
+                &self.sources,
+            )
+            .map_err(unknown)?;
         }
         let out_of_date = self.is_out_of_date();
         if !out_of_date && !self.spec.is_periodic() {

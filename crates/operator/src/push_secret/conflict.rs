@@ -1,12 +1,12 @@
 //! Finds other PushSecrets that write to an address. It reads only the cache.
 
+use coffer_model::eso::push_secret::{Entry, UpdatePolicy};
 use coffer_providers::contract::Found;
 use coffer_runtime::informer::Informer;
 
 use super::ledger::{Location, Record};
 use super::ownership::{Rules, Standing};
 use super::review::is_rival;
-use super::spec::{Entry, UpdatePolicy};
 use super::{ADOPT, PushSecret};
 
 /// Why another PushSecret keeps `object` from writing to `location`, where the store has `found`.

@@ -4,6 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::eso::push_secret::{Spec, UpdatePolicy};
+use coffer_model::eso::store::StoreKey;
 use coffer_providers::budget::Budget;
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::{Reference, Severity};
@@ -24,20 +26,17 @@ use super::ownership::Standing;
 use super::remote::STOPPING;
 use super::review::is_rival;
 use super::source::{self, GENERATOR_STATE_KEY};
-use super::spec::{Spec, UpdatePolicy};
 use super::sync::{Attempt, Finished, SOURCE_DELETED};
 use super::{PUSH_SECRETS, PushSecret, SYNCED_IF_NOT_EXISTS, interval};
 use crate::access::SecretMeta;
-use crate::cluster;
-use crate::external_secret::status::{conditions_json, set_condition};
+use crate::external_secret::status::set_condition;
 use crate::generator::{Delivery, Holder, Run, Undelivered};
 use crate::metrics::KindMetrics;
-use crate::object::{FIELD_MANAGER, Meta, finalizer_patch, kept, retry};
-use crate::shared::{CLUSTER_SECRET_STORES, SECRET_STORES, Shared};
-use crate::shutdown;
-use crate::store::StoreKey;
+use crate::object::{Meta, finalizer_patch, kept, retry};
+use crate::shared::{CLUSTER_SECRET_STORES, FIELD_MANAGER, SECRET_STORES, Shared};
 use crate::store::spec::Store;
 use crate::watches::Watches;
+use crate::{cluster, shutdown};
 
 pub(super) const FINALIZER: &str = "pushsecret.externalsecrets.io/finalizer";
 /// Keeps a store until the PushSecrets that must delete from it are gone.
@@ -57,7 +56,7 @@ enum Task {
 
 impl Task {
     fn tenant(&self) -> u64 {
-        crate::hash::digest(match self {
+        coffer_model::hash::digest(match self {
             Self::Push(key) => &key.namespace,
             Self::StoreFinalizer(key) => &key.namespace,
         })
@@ -435,9 +434,9 @@ impl Controller {
             }
             Ok(finished @ (Finished::Pushed | Finished::NoSource)) => {
                 let message = match spec.update_policy {
-                    UpdatePolicy::Replace if !attempt.skipped => "PushSecret synced successfully",
-                    UpdatePolicy::Replace => KEPT,
                     UpdatePolicy::IfNotExists => SYNCED_IF_NOT_EXISTS,
+                    _ if attempt.skipped => KEPT,
+                    _ => "PushSecret synced successfully",
                 };
                 let message = if matches!(finished, Finished::NoSource) {
                     self.event(&object.meta, Severity::Warning, "NoSource", NO_SOURCE);
@@ -495,11 +494,7 @@ impl Controller {
         for condition in &conditions {
             self.metrics.condition(&meta.name, &meta.namespace, condition);
         }
-        if conditions == object.status.conditions {
-            json!({})
-        } else {
-            json!({"conditions": conditions_json(&conditions)})
-        }
+        if conditions == object.status.conditions { json!({}) } else { json!({"conditions": conditions}) }
     }
 
     /// Caches a response of the API server. With an outdated status, the next reconcile would run a generator again.

@@ -4,6 +4,9 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
 
+use coffer_model::eso::push_secret::{
+    BUNDLE_REWRITE, Conversion, DataTo, Entry, Rewrite, Route, Spec, StoreRef,
+};
 use coffer_providers::budget;
 use coffer_providers::contract::{Found, SecretMap, SourceSecret};
 use coffer_template::{Data, Engine, Limit, Meter, MissingKey, Regexp};
@@ -12,7 +15,6 @@ use coffer_types::go::quote::go_quote;
 use regex::{Captures, Regex};
 
 use super::ownership::Step;
-use super::spec::{BUNDLE_REWRITE, Conversion, DataTo, Entry, Rewrite, Route, Spec, StoreRef};
 
 /// An entry, with the data in which its `secretKey` is looked up.
 pub(super) struct Write<'a> {
@@ -25,9 +27,11 @@ impl<'d> Write<'d> {
     pub(super) fn new(entry: &Entry, data: &'d SecretMap) -> Result<Self, String> {
         let data = match entry.conversion_strategy {
             Conversion::None => Cow::Borrowed(data),
-            conversion if data.keys().all(|key| conversion.key(key) == key.as_str()) => Cow::Borrowed(data),
+            conversion if data.keys().all(|key| converted(conversion, key) == key.as_str()) => {
+                Cow::Borrowed(data)
+            }
             conversion => {
-                let keys = conversion.keys(data);
+                let keys = converted_keys(conversion, data);
                 select(
                     data,
                     keys.map_err(|error| format!("could not apply conversion strategy to keys: {error}"))?,
@@ -48,7 +52,7 @@ impl<'d> Write<'d> {
     /// Pays for the copies that this write holds.
     fn charged(self, meter: &Meter) -> Result<Self, Limit> {
         let data = if let Cow::Owned(data) = &self.data { budget::size(data) } else { 0 };
-        let metadata = self.entry.metadata.as_ref().map_or(Ok(0), crate::tree::measure);
+        let metadata = self.entry.metadata.as_ref().map_or(Ok(0), coffer_model::tree::measure);
         let size = data
             + self.entry.route.remote_ref.remote_key.len()
             + metadata.map_err(|_| meter.exceed(Limit::Data))?;
@@ -111,11 +115,11 @@ pub(super) fn expand<'a>(
     for (index, rule) in rules.enumerate() {
         let failed = |error| format!("failed to expand dataTo: dataTo[{index}]: {error}");
         for write in expand_rule(rule, data, engine).map_err(failed)? {
-            let Route { secret_key, remote_ref } = &write.entry.route;
+            let Route { secret_key, remote_ref, .. } = &write.entry.route;
             let source = if secret_key.is_empty() {
                 "(bundle)".into()
             } else {
-                rule.conversion_strategy.key(secret_key)
+                converted(rule.conversion_strategy, secret_key)
             };
             if let Some(other) =
                 origins.insert(remote_ref.remote_key.clone(), format!("dataTo[{index}]:{source}"))
@@ -129,7 +133,7 @@ pub(super) fn expand<'a>(
             if !spec
                 .data
                 .iter()
-                .any(|entry| entry.conversion_strategy.key(secret_key) == entry.route.secret_key)
+                .any(|entry| converted(entry.conversion_strategy, secret_key) == entry.route.secret_key)
             {
                 writes.push(write);
             }
@@ -154,8 +158,8 @@ pub(super) fn matching<'a>(
     meter: &Meter,
 ) -> Result<BTreeMap<String, &'a str>, String> {
     meter.spend(KEY_STEPS * data.len())?;
-    let mut keys =
-        rule.conversion_strategy.keys(data).map_err(|error| format!("conversion failed: {error}"))?;
+    let mut keys = converted_keys(rule.conversion_strategy, data)
+        .map_err(|error| format!("conversion failed: {error}"))?;
     let filter = Regexp::new(meter, &rule.filter.regexp).map_err(|error| {
         format!("match failed: failed to compile regexp pattern {}: {error}", go_quote(&rule.filter.regexp))
     })?;
@@ -232,7 +236,7 @@ const KEY_TOO_LONG: &str = "the result is longer than 4096 bytes";
 
 fn check_destinations(writes: &[Write<'_>]) -> Result<(), String> {
     let mut sources = HashMap::new();
-    for Route { secret_key, remote_ref } in writes.iter().map(|write| &write.entry.route) {
+    for Route { secret_key, remote_ref, .. } in writes.iter().map(|write| &write.entry.route) {
         if let Some(first) = sources.insert(remote_ref, secret_key) {
             let mut destination = go_quote(&remote_ref.remote_key);
             if !remote_ref.property.is_empty() {
@@ -251,27 +255,28 @@ fn select(data: &SecretMap, keys: BTreeMap<String, &str>) -> Cow<'static, Secret
     Cow::Owned(keys.into_iter().map(|(converted, original)| (converted, data[original].clone())).collect())
 }
 
-impl Conversion {
-    fn key(self, key: &str) -> Cow<'_, str> {
-        static ESCAPE: LazyLock<Regex> =
-            LazyLock::new(|| Regex::new("_U([0-9a-fA-F]{4,5})_").expect("a valid pattern"));
-        match self {
-            Self::None => key.into(),
-            Self::ReverseUnicode => ESCAPE.replace_all(key, |escape: &Captures<'_>| {
-                let character = u32::from_str_radix(&escape[1], 16).ok().and_then(char::from_u32);
-                character.unwrap_or(char::REPLACEMENT_CHARACTER).to_string()
-            }),
-        }
+fn converted(conversion: Conversion, key: &str) -> Cow<'_, str> {
+    static ESCAPE: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new("_U([0-9a-fA-F]{4,5})_").expect("a valid pattern"));
+    if conversion != Conversion::ReverseUnicode {
+        return key.into();
     }
+    ESCAPE.replace_all(key, |escape: &Captures<'_>| {
+        let character = u32::from_str_radix(&escape[1], 16).ok().and_then(char::from_u32);
+        character.unwrap_or(char::REPLACEMENT_CHARACTER).to_string()
+    })
+}
 
-    /// The original keys by their converted form.
-    fn keys(self, data: &SecretMap) -> Result<BTreeMap<String, &str>, String> {
-        let mut keys = BTreeMap::new();
-        for original in data.keys() {
-            if keys.insert(self.key(original).into_owned(), original.as_str()).is_some() {
-                return Err(format!("secret name collision during conversion: {}", self.key(original)));
-            }
+/// The original keys by their converted form.
+fn converted_keys(conversion: Conversion, data: &SecretMap) -> Result<BTreeMap<String, &str>, String> {
+    let mut keys = BTreeMap::new();
+    for original in data.keys() {
+        if keys.insert(converted(conversion, original).into_owned(), original.as_str()).is_some() {
+            return Err(format!(
+                "secret name collision during conversion: {}",
+                converted(conversion, original)
+            ));
         }
-        Ok(keys)
     }
+    Ok(keys)
 }

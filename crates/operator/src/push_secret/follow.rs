@@ -3,11 +3,11 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
+use coffer_model::eso::push_secret::SecretSource;
 use coffer_runtime::api::ObjectKey;
 use parking_lot::Mutex;
 
 use super::PushSecret;
-use super::spec::SecretSource;
 
 /// The least time from one push to the next that its source causes. It bounds the calls for a busy source, and
 /// for a PushSecret that leads back to its own source.

@@ -5,14 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coffer_model::eso::push_secret::Entry;
+use coffer_model::hash;
 use coffer_providers::contract::Found;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::ledger::{Location, Record};
 use super::ownership::{Rules, Standing, Step};
-use super::spec::Entry;
-use crate::hash;
 
 const FORCE_SYNC: [&str; 2] = ["force-sync", "external-secrets.io/force-sync"];
 

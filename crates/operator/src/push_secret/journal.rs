@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use coffer_model::Object;
 use coffer_runtime::api::ApiError;
 use serde_json::{Value as Json, json};
 
@@ -10,8 +11,8 @@ use super::controller::{Controller, FINALIZER};
 use super::ledger::{Key, Ledger, Record};
 use super::review::Want;
 use super::{PUSH_SECRETS, PushSecret};
-use crate::object::{FIELD_MANAGER, merge_diff};
-use crate::wire;
+use crate::object::merge_diff;
+use crate::shared::FIELD_MANAGER;
 
 /// Each conflict means another write to the object. After so many, the reconcile is retried instead.
 const CONFLICTS: usize = 5;
@@ -52,7 +53,7 @@ impl<'a> Journal<'a> {
     pub(super) async fn reload(&mut self) -> Result<(), ApiError> {
         let meta = &self.current.meta;
         let found = self.controller.shared.look_up(&PUSH_SECRETS, &meta.key()).await?;
-        let found = found.map(wire::Object::into_json);
+        let found = found.map(Object::into_json);
         let found = found.filter(|found| found["metadata"]["uid"] == meta.uid.as_str()).ok_or_else(gone)?;
         self.accept(&found);
         Ok(())
@@ -105,7 +106,7 @@ impl<'a> Journal<'a> {
         }
         let patch = json!({"metadata": {"uid": meta.uid, "resourceVersion": meta.resource_version}, "status": status});
         let api = &self.controller.shared.api;
-        let written: wire::Object =
+        let written: Object =
             api.merge_patch(&PUSH_SECRETS, &meta.key(), "status", &patch, FIELD_MANAGER).await?;
         self.accept(&written.into_json());
         Ok(())

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coffer_model::eso::push_secret::{Entry, Pushed, UpdatePolicy};
 use coffer_providers::contract::{Address, Found};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::generated::Origin;
 use super::ownership::{Standing, differs};
-use super::spec::{Entry, Pushed, UpdatePolicy};
 
 /// The member of an entry's `metadata` that holds its records. Upstream's CRD keeps unknown fields only there.
 const RECORDS: &str = "coffer.dev/receipts";
@@ -344,7 +344,7 @@ fn encode_entry(records: &[&Record]) -> Entry {
 fn without_records(entry: &Entry) -> Entry {
     let mut members = entry.metadata.as_ref().and_then(Json::as_object).cloned().unwrap_or_default();
     members.remove(RECORDS);
-    Entry { metadata: (!members.is_empty()).then_some(Json::Object(members)), ..entry.clone() }
+    entry.with_metadata((!members.is_empty()).then_some(Json::Object(members)))
 }
 
 #[cfg(test)]

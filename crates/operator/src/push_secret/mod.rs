@@ -17,29 +17,27 @@ mod remote;
 mod review;
 mod seed;
 mod source;
-pub(crate) mod spec;
 mod survey;
 mod sync;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::eso::push_secret::{DeletionPolicy, Spec, Status, StoreRef, UpdatePolicy, store_id};
 use coffer_runtime::api::Resource;
 use coffer_types::go::duration;
 use coffer_types::time::Timestamp;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
-pub use offline::{Rendered, render};
-pub(crate) use rehearse::rehearse;
-
-use crate::external_secret::spec::Condition;
+use self::generated::Origin;
+use self::ledger::{Ledger, Location, Record};
+use self::ownership::{Rules, Standing};
 use crate::object::{ADOPT, Meta};
 use crate::store::spec::Store;
-use generated::Origin;
-use ledger::{Ledger, Location, Record};
-use ownership::{Rules, Standing};
-use spec::{DeletionPolicy, Pushed, Spec, StoreRef, UpdatePolicy, store_id};
+
+pub use offline::{Rendered, render};
+pub(crate) use rehearse::rehearse;
 
 pub(crate) const PUSH_SECRETS: Resource =
     Resource::namespaced("external-secrets.io", "v1alpha1", "pushsecrets", "PushSecret");
@@ -60,15 +58,6 @@ pub(crate) struct PushSecret {
     /// Present if the source is a generator.
     origin: Option<Origin>,
     created: Option<Timestamp>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Status {
-    refresh_time: Option<String>,
-    synced_resource_version: String,
-    synced_push_secrets: Pushed,
-    conditions: Vec<Condition>,
 }
 
 impl PushSecret {
@@ -175,12 +164,13 @@ impl PushSecret {
     fn uses(&self, store: &Store) -> bool {
         let mut references = self.spec.iter().flat_map(|spec| &spec.secret_store_refs);
         (store.key.cluster || store.key.namespace == self.meta.namespace)
-            && (references.any(|reference| reference.matches_name(store) || reference.matches_labels(store))
-                || self.status.synced_push_secrets.contains_key(&store_id(&store.key)))
+            && (references.any(|reference| {
+                reference.matches_name(&store.key) || reference.matches_labels(&store.key, &store.labels)
+            }) || self.status.synced_push_secrets.contains_key(&store_id(&store.key)))
     }
 
     fn version(&self) -> String {
-        crate::hash::synced_version(self.meta.generation, &self.meta.labels, &self.meta.annotations)
+        coffer_model::hash::synced_version(self.meta.generation, &self.meta.labels, &self.meta.annotations)
     }
 
     /// The time until the next push: zero if it is due, `None` if only a change causes one.
@@ -222,7 +212,7 @@ fn unverifiable(subject: impl std::fmt::Display) -> String {
 }
 
 fn parse_spec(object: &Json) -> Result<Spec, String> {
-    crate::tree::check(object)?;
+    coffer_model::tree::check(object)?;
     let spec = Spec::deserialize(&object["spec"]).map_err(|error| format!("invalid spec: {error}"))?;
     spec.validate()?;
     Ok(spec)

@@ -1,11 +1,11 @@
 //! Renders a PushSecret without a cluster or a store.
 
+use coffer_model::eso::push_secret::StoreRef;
 use coffer_providers::contract::{Push, PushRef, SecretMap, SourceSecret};
 use coffer_template::{Engine, Meter};
 use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 
-use super::spec::StoreRef;
 use super::{entries, parse_spec, source};
 use crate::TemplateSources;
 

@@ -68,7 +68,7 @@ pub(super) fn is_shown(meta: &Meta) -> bool {
 
 /// Reads the earlier states of the object, back to the start of its deletion.
 async fn recall(api: &Api, meta: &Meta) -> Result<Cascade, ApiError> {
-    let objects: kube::Api<wire::Object> =
+    let objects: kube::Api<wire::Watched> =
         informer::dynamic(api.client().clone(), &PUSH_SECRETS, &meta.namespace);
     let mut version = meta.resource_version.clone();
     for _ in 0..STATES {

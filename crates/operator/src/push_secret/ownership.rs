@@ -40,12 +40,12 @@
 //! | The value is absent | forget |
 //! | Otherwise | leave |
 
+use coffer_model::eso::push_secret::{Entry, UpdatePolicy};
 use coffer_providers::contract::Found;
 use serde::{Deserialize, Serialize};
 
 use super::ledger::{Location, Record};
 use super::seed::Seed;
-use super::spec::{Entry, UpdatePolicy};
 
 /// How a PushSecret relates to an address, from the weakest claim to the strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -120,42 +120,38 @@ impl Rules {
     }
 
     pub(super) fn after_reading(self, prior: Option<Standing>, found: Found) -> Step {
-        let step = if self.is_entitled(prior) { write(prior) } else { self.policy.step(prior, found) };
+        let step = if self.is_entitled(prior) { write(prior) } else { step_under(self.policy, prior, found) };
         let adopts = prior < Some(Standing::Legacy) && found == Found::Unknown;
         let may_inherit = prior.is_some() || !self.has_pushed;
         match step {
             Step::Write(_) if self.keeps && prior == Some(Standing::Legacy) && found == Found::Unknown => {
                 Step::Skip(Standing::Legacy)
             }
-            Step::Write(_) if self.keeps && !adopts => UpdatePolicy::IfNotExists.step(prior, found),
+            Step::Write(_) if self.keeps && !adopts => step_under(UpdatePolicy::IfNotExists, prior, found),
             // Keeping what an earlier PushSecret generated destroys nothing.
             Step::Block if self.keeps && may_inherit && matches!(found, Found::Marked { .. }) => {
-                UpdatePolicy::IfNotExists.step(prior, found)
+                step_under(UpdatePolicy::IfNotExists, prior, found)
             }
             step => step,
         }
     }
 }
 
-impl UpdatePolicy {
-    fn step(self, prior: Option<Standing>, found: Found) -> Step {
-        use Standing::{Created, Equal, Intended, Skipped, Uncertain};
-        use UpdatePolicy::{IfNotExists, Replace};
-        match (self, prior, found) {
-            (_, Some(standing), Found::Absent) if standing.is_receipt() => write(prior),
-            (_, _, Found::Absent) => Step::Create,
-            (_, _, Found::Unknown) if !prior.is_some_and(Standing::is_receipt) => Step::Unverifiable,
-            (IfNotExists, Some(Intended), Found::Equal | Found::Marked { equal: true }) => {
-                Step::Skip(Created)
-            }
-            (IfNotExists, _, _) => Step::Skip(prior.unwrap_or(Skipped)),
-            (Replace, None | Some(Skipped | Equal), Found::Marked { equal: true }) => Step::Write(Equal),
-            (Replace, Some(Intended | Uncertain), Found::Equal | Found::Marked { equal: true })
-            | (Replace, Some(Intended), Found::Marked { .. }) => write(prior),
-            (Replace, _, Found::Equal) => Step::Skip(Equal),
-            (Replace, Some(Equal), _) => write(prior),
-            (Replace, _, _) => Step::Block,
-        }
+fn step_under(policy: UpdatePolicy, prior: Option<Standing>, found: Found) -> Step {
+    use Standing::{Created, Equal, Intended, Skipped, Uncertain};
+    use UpdatePolicy::{IfNotExists, Replace};
+    match (policy, prior, found) {
+        (_, Some(standing), Found::Absent) if standing.is_receipt() => write(prior),
+        (_, _, Found::Absent) => Step::Create,
+        (_, _, Found::Unknown) if !prior.is_some_and(Standing::is_receipt) => Step::Unverifiable,
+        (IfNotExists, Some(Intended), Found::Equal | Found::Marked { equal: true }) => Step::Skip(Created),
+        (IfNotExists, _, _) => Step::Skip(prior.unwrap_or(Skipped)),
+        (Replace, None | Some(Skipped | Equal), Found::Marked { equal: true }) => Step::Write(Equal),
+        (Replace, Some(Intended | Uncertain), Found::Equal | Found::Marked { equal: true })
+        | (Replace, Some(Intended), Found::Marked { .. }) => write(prior),
+        (Replace, _, Found::Equal) => Step::Skip(Equal),
+        (Replace, Some(Equal), _) => write(prior),
+        _ => Step::Block,
     }
 }
 

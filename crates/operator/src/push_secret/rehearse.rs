@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use coffer_model::eso::push_secret::{Spec, store_id};
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Found, SourceSecret};
 use coffer_runtime::informer::Informer;
 use tokio_util::sync::CancellationToken;
 
-use super::conflict;
 use super::entries::Write;
 use super::generated::Outlook;
 use super::ledger::{Key, Record};
@@ -16,10 +16,9 @@ use super::ownership::{Rules, Standing, Step};
 use super::remote::Remote;
 use super::review::{self, Review, Verdict};
 use super::source::{self, Peeked};
-use super::spec::{Spec, store_id};
 use super::survey::Survey;
 use super::sync::{Item, colliding_sources};
-use super::{PushSecret, UNPUSHED_SOURCE, interval, remedy, unverifiable};
+use super::{PushSecret, UNPUSHED_SOURCE, conflict, interval, remedy, unverifiable};
 use crate::generator;
 use crate::plan::{Action, Effect, PushEntry};
 use crate::shared::Shared;

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use coffer_model::eso::push_secret::{Entry, store_id};
+use coffer_model::eso::store::StoreKey;
 use coffer_providers::contract::{
     Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Receipt, RemoteKey, RemoteRef,
     SecretWriter, SecretsClient, SourceSecret,
@@ -14,10 +16,8 @@ use super::entries::Write;
 use super::ledger::Location;
 use super::ownership::Proof;
 use super::seed::Seed;
-use super::spec::{Entry, store_id};
 use crate::object::Meta;
 use crate::shared::Shared;
-use crate::store::StoreKey;
 use crate::store::manager::Writable;
 
 pub(super) const STOPPING: &str = "the operator is shutting down";
@@ -101,7 +101,7 @@ impl Remote {
             return Ok(false);
         }
         // A reader knows no metadata, which can lead a write elsewhere.
-        let plain = Entry { metadata: None, ..entry.clone() };
+        let plain = entry.with_metadata(None);
         Ok(entry.metadata.is_none() || self.locate(entry).await? == self.locate(&plain).await?)
     }
 

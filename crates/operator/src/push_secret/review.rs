@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use coffer_model::eso::push_secret::{DataTo, Entry, store_id};
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Found, SourceSecret};
 use coffer_runtime::informer::Informer;
@@ -16,7 +17,6 @@ use super::ownership::{self, Fate, Holder, Proof, Reason, Standing};
 use super::remote::{KUBERNETES, Remote};
 use super::seed::{self, Seed, Seeds};
 use super::source::{self, Peeked};
-use super::spec::{DataTo, Entry, store_id};
 use super::survey::Survey;
 
 pub(super) enum Verdict {
@@ -333,7 +333,7 @@ async fn intentions(mut survey: Survey<'_>, stand_in: Option<&SourceSecret>) -> 
             let bundles = spec
                 .data_to
                 .iter()
-                .filter(|rule| rule.store_ref.as_ref().is_some_and(|it| it.means(&store)))
+                .filter(|rule| rule.store_ref.as_ref().is_some_and(|it| it.means(&store.key, &store.labels)))
                 .filter_map(DataTo::bundle);
             records.extend(bundles.map(|entry| Record::new(&id, &entry, None, Standing::Intended)));
             for source in &sources {

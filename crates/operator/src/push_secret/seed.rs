@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use coffer_model::eso::push_secret::UpdatePolicy;
 use coffer_providers::contract::Found;
 
 use super::ledger::{Input, Key, Record};
 use super::ownership::{Reason, Standing, differs};
 use super::remote::Remote;
-use super::spec::UpdatePolicy;
 use super::survey::Survey;
 
 /// What the store's versions say about a value since it was written.

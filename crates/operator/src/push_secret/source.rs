@@ -3,6 +3,11 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use coffer_model::Selector;
+use coffer_model::eso::generator::GeneratorRef;
+use coffer_model::eso::push_secret::{SecretSource, Source, Spec};
+use coffer_model::eso::template::Template;
+use coffer_model::secret::Secret;
 use coffer_providers::budget::{self, Budget};
 use coffer_providers::contract::SourceSecret;
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS, percent_encode};
@@ -12,14 +17,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kube::api::ListParams;
 use serde::Deserialize;
 
-use super::spec::{SecretSource, Source, Spec};
-use crate::TemplateSources;
-use crate::external_secret::template::Template;
-use crate::generator::{self, GeneratorRef, Run};
-use crate::object::{Meta, Selector};
-use crate::secret::Secret;
+use crate::external_secret::template;
+use crate::generator::{self, Run};
+use crate::object::Meta;
 use crate::shared::Shared;
-use crate::wire;
+use crate::{TemplateSources, wire};
 
 pub(super) const GENERATOR_STATE_KEY: &str = "__pushsecret";
 /// Secrets per list response, each of up to 1 MiB.
@@ -130,7 +132,7 @@ pub(super) async fn names(
     namespace: &str,
     selector: impl ToString,
 ) -> Result<BTreeSet<String>, ApiError> {
-    let secrets: kube::Api<wire::Object> =
+    let secrets: kube::Api<wire::Watched> =
         informer::dynamic(shared.api.client().clone(), &SECRETS, namespace);
     let list = secrets.list_metadata(&ListParams::default().labels(&selector.to_string())).await?;
     Ok(list.items.into_iter().filter_map(|item| item.metadata.name).collect())
@@ -210,7 +212,7 @@ pub(super) fn apply_template(
     sources: &TemplateSources,
     engine: &Engine,
 ) -> Result<(), String> {
-    let rendered = template.render(engine, &secret.data, sources)?;
+    let rendered = template::render(template, engine, &secret.data, sources)?;
     secret.secret_type.clone_from(&template.secret_type);
     secret.data.extend(rendered.data);
     secret.labels.extend(rendered.labels);

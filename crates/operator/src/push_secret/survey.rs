@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use coffer_model::eso::push_secret::{Entry, Spec, StoreRef, store_id};
+use coffer_model::eso::store::StoreKey;
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{SecretMap, SourceSecret};
 use coffer_template::Meter;
@@ -15,9 +17,7 @@ use super::ledger::{Input, Key, Ledger, Location, Record};
 use super::ownership::{Rules, Standing};
 use super::remote::Remote;
 use super::source::Versions;
-use super::spec::{Entry, Spec, StoreRef, store_id, store_key};
 use crate::shared::Shared;
-use crate::store::StoreKey;
 use crate::store::spec::Store;
 
 pub(super) struct Survey<'a> {
@@ -73,7 +73,7 @@ impl<'a> Survey<'a> {
         for (index, rule) in spec.data_to.iter().enumerate() {
             if let Some(target @ StoreRef { name: None, .. }) = &rule.store_ref
                 && stores.values().any(is_active)
-                && !stores.values().any(|store| target.matches_labels(store))
+                && !stores.values().any(|store| target.matches_labels(&store.key, &store.labels))
             {
                 errors.push(format!(
                     "dataTo[{index}]: labelSelector does not match any store in secretStoreRefs"
@@ -87,7 +87,7 @@ impl<'a> Survey<'a> {
         let (caches, namespace) = (&self.shared.caches, self.object.meta.namespace.as_str());
         let Some(selector) = &reference.label_selector else {
             let name = reference.name.as_ref().ok_or("refStore Name must be provided")?;
-            return Ok(vec![self.shared.existing_store(&store_key(
+            return Ok(vec![self.shared.existing_store(&StoreKey::new(
                 reference.is_cluster(),
                 namespace,
                 &name.0,
@@ -111,7 +111,7 @@ impl<'a> Survey<'a> {
         let (spec, store, engine) = (self.object.spec.clone()?, store.clone(), self.shared.engine.clone());
         let data = source.data.clone();
         let expand = move |meter: &Meter| -> Result<Vec<(Entry, Option<SecretMap>)>, String> {
-            let is_target = |target: &StoreRef| target.means(&store);
+            let is_target = |target: &StoreRef| target.means(&store.key, &store.labels);
             let writes = entries::expand(&spec, &data, &is_target, &engine.with_meter(meter))?;
             Ok(writes.into_iter().map(Write::detach).collect())
         };
@@ -250,7 +250,7 @@ impl<'a> Survey<'a> {
 
     pub(super) fn key_of(&self, store_id: &str) -> StoreKey {
         let (kind, name) = store_id.split_once('/').unwrap_or_default();
-        store_key(kind == "ClusterSecretStore", &self.object.meta.namespace, name)
+        StoreKey::new(kind == "ClusterSecretStore", &self.object.meta.namespace, name)
     }
 
     pub(super) fn is_other_class(&self, store_id: &str) -> bool {

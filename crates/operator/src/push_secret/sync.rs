@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use coffer_model::eso::push_secret::{Spec, UpdatePolicy, store_id};
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Found, SourceSecret};
 use coffer_runtime::api::ApiError;
@@ -11,7 +12,6 @@ use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
 use super::cleanup::{Cleared, LEFT, deletion_failed};
-use super::conflict;
 use super::controller::Controller;
 use super::entries::Write;
 use super::generated::{Origin, Outlook};
@@ -20,10 +20,8 @@ use super::ledger::{Key, Location, Record, SIZE_LIMIT};
 use super::locks::Claimant;
 use super::ownership::{Rules, Standing, Step, differs};
 use super::remote::{Remote, STOPPING};
-use super::spec::{Spec, UpdatePolicy, store_id};
 use super::survey::Survey;
-use super::{PUSH_SECRETS, PushSecret, UNPUSHED_SOURCE, blocked, unverifiable};
-use super::{seed, source};
+use super::{PUSH_SECRETS, PushSecret, UNPUSHED_SOURCE, blocked, conflict, seed, source, unverifiable};
 use crate::generator::{Holder, Run};
 use crate::store::spec::Store;
 

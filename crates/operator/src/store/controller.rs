@@ -4,6 +4,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::eso::API_VERSION;
+use coffer_model::eso::store::StoreKey;
 use coffer_providers::catalog;
 use coffer_providers::client::ignored_variables;
 use coffer_providers::contract::{Capabilities, Maintenance, ProviderError, Validation};
@@ -14,13 +16,10 @@ use coffer_runtime::queue::{Outcome, Urgency, Work, WorkQueue};
 use parking_lot::Mutex;
 use serde_json::json;
 
-use super::StoreKey;
 use super::spec::Store;
 use crate::access::SecretMeta;
-use crate::external_secret::status::{conditions_json, set_condition};
-use crate::external_secret::target::API_VERSION;
-use crate::object::FIELD_MANAGER;
-use crate::shared::{CLUSTER_SECRET_STORES, SECRET_STORES, Shared};
+use crate::external_secret::status::set_condition;
+use crate::shared::{CLUSTER_SECRET_STORES, FIELD_MANAGER, SECRET_STORES, Shared};
 
 const IGNORE_MAINTENANCE: &str = "external-secrets.io/ignore-maintenance-checks";
 
@@ -214,7 +213,7 @@ impl Controller {
         }
         let mut status = json!({});
         if conditions != store.conditions {
-            status["conditions"] = conditions_json(&conditions);
+            status["conditions"] = json!(conditions);
         }
         if let Some(capabilities) = verdict.capabilities.map(Capabilities::as_str)
             && capabilities != store.capabilities

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use coffer_model::eso::store::StoreKey;
 use coffer_providers::client::Pauses;
 use coffer_providers::contract::{
     Address, Ambient, Calls, Context, Destination, Found, Leftover, Provider, ProviderContext, ProviderError,
@@ -25,7 +26,6 @@ use parking_lot::Mutex;
 use tokio::sync::{RwLock, RwLockReadGuard};
 use tokio_util::sync::CancellationToken;
 
-use super::StoreKey;
 use super::spec::Store;
 use crate::access::{Credentials, Recording};
 use crate::reads::Reads;
@@ -316,7 +316,7 @@ impl Manager {
     fn namespace_context(&self, recording: Recording, namespace: &str) -> (Arc<Recording>, ProviderContext) {
         self.sweep();
         // The generators of a namespace share their pauses, as a store without a name.
-        let key = StoreKey { namespace: namespace.to_owned(), ..StoreKey::default() };
+        let key = StoreKey::new(false, namespace, "");
         let pauses = self.with_state(&key, |state| state.pauses_of(None));
         self.context(
             recording,

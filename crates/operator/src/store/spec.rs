@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_lang::regex::Pattern;
+use coffer_model::eso::store::{self, StoreKey};
+use coffer_model::eso::{self, Condition};
+use coffer_model::{Object, Selector};
 use coffer_providers::contract::RetrySettings;
 use coffer_providers::duration;
 use coffer_template::{Meter, Regexp};
-use serde_json::Value as Json;
-
-use super::StoreKey;
-use crate::external_secret::spec::{Condition, texts};
-use crate::object::Selector;
+use serde::Deserialize as _;
+use serde_json::{Map, Value as Json};
 
 /// The allowance for the namespace patterns of a SecretStore, which any tenant can write and nothing uses.
 const PATTERN_STEPS: usize = 100_000;
@@ -44,7 +44,7 @@ pub(crate) struct Store {
 /// One entry of `spec.conditions`: which namespaces may use a cluster store.
 #[derive(Clone)]
 pub(crate) struct Admission {
-    selector: Selector,
+    selector: Option<Selector>,
     namespaces: Vec<String>,
     regexes: Vec<(Result<Arc<Pattern>, String>, String)>,
 }
@@ -52,39 +52,38 @@ pub(crate) struct Admission {
 impl Store {
     /// From the API's JSON; `None` when it has no name.
     pub(crate) fn parse(object: &Json, cluster: bool) -> Option<Self> {
-        let (metadata, spec, status) = (&object["metadata"], &object["spec"], &object["status"]);
-        let text = |field: &str| metadata[field].as_str().unwrap_or_default().to_owned();
-        if text("name").is_empty() {
-            return None;
-        }
-        let namespace = if cluster { String::new() } else { text("namespace") };
-        let key = StoreKey { cluster, namespace, name: text("name") };
+        Self::of(&Object::deserialize(object).ok()?, cluster)
+    }
+
+    /// `None` when `object` has no name. A store whose spec is incomplete has no provider, so it cannot be used.
+    pub(crate) fn of(object: &Object, cluster: bool) -> Option<Self> {
+        let metadata = object.metadata.clone();
+        let name = metadata.name.filter(|name| !name.is_empty())?;
+        let key = StoreKey::new(cluster, &metadata.namespace.unwrap_or_default(), &name);
+        let (spec, problem) = match eso::decode::<store::Spec>(&object.spec) {
+            Ok(spec) => (spec, None),
+            Err(error) => (eso::decode_partly(&object.spec), Some(error.to_string())),
+        };
+        let problem = object.problem.map(|problem| problem.to_string()).or(problem);
+        let status: store::Status = eso::decode_partly(&object.status);
         let meter = if cluster { Meter::default() } else { Meter::new(PATTERN_STEPS, PATTERN_MEMORY, 0) };
-        let conditions = status["conditions"].as_array().into_iter().flatten();
         Some(Self {
-            provider: provider(&key.name, &spec["provider"]),
+            provider: problem.map_or_else(|| provider(&name, spec.provider), Err),
             key,
-            uid: text("uid"),
-            resource_version: text("resourceVersion"),
-            generation: metadata["generation"].as_i64().unwrap_or_default(),
-            labels: texts(&metadata["labels"]),
-            annotations: texts(&metadata["annotations"]),
-            deleting: metadata["deletionTimestamp"].is_string(),
-            finalizers: strings(&metadata["finalizers"]),
-            class: spec["controller"].as_str().unwrap_or_default().to_owned(),
-            retry: retry(&spec["retrySettings"]),
-            retry_warning: retry_warning(&spec["retrySettings"]),
-            refresh_interval: refresh_interval(&spec["refreshInterval"]),
-            admits: spec["conditions"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .map(|condition| admission(&meter, condition))
-                .collect(),
-            capabilities: status["capabilities"].as_str().unwrap_or_default().to_owned(),
-            conditions: conditions
-                .filter_map(|condition| serde::Deserialize::deserialize(condition).ok())
-                .collect(),
+            uid: metadata.uid.unwrap_or_default(),
+            resource_version: metadata.resource_version.unwrap_or_default(),
+            generation: metadata.generation.unwrap_or_default(),
+            labels: metadata.labels.unwrap_or_default(),
+            annotations: metadata.annotations.unwrap_or_default(),
+            deleting: metadata.deletion_timestamp.is_some(),
+            finalizers: metadata.finalizers.unwrap_or_default(),
+            class: spec.controller,
+            retry: spec.retry_settings.as_ref().map(retry),
+            retry_warning: spec.retry_settings.as_ref().and_then(retry_warning),
+            refresh_interval: refresh_interval(&spec.refresh_interval),
+            admits: spec.conditions.into_iter().map(|condition| admission(&meter, condition)).collect(),
+            capabilities: status.capabilities,
+            conditions: status.conditions,
         })
     }
 
@@ -103,7 +102,7 @@ impl Store {
 
     /// Whether its Ready condition is True.
     pub(crate) fn is_ready(&self) -> bool {
-        self.conditions.iter().any(|condition| condition.kind == "Ready" && condition.status == "True")
+        Condition::ready(&self.conditions).is_some_and(Condition::holds)
     }
 
     /// Whether an ExternalSecret of a namespace with these labels may use it.
@@ -120,28 +119,23 @@ impl Store {
     }
 }
 
-fn provider(name: &str, union: &Json) -> Result<(String, Json), String> {
-    let members = union.as_object().map(|members| members.iter().collect::<Vec<_>>()).unwrap_or_default();
-    match members.as_slice() {
-        [(key, spec)] => Ok(((*key).clone(), (*spec).clone())),
-        more => Err(format!(
-            "store error for {name}: secret stores must only have exactly one backend specified, found {}",
-            more.len()
-        )),
-    }
-}
-
-fn retry(settings: &Json) -> Option<RetrySettings> {
-    settings.as_object()?;
-    Some(RetrySettings {
-        // A negative count means no retries, not the default.
-        max_retries: settings["maxRetries"].as_i64().map(|count| u32::try_from(count).unwrap_or(0)),
-        interval: settings["retryInterval"].as_str().and_then(|text| duration::parse(text).ok()),
+fn provider(name: &str, members: Map<String, Json>) -> Result<(String, Json), String> {
+    let found = members.len();
+    members.into_iter().next().filter(|_| found == 1).ok_or_else(|| {
+        format!("store error for {name}: secret stores must only have exactly one backend specified, found {found}")
     })
 }
 
-fn retry_warning(settings: &Json) -> Option<String> {
-    let why = duration::parse(settings["retryInterval"].as_str()?).err()?;
+fn retry(settings: &store::RetrySettings) -> RetrySettings {
+    RetrySettings {
+        // A negative count means no retries, not the default.
+        max_retries: settings.max_retries.map(|count| u32::try_from(count).unwrap_or(0)),
+        interval: settings.retry_interval.as_deref().and_then(|text| duration::parse(text).ok()),
+    }
+}
+
+fn retry_warning(settings: &store::RetrySettings) -> Option<String> {
+    let why = duration::parse(settings.retry_interval.as_deref()?).err()?;
     Some(format!("retrySettings.retryInterval is ignored: {why}; use a duration such as 5s"))
 }
 
@@ -164,27 +158,23 @@ fn refresh_interval(value: &Json) -> Result<Option<Duration>, String> {
     Ok((!interval.is_zero()).then_some(interval))
 }
 
-fn strings(list: &Json) -> Vec<String> {
-    list.as_array().into_iter().flatten().filter_map(|item| item.as_str().map(str::to_owned)).collect()
-}
-
-fn admission(meter: &Meter, condition: &Json) -> Admission {
+fn admission(meter: &Meter, condition: store::Namespaces) -> Admission {
     let compile = |source: String| {
         let pattern = Regexp::new(meter, &source).map(|regexp| Arc::new(regexp.into_pattern()));
         let too_many = |_| "the namespace patterns are too many or too large".to_owned();
         (meter.exceeded().map(too_many).map_or(pattern, Err), source)
     };
     Admission {
-        selector: condition["namespaceSelector"].clone().into(),
-        namespaces: strings(&condition["namespaces"]),
-        regexes: strings(&condition["namespaceRegexes"]).into_iter().map(compile).collect(),
+        selector: condition.namespace_selector,
+        namespaces: condition.namespaces.into_iter().map(|name| name.0).collect(),
+        regexes: condition.namespace_regexes.into_iter().map(compile).collect(),
     }
 }
 
 impl Admission {
     fn matches(&self, labels: &BTreeMap<String, String>, namespace: &str) -> Result<bool, String> {
-        self.selector.valid()?;
-        if self.selector.matches(labels)
+        self.selector.as_ref().map(Selector::valid).transpose()?;
+        if self.selector.as_ref().is_some_and(|selector| selector.matches(labels))
             || self.namespaces.iter().any(|name| labels.get("kubernetes.io/metadata.name") == Some(name))
         {
             return Ok(true);
@@ -222,6 +212,15 @@ mod tests {
             );
         }
         assert_eq!(store(json!({"provider": {"fake": {"data": []}}})).provider.unwrap().0, "fake");
+    }
+
+    #[test]
+    fn a_store_with_undecodable_conditions_keeps_its_class_and_cannot_be_used() {
+        let store = store(
+            json!({"controller": "other", "provider": {"fake": {}}, "conditions": {"namespaces": ["a"]}}),
+        );
+        assert_eq!(store.class, "other");
+        assert_eq!(store.provider.unwrap_err(), "spec.conditions does not match the schema");
     }
 
     #[test]

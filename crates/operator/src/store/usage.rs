@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use coffer_model::eso::store::StoreKey;
 use coffer_runtime::api::ObjectKey;
 
-use super::StoreKey;
 use super::spec::Store;
 use crate::shared::Shared;
 

@@ -2,26 +2,16 @@
 //!
 //! `COFFER_UPDATE=1 cargo test -p coffer-operator --lib crd` writes `deploy/crds` and the embedded copy.
 
-#![expect(dead_code, reason = "the fields exist for their schemas")]
-
-pub(crate) mod common;
-pub(crate) mod external_secret;
-mod generator;
-mod status;
-mod store;
 mod structural;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use coffer_model::eso::cluster::{self, ClusterExternalSecretSpec, ClusterPushSecretSpec};
+use coffer_model::eso::{GROUP, external_secret, generator, push_secret, store};
 use coffer_providers::registry;
 use schemars::JsonSchema;
 use serde_json::{Value as Json, json};
-
-use crate::cluster::spec::{ClusterExternalSecretSpec, ClusterPushSecretSpec};
-
-const GROUP: &str = "external-secrets.io";
-const GENERATORS: &str = "generators.external-secrets.io";
 
 /// Name, type and JSONPath of a column of `kubectl get`.
 type Column = (&'static str, &'static str, &'static str);
@@ -46,7 +36,7 @@ fn stable_kinds() -> [Json; 4] {
         kind,
         description,
         short_name: Some(short_name),
-        spec: schema::<store::Spec>(),
+        spec: with_members(schema::<store::Spec>(), "provider", store_schemas()),
         status: Some(schema::<store::Status>()),
         columns: &[AGE, REASON, ("Capabilities", "string", ".status.capabilities"), READY],
         selectable: &[],
@@ -72,7 +62,7 @@ fn stable_kinds() -> [Json; 4] {
         description: "Creates an ExternalSecret in each selected namespace.",
         short_name: Some("ces"),
         spec: schema::<ClusterExternalSecretSpec>(),
-        status: Some(schema::<status::ClusterExternalSecret>()),
+        status: Some(schema::<cluster::ClusterExternalSecretStatus>()),
         columns: &[
             ("Store", "string", ".spec.externalSecretSpec.secretStoreRef.name"),
             ("Refresh Interval", "string", ".spec.refreshTime"),
@@ -94,8 +84,8 @@ fn push_kinds() -> [Json; 2] {
         kind: "PushSecret",
         description: "Writes the values of a Secret or a generator to stores.",
         short_name: Some("ps"),
-        spec: schema::<crate::push_secret::spec::Spec>(),
-        status: Some(schema::<status::PushSecret>()),
+        spec: schema::<push_secret::Spec>(),
+        status: Some(schema::<push_secret::Status>()),
         columns: &[AGE, REASON, LAST_SYNC],
         ..Kind::default()
     };
@@ -103,7 +93,7 @@ fn push_kinds() -> [Json; 2] {
         kind: "ClusterPushSecret",
         description: "Creates a PushSecret in each selected namespace.",
         spec: schema::<ClusterPushSecretSpec>(),
-        status: Some(schema::<status::ClusterPushSecret>()),
+        status: Some(schema::<cluster::ClusterPushSecretStatus>()),
         columns: &[AGE, REASON],
         ..Kind::default()
     };
@@ -111,11 +101,13 @@ fn push_kinds() -> [Json; 2] {
 }
 
 fn generator_kinds() -> Vec<Json> {
-    let crd = |kind: Kind<'_>| kind.crd(GENERATORS, "v1alpha1");
+    let crd = |kind: Kind<'_>| kind.crd(generator::GROUP, "v1alpha1");
+    let schemas = generator_schemas();
+    let members = generator::KINDS.map(|(kind, field)| (field.to_owned(), schemas[kind].clone()));
     let cluster = crd(Kind {
         kind: "ClusterGenerator",
         description: "A generator that every namespace can use.",
-        spec: schema::<generator::ClusterSpec>(),
+        spec: with_members(schema::<generator::ClusterSpec>(), "generator", members.into()),
         ..Kind::default()
     });
     let mut state = crd(Kind {
@@ -129,7 +121,7 @@ fn generator_kinds() -> Vec<Json> {
     });
     state["spec"]["versions"][0]["subresources"] = json!({});
     let description = "A generator for ExternalSecrets and PushSecrets in its namespace.";
-    let generators = generator_schemas()
+    let generators = schemas
         .into_iter()
         .map(|(kind, spec)| crd(Kind { kind: &kind, description, spec, ..Kind::default() }));
     [cluster, state].into_iter().chain(generators).collect()
@@ -145,7 +137,7 @@ impl Kind<'_> {
         if let Some(short_name) = self.short_name {
             names["shortNames"] = json!([short_name]);
         }
-        if group == GENERATORS {
+        if group == generator::GROUP {
             names["categories"] = json!(["external-secrets", "external-secrets-generators"]);
         }
         let mut versions = vec![self.version(version)];
@@ -196,6 +188,11 @@ impl Kind<'_> {
 
 fn schema<T: JsonSchema>() -> Json {
     structural::convert(schemars::schema_for!(T).as_value())
+}
+
+fn with_members(mut spec: Json, field: &str, members: BTreeMap<String, Json>) -> Json {
+    spec["properties"][field]["properties"] = json!(members);
+    spec
 }
 
 fn store_schemas() -> BTreeMap<String, Json> {
@@ -259,4 +256,14 @@ fn every_field_has_a_description() {
         collect(crd["spec"]["names"]["kind"].as_str().unwrap(), spec, &mut missing);
     }
     assert_eq!(missing, [""; 0]);
+}
+
+#[test]
+fn the_catalog_lists_the_same_kinds() {
+    assert!(
+        coffer_providers::catalog::generators()
+            .iter()
+            .map(|entry| entry.name)
+            .eq(generator::KINDS.map(|(kind, _)| kind))
+    );
 }

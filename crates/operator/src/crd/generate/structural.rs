@@ -67,6 +67,13 @@ fn resolve(schema: &Json, root: &Json) -> Node {
             .collect();
         if choices.len() == 1 {
             out.append(&mut choices[0]);
+        } else if choices.iter().all(|choice| choice.contains_key("properties")) {
+            // An enum with data is an object with exactly one of these members.
+            let members = choices.iter().filter_map(|choice| choice["properties"].as_object()).flatten();
+            let members: Node = members.map(|(name, member)| (name.clone(), member.clone())).collect();
+            out.insert("type".to_owned(), "object".into());
+            out.insert("properties".to_owned(), members.into());
+            out.extend(["minProperties", "maxProperties"].map(|limit| (limit.to_owned(), 1.into())));
         } else if !own.contains_key("x-kubernetes-int-or-string") {
             let values = choices.iter().flat_map(|choice| {
                 choice

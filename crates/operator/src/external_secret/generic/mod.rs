@@ -6,13 +6,14 @@ mod write;
 
 use std::collections::HashMap;
 
+use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL};
+use coffer_model::eso::external_secret::Manifest;
+use coffer_model::tree::Tree;
 use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource};
 use parking_lot::Mutex;
 use serde_json::Value as Json;
 
-use super::spec::{ExternalSecret, Manifest};
-use super::target::{HASH_ANNOTATION, MANAGED_LABEL};
-use crate::tree::Tree;
+use super::spec::ExternalSecret;
 
 pub(crate) const DISABLED: &str =
     "generic targets are disabled. Enable with --unsafe-allow-generic-targets flag";

@@ -1,5 +1,8 @@
 //! What a generic target becomes. Pure.
 
+use coffer_model::eso::external_secret::Manifest;
+use coffer_model::eso::template::{Section, SourceKind, Template};
+use coffer_model::{hash, tree};
 use coffer_providers::contract::SecretMap;
 use coffer_template::{Engine, Limit, Meter, yaml};
 use coffer_types::SecretBytes;
@@ -8,11 +11,10 @@ use serde::Deserialize as _;
 use serde_json::{Value as Json, json};
 
 use super::path::{self, Step};
-use crate::external_secret::sources::{SourceKind, TemplateSources};
-use crate::external_secret::spec::{ExternalSecret, Manifest, Spec};
+use crate::external_secret::sources::TemplateSources;
+use crate::external_secret::spec::{ExternalSecret, Spec};
 use crate::external_secret::target;
-use crate::external_secret::template::{Origin, Part, Section, Template, text};
-use crate::{hash, tree};
+use crate::external_secret::template::{self, Origin, Part, text};
 
 const LABELS: &[Step<'_>] = &[Step::Key("metadata"), Step::Key("labels")];
 const ANNOTATIONS: &[Step<'_>] = &[Step::Key("metadata"), Step::Key("annotations")];
@@ -87,14 +89,16 @@ impl Inputs<'_> {
         template.check(self.kind.is_secret())?;
         let wrap = |(origin, why): (Origin, String)| match origin {
             Origin::Literal => format!("failed to execute literal template: {why}"),
-            Origin::Source(SourceKind::ConfigMap) => format!("failed to merge configmap template: {why}"),
             Origin::Source(SourceKind::Secret) => format!("failed to merge secret template: {why}"),
+            Origin::Source(_) => format!("failed to merge configmap template: {why}"),
             Origin::Data | Origin::Metadata => format!("failed to execute template.data: {why}"),
         };
         let mut total = 0;
         // ESO copies `template.metadata` to a generic target without rendering it.
-        for part in
-            template.parts(self.sources).map_err(wrap)?.iter().filter(|part| part.origin != Origin::Metadata)
+        for part in template::parts(template, self.sources)
+            .map_err(wrap)?
+            .iter()
+            .filter(|part| part.origin != Origin::Metadata)
         {
             self.apply_part(object, part, &mut total).map_err(|why| wrap((part.origin, why)))?;
         }
@@ -104,9 +108,9 @@ impl Inputs<'_> {
     fn apply_part(&self, object: &mut Json, part: &Part<'_>, total: &mut usize) -> Result<(), String> {
         let (meter, output) = (self.engine.meter(), part.execute(self.engine, self.data, total)?);
         let map = match Section::parse(part.target) {
-            Some(Section::Data) => Some(DATA),
             Some(Section::Labels) => Some(LABELS),
             Some(Section::Annotations) => Some(ANNOTATIONS),
+            Some(_) => Some(DATA),
             None => (!part.is_document && part.target.eq_ignore_ascii_case("spec")).then_some(SPEC),
         };
         if let Some(map) = map {

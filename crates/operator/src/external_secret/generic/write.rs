@@ -1,5 +1,6 @@
 //! Reads and writes of generic targets.
 
+use coffer_model::eso::external_secret::Manifest;
 use coffer_runtime::api::{ApiError, Preconditions, Resource};
 use coffer_runtime::events::Severity;
 use serde_json::Value as Json;
@@ -11,7 +12,7 @@ use crate::external_secret::controller::Controller;
 use crate::external_secret::delete::{Deletion, not_ours};
 use crate::external_secret::machine::{self, Ending, Step};
 use crate::external_secret::refresh::{End, failed};
-use crate::external_secret::spec::{ExternalSecret, Manifest, Spec};
+use crate::external_secret::spec::{ExternalSecret, Spec};
 use crate::external_secret::write::delivery_after;
 use crate::generator::Delivery;
 use crate::shared::FIELD_MANAGER;

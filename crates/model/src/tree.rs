@@ -10,13 +10,14 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value as Json};
 
 /// Levels of maps and lists. serde_json stops at 128, which includes the list or event around an object.
-pub(crate) const DEPTH: usize = 100;
+pub const DEPTH: usize = 100;
 /// Estimated bytes in memory: about 10,000 entries of an ExternalSecret.
-pub(crate) const SIZE: usize = 16 << 20;
-/// Estimated bytes of a value, of a map's entry and of a map's first node.
+pub const SIZE: usize = 16 << 20;
+/// Estimated bytes of a value, and of a map's entry.
 const VALUE: usize = size_of::<Json>();
 const ENTRY: usize = 64;
-pub(crate) const MAP: usize = 640;
+/// Estimated bytes of a map's first node.
+pub const MAP: usize = 640;
 /// The maps of these first levels stay complete, because they hold the policies that a deletion needs.
 const COMPLETE_LEVELS: usize = 2;
 /// The member that reports a [`Problem`] in an object's JSON.
@@ -24,23 +25,29 @@ const MARK: &str = "coffer.dev/undecodable";
 
 /// Why a part of an object was skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Problem {
+#[non_exhaustive]
+pub enum Problem {
+    /// It is nested deeper than [`DEPTH`].
     #[error("the object is nested deeper than the limit of {DEPTH} levels; flatten its free-form fields")]
     Depth,
+    /// It is larger than [`SIZE`].
     #[error("the object exceeds the limit of {} MiB when decoded; split it", SIZE >> 20)]
     Size,
 }
 
 /// A value, which is incomplete if there is a problem.
 #[derive(Default)]
-pub(crate) struct Tree<const LEVELS: usize = DEPTH, const BYTES: usize = SIZE> {
-    pub(crate) json: Json,
-    pub(crate) problem: Option<Problem>,
+#[non_exhaustive]
+pub struct Tree<const LEVELS: usize = DEPTH, const BYTES: usize = SIZE> {
+    /// What was decoded.
+    pub json: Json,
+    /// Why the rest was not.
+    pub problem: Option<Problem>,
 }
 
 impl Tree {
     /// The JSON of a whole object, for which [`check`] fails if it is incomplete.
-    pub(crate) fn into_marked(mut self) -> Json {
+    pub fn into_marked(mut self) -> Json {
         if let (Some(problem), Some(members)) = (self.problem, self.json.as_object_mut()) {
             members.insert(MARK.to_owned(), problem.to_string().into());
         }
@@ -49,12 +56,12 @@ impl Tree {
 }
 
 /// Fails if a part of `object` was skipped when it was decoded.
-pub(crate) fn check(object: &Json) -> Result<(), String> {
+pub fn check(object: &Json) -> Result<(), String> {
     object[MARK].as_str().map_or(Ok(()), |problem| Err(problem.to_owned()))
 }
 
 /// The estimated bytes of `json` in memory, if it is within the limits.
-pub(crate) fn measure(json: &Json) -> Result<usize, Problem> {
+pub fn measure(json: &Json) -> Result<usize, Problem> {
     let mut left = Left { levels: DEPTH, bytes: SIZE, problem: None };
     // Reading a value that is already in memory cannot fail.
     let _ = Builder { left: &mut left, level: 0 }.deserialize(json);

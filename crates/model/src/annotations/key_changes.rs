@@ -93,12 +93,12 @@ fn recorded(
 }
 
 /// Copies the record to `wanted`, so that it causes no write by itself.
-pub(crate) fn keep(existing: &Secret, wanted: &mut Secret) {
+pub fn keep(existing: &Secret, wanted: &mut Secret) {
     set(wanted, existing.annotation(ANNOTATION).map(str::to_owned));
 }
 
 /// Records in `wanted` which keys an update at `now` changes.
-pub(crate) fn record(existing: &Secret, wanted: &mut Secret, now: Timestamp) {
+pub fn record(existing: &Secret, wanted: &mut Secret, now: Timestamp) {
     let names: Vec<&str> = existing.data.keys().map(String::as_str).collect();
     let mut times: BTreeMap<String, Timestamp> =
         read(&existing.metadata, &names).into_iter().map(|(key, change)| (key, change.time)).collect();

@@ -6,18 +6,19 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 
-use coffer_providers::contract::SecretMap;
 use coffer_types::SecretBytes;
 use coffer_types::go::float::go_float;
 use serde_json::Value as Json;
 use sha3::{Digest, Sha3_224};
+
+use crate::secret::SecretMap;
 
 /// The largest field manager.
 const MANAGER_LIMIT: usize = 63;
 pub(crate) const MANAGER_PREFIX: &str = "externalsecrets.external-secrets.io/";
 
 /// The data-hash annotation's value for the complete data of a Secret.
-pub(crate) fn data_hash(data: &SecretMap) -> String {
+pub fn data_hash(data: &SecretMap) -> String {
     let mut hash = Sha3_224::new();
     hash.update(b"map[");
     for (index, (key, value)) in data.iter().enumerate() {
@@ -39,15 +40,12 @@ pub(crate) fn data_hash(data: &SecretMap) -> String {
 }
 
 /// The hash of labels and annotations.
-pub(crate) fn metadata_hash(
-    labels: &BTreeMap<String, String>,
-    annotations: &BTreeMap<String, String>,
-) -> String {
+pub fn metadata_hash(labels: &BTreeMap<String, String>, annotations: &BTreeMap<String, String>) -> String {
     text_hash(&format!("{{annotations:{} labels:{}}}", go_map(annotations), go_map(labels)))
 }
 
 /// `status.syncedResourceVersion`.
-pub(crate) fn synced_version(
+pub fn synced_version(
     generation: i64,
     labels: &BTreeMap<String, String>,
     annotations: &BTreeMap<String, String>,
@@ -56,33 +54,33 @@ pub(crate) fn synced_version(
 }
 
 /// The owner label's value.
-pub(crate) fn owner_label(namespace: &str, name: &str) -> String {
+pub fn owner_label(namespace: &str, name: &str) -> String {
     text_hash(&format!("{namespace}/{name}"))
 }
 
 /// The field manager of an ExternalSecret's writes; hashed when it would be too long.
-pub(crate) fn field_manager(name: &str) -> String {
+pub fn field_manager(name: &str) -> String {
     let plain = unhashed_field_manager(name);
     if plain.len() <= MANAGER_LIMIT { plain } else { format!("{MANAGER_PREFIX}sha3/{}", text_hash(name)) }
 }
 
 /// The field manager that ESO 0.16 uses for a name of any length.
-pub(crate) fn unhashed_field_manager(name: &str) -> String {
+pub fn unhashed_field_manager(name: &str) -> String {
     format!("{MANAGER_PREFIX}{name}")
 }
 
 /// The data-hash annotation's value for the `spec` or `data` of a generic target.
-pub(crate) fn json_hash(content: &Json) -> String {
+pub fn json_hash(content: &Json) -> String {
     text_hash(&go_value(content))
 }
 
 /// A cheap digest for indexes and for detecting changes. It never leaves the process.
-pub(crate) fn digest(value: &impl Hash) -> u64 {
+pub fn digest(value: &impl Hash) -> u64 {
     fingerprint(value, [])
 }
 
 /// Like [`digest`], with secret values.
-pub(crate) fn fingerprint<'a>(
+pub fn fingerprint<'a>(
     context: &impl Hash,
     data: impl IntoIterator<Item = (&'a String, &'a SecretBytes)>,
 ) -> u64 {
@@ -105,7 +103,8 @@ fn go_value(value: &Json) -> String {
     }
 }
 
-pub(crate) fn text_hash(text: &str) -> String {
+/// The hash of a string, in hexadecimal.
+pub fn text_hash(text: &str) -> String {
     hex(&Sha3_224::digest(text.as_bytes()))
 }
 

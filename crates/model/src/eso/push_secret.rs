@@ -1,4 +1,4 @@
-//! The spec of PushSecret. Doc comments on fields become CRD descriptions.
+//! PushSecret.
 
 use std::collections::BTreeMap;
 
@@ -6,36 +6,35 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use crate::crd::types::{Name, RegexpRewrite, StoreKind, TransformRewrite};
-use crate::external_secret::template::Template;
-use crate::generator::GeneratorRef;
-use crate::object::Selector;
-use crate::store::StoreKey;
-use crate::store::spec::Store;
+use super::common::{self, Condition, Name, RegexpRewrite, StoreKind, TransformRewrite};
+use super::generator::GeneratorRef;
+use super::store::StoreKey;
+use super::template::Template;
+use crate::{Labels, Selector};
 
 /// The values to push and their destinations.
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(JsonSchema))]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Spec {
+#[non_exhaustive]
+pub struct Spec {
     /// Time between pushes, such as `15m`. With `0s`, only a change of this object pushes again.
     #[serde(default = "one_hour")]
-    pub(super) refresh_interval: String,
+    pub refresh_interval: String,
     /// The stores to write to.
-    pub(super) secret_store_refs: Vec<StoreRef>,
+    pub secret_store_refs: Vec<StoreRef>,
     #[serde(default)]
-    pub(super) update_policy: UpdatePolicy,
+    pub update_policy: UpdatePolicy,
     #[serde(default)]
-    pub(super) deletion_policy: DeletionPolicy,
-    pub(super) selector: Source,
+    pub deletion_policy: DeletionPolicy,
+    pub selector: Source,
     /// Single entries, written to every store. They take precedence over dataTo for the same source key.
     #[serde(default)]
-    pub(super) data: Vec<Entry>,
+    pub data: Vec<Entry>,
     /// Rules that each push several keys.
     #[serde(default)]
-    pub(super) data_to: Vec<DataTo>,
+    pub data_to: Vec<DataTo>,
     /// Adds or replaces keys before the push. The source Secret is not modified.
-    pub(super) template: Option<Template>,
+    pub template: Option<Template>,
 }
 
 fn one_hour() -> String {
@@ -44,7 +43,8 @@ fn one_hour() -> String {
 
 /// IfNotExists leaves existing remote values unchanged.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub(super) enum UpdatePolicy {
+#[non_exhaustive]
+pub enum UpdatePolicy {
     #[default]
     Replace,
     IfNotExists,
@@ -52,141 +52,166 @@ pub(super) enum UpdatePolicy {
 
 /// Delete removes a remote value when its entry, the source Secret or this object is removed.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub(super) enum DeletionPolicy {
+#[non_exhaustive]
+pub enum DeletionPolicy {
     Delete,
     #[default]
     None,
 }
 
 /// One store by name, or several by label.
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(JsonSchema))]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct StoreRef {
-    pub(super) name: Option<Name>,
-    pub(super) label_selector: Option<Selector>,
+#[non_exhaustive]
+pub struct StoreRef {
+    pub name: Option<Name>,
+    pub label_selector: Option<Selector>,
     #[serde(default)]
-    pub(super) kind: StoreKind,
+    pub kind: StoreKind,
 }
 
 /// The source of the values.
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(JsonSchema), schemars(extend("minProperties" = 1, "maxProperties" = 1)))]
+#[derive(Deserialize, JsonSchema)]
+#[schemars(extend("minProperties" = 1, "maxProperties" = 1))]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Source {
-    pub(super) secret: Option<SecretSource>,
-    pub(super) generator_ref: Option<GeneratorRef>,
+#[non_exhaustive]
+pub struct Source {
+    pub secret: Option<SecretSource>,
+    pub generator_ref: Option<GeneratorRef>,
 }
 
 /// One Secret by name, or several by label, in this namespace.
-#[derive(PartialEq, Deserialize)]
-#[cfg_attr(test, derive(JsonSchema))]
-pub(super) struct SecretSource {
-    pub(super) name: Option<Name>,
-    pub(super) selector: Option<Selector>,
+#[derive(PartialEq, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct SecretSource {
+    pub name: Option<Name>,
+    pub selector: Option<Selector>,
 }
 
 /// One write to a store.
 #[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Entry {
+#[non_exhaustive]
+pub struct Entry {
     #[serde(rename = "match")]
-    pub(super) route: Route,
+    pub route: Route,
     /// Provider-specific options.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) metadata: Option<Json>,
+    pub metadata: Option<Json>,
     #[serde(default)]
-    pub(super) conversion_strategy: Conversion,
+    pub conversion_strategy: Conversion,
 }
 
 /// A source key and its destination.
 #[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Route {
+#[non_exhaustive]
+pub struct Route {
     /// The key to push. Without it, the whole Secret is pushed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub(super) secret_key: String,
-    pub(super) remote_ref: Destination,
+    pub secret_key: String,
+    pub remote_ref: Destination,
 }
 
 /// A location in the store.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Destination {
+#[non_exhaustive]
+pub struct Destination {
     /// Name or path of the remote secret.
-    pub(super) remote_key: String,
+    pub remote_key: String,
     /// Writes one member of a structured value.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub(super) property: String,
+    pub property: String,
 }
 
 /// ReverseUnicode turns `_Uxxxx_` in source keys back into the character.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub(super) enum Conversion {
+#[non_exhaustive]
+pub enum Conversion {
     #[default]
     None,
     ReverseUnicode,
 }
 
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(JsonSchema), schemars(extend("x-kubernetes-validations" = [
+#[derive(Deserialize, JsonSchema)]
+#[schemars(extend("x-kubernetes-validations" = [
     {
         "rule": "has(self.storeRef) && (has(self.storeRef.name) || has(self.storeRef.labelSelector))",
         "message": "storeRef must specify either name or labelSelector",
     },
     {"rule": "!(has(self.remoteKey) && has(self.rewrite) && size(self.rewrite) > 0)", "message": BUNDLE_REWRITE},
-])))]
+]))]
 #[serde(rename_all = "camelCase")]
-pub(super) struct DataTo {
+#[non_exhaustive]
+pub struct DataTo {
     /// The members of secretStoreRefs that this rule writes to.
-    pub(super) store_ref: Option<StoreRef>,
+    pub store_ref: Option<StoreRef>,
     /// Pushes all matching keys as one remote secret. Without it, each key becomes a remote secret.
     #[serde(default)]
-    pub(super) remote_key: String,
+    pub remote_key: String,
     #[serde(default, rename = "match")]
-    pub(super) filter: Filter,
+    pub filter: Filter,
     /// Operations that turn a source key into a remote key, applied in order.
     #[serde(default)]
-    pub(super) rewrite: Vec<Rewrite>,
+    pub rewrite: Vec<Rewrite>,
     /// Provider-specific options.
-    pub(super) metadata: Option<Json>,
+    pub metadata: Option<Json>,
     #[serde(default)]
-    pub(super) conversion_strategy: Conversion,
+    pub conversion_strategy: Conversion,
 }
 
-pub(super) const BUNDLE_REWRITE: &str = "remoteKey and rewrite are mutually exclusive: rewrite is only supported in per-key mode (without remoteKey)";
+pub const BUNDLE_REWRITE: &str = "remoteKey and rewrite are mutually exclusive: rewrite is only supported in per-key mode (without remoteKey)";
 
 /// Selects source keys. Defaults to all keys.
 #[derive(Default, Deserialize, JsonSchema)]
-pub(super) struct Filter {
+#[non_exhaustive]
+pub struct Filter {
     /// An unanchored regular expression in Go's syntax.
     #[serde(default)]
-    pub(super) regexp: String,
+    pub regexp: String,
 }
 
 #[derive(Deserialize, JsonSchema)]
 #[schemars(extend("x-kubernetes-validations" = [
     {"rule": "has(self.regexp) != has(self.transform)", "message": "exactly one of regexp or transform must be set"},
 ]))]
-pub(super) struct Rewrite {
-    pub(super) regexp: Option<RegexpRewrite>,
-    pub(super) transform: Option<TransformRewrite>,
+#[non_exhaustive]
+pub struct Rewrite {
+    pub regexp: Option<RegexpRewrite>,
+    pub transform: Option<TransformRewrite>,
+}
+
+/// The result of the last push.
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Status {
+    /// Start of the last successful push.
+    #[schemars(schema_with = "common::time", extend("nullable" = true))]
+    pub refresh_time: Option<String>,
+    /// Generation and metadata hash at the last successful push.
+    pub synced_resource_version: String,
+    /// Pushed entries by store and destination. The Delete policy removes these.
+    pub synced_push_secrets: Pushed,
+    /// Ready reports whether the last push succeeded.
+    pub conditions: Vec<Condition>,
 }
 
 /// `status.syncedPushSecrets`: entries by [`store_id`] and [`Entry::id`].
-pub(crate) type Pushed = BTreeMap<String, BTreeMap<String, Entry>>;
+pub type Pushed = BTreeMap<String, BTreeMap<String, Entry>>;
 
-pub(super) fn store_id(store: &StoreKey) -> String {
+pub fn store_id(store: &StoreKey) -> String {
     format!("{}/{}", store.kind(), store.name)
 }
 
-/// The store that `name` refers to from `namespace`.
-pub(super) fn store_key(cluster: bool, namespace: &str, name: &str) -> StoreKey {
-    StoreKey { cluster, namespace: if cluster { "" } else { namespace }.into(), name: name.into() }
-}
-
 impl Entry {
-    pub(super) fn id(&self) -> String {
+    /// The same entry with other options.
+    pub fn with_metadata(&self, metadata: Option<Json>) -> Self {
+        Self { route: self.route.clone(), metadata, conversion_strategy: self.conversion_strategy }
+    }
+
+    pub fn id(&self) -> String {
         let Destination { remote_key, property } = &self.route.remote_ref;
         if property.is_empty() { remote_key.clone() } else { format!("{remote_key}/{property}") }
     }
@@ -194,7 +219,7 @@ impl Entry {
 
 impl DataTo {
     /// The entry that pushes `secret_key` to `remote_key`.
-    pub(super) fn entry(&self, secret_key: &str, remote_key: String) -> Entry {
+    pub fn entry(&self, secret_key: &str, remote_key: String) -> Entry {
         Entry {
             route: Route {
                 secret_key: secret_key.to_owned(),
@@ -206,35 +231,34 @@ impl DataTo {
     }
 
     /// Its one entry, if it pushes all keys together.
-    pub(super) fn bundle(&self) -> Option<Entry> {
+    pub fn bundle(&self) -> Option<Entry> {
         (!self.remote_key.is_empty()).then(|| self.entry("", self.remote_key.clone()))
     }
 }
 
 impl StoreRef {
-    pub(super) fn is_cluster(&self) -> bool {
+    pub fn is_cluster(&self) -> bool {
         self.kind == StoreKind::ClusterSecretStore
     }
 
     /// Whether a dataTo rule with this reference writes to `store`.
-    pub(super) fn means(&self, store: &Store) -> bool {
-        if self.name.is_some() { self.matches_name(store) } else { self.matches_labels(store) }
+    pub fn means(&self, store: &StoreKey, labels: &Labels) -> bool {
+        if self.name.is_some() { self.matches_name(store) } else { self.matches_labels(store, labels) }
     }
 
-    pub(super) fn matches_name(&self, store: &Store) -> bool {
-        self.is_cluster() == store.key.cluster
-            && self.name.as_ref().is_some_and(|name| name.0 == store.key.name)
+    pub fn matches_name(&self, store: &StoreKey) -> bool {
+        self.is_cluster() == store.cluster && self.name.as_ref().is_some_and(|name| name.0 == store.name)
     }
 
-    pub(super) fn matches_labels(&self, store: &Store) -> bool {
-        self.is_cluster() == store.key.cluster
-            && self.label_selector.as_ref().is_some_and(|selector| selector.matches(&store.labels))
+    pub fn matches_labels(&self, store: &StoreKey, labels: &Labels) -> bool {
+        self.is_cluster() == store.cluster
+            && self.label_selector.as_ref().is_some_and(|selector| selector.matches(labels))
     }
 }
 
 impl Spec {
     /// Checks the store references of dataTo.
-    pub(super) fn validate(&self) -> Result<(), String> {
+    pub fn validate(&self) -> Result<(), String> {
         for (index, rule) in self.data_to.iter().enumerate() {
             self.validate_rule(rule).map_err(|error| format!("dataTo[{index}]: {error}"))?;
         }

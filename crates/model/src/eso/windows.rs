@@ -5,39 +5,54 @@ use std::time::Duration;
 use coffer_types::go::duration;
 use coffer_types::time::Timestamp;
 use croner::parser::{CronParser, Seconds, Year};
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 /// The wait when no window will ever open.
 const RECHECK: Duration = Duration::from_secs(3600);
 
-#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
+/// Restricts periodic refreshes to certain times.
+#[derive(Debug, Clone, PartialEq, Default, Deserialize, JsonSchema)]
 #[serde(default)]
-pub(crate) struct SyncWindows {
+#[schemars(extend("required" = ["kind", "windows"]))]
+pub struct SyncWindows {
+    /// Whether refreshes run only inside the windows (allow) or only outside them (deny).
+    #[schemars(extend("enum" = ["allow", "deny"]))]
     kind: String,
+    /// Recurring periods of time.
+    #[schemars(length(min = 1))]
     windows: Vec<Window>,
 }
 
-#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(extend("required" = ["schedule", "duration"]))]
 struct Window {
+    /// A cron expression for the start of the window.
+    #[schemars(length(min = 1))]
+    #[schemars(pattern(
+        r"^(@(annually|yearly|monthly|weekly|daily|midnight|hourly)|@every [^\s]+.*|[^\s]+( [^\s]+){4})$"
+    ))]
     schedule: String,
+    /// Length of the window, such as `2h`.
     duration: String,
 }
 
 impl SyncWindows {
-    pub(super) fn check(&self) -> Result<(), String> {
+    /// Rejects an invalid duration.
+    pub fn check(&self) -> Result<(), String> {
         let checked = self.windows.iter().try_for_each(|window| duration::parse(&window.duration).map(drop));
         checked.map_err(|why| format!("invalid syncWindows duration: {why}"))
     }
 
     /// Whether no periodic refresh can ever run.
-    pub(super) fn never_open(&self) -> bool {
+    pub fn never_open(&self) -> bool {
         let never_occurs = |window: &Window| next_start(&window.schedule, 0).is_none();
         self.kind == "allow" && !self.windows.is_empty() && self.windows.iter().all(never_occurs)
     }
 
     /// How long a refresh that is due at `now` has to wait, or `None` if it may run.
-    pub(crate) fn blocked_for(&self, now: Timestamp) -> Option<Duration> {
+    pub fn blocked_for(&self, now: Timestamp) -> Option<Duration> {
         let now = now.as_second();
         let spans = self.windows.iter().filter_map(|window| window.current_or_next(now));
         let until = match self.kind.as_str() {

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value as Json;
 
-use super::parse::{RawFrom, RawSpec, SEVERAL_SOURCES};
-use super::spec::Manifest;
+use super::external_secret::{DataFrom, Manifest, SEVERAL_SOURCES, Spec};
 
 /// Validates an ExternalSecret as ESO's admission webhook does.
 ///
@@ -15,7 +14,7 @@ pub fn validate_external_secret(object: &Json) -> Result<(), String> {
     if object.is_null() {
         return Err("external secret cannot be nil during validation".to_owned());
     }
-    let spec = RawSpec::decode(&object["spec"])?;
+    let spec: Spec = super::decode(&object["spec"]).map_err(|error| error.to_string())?;
     spec.interval()?;
     let target = &spec.target;
     let mut errors: Vec<String> = Vec::new();
@@ -47,7 +46,7 @@ fn policy_conflict(deletion: &str, creation: &str) -> Option<&'static str> {
     }
 }
 
-fn source_errors(entry: &RawFrom) -> impl Iterator<Item = &'static str> {
+fn source_errors(entry: &DataFrom) -> impl Iterator<Item = &'static str> {
     let source = entry.source_ref.as_ref();
     let empty = source.is_some_and(|source| source.generator_ref.is_none() && source.store_ref.is_none());
     let rules = [

@@ -1,33 +1,40 @@
-//! Secrets as the operator reads and writes them: values have their own type from the first byte.
+//! A Secret as the API sends it. Its values are [`SecretBytes`] from the moment that they are decoded.
 
 use std::collections::BTreeMap;
 
 use base64::Engine as _;
-use coffer_providers::contract::SecretMap;
 use coffer_types::SecretBytes;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+/// Values by key.
+pub type SecretMap = BTreeMap<String, SecretBytes>;
+
 /// A whole Secret. No `Debug`.
 #[derive(Clone, Serialize, Deserialize, PartialEq)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Secret {
+#[non_exhaustive]
+pub struct Secret {
     #[serde(default = "api_version")]
-    pub(crate) api_version: String,
+    api_version: String,
     #[serde(default = "kind")]
-    pub(crate) kind: String,
-    pub(crate) metadata: ObjectMeta,
+    kind: String,
+    /// With `managedFields`.
+    pub metadata: ObjectMeta,
+    /// The decoded values.
     #[serde(
         default,
         serialize_with = "encode",
         deserialize_with = "decode",
         skip_serializing_if = "BTreeMap::is_empty"
     )]
-    pub(crate) data: SecretMap,
+    pub data: SecretMap,
+    /// Such as `Opaque`.
     #[serde(default, rename = "type", skip_serializing_if = "Option::is_none")]
-    pub(crate) secret_type: Option<String>,
+    pub secret_type: Option<String>,
+    /// Whether the API server rejects changes of the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) immutable: Option<bool>,
+    pub immutable: Option<bool>,
 }
 
 fn api_version() -> String {
@@ -39,8 +46,8 @@ fn kind() -> String {
 }
 
 impl Secret {
-    /// An empty one.
-    pub(crate) fn new(namespace: &str, name: &str) -> Self {
+    /// An empty Secret.
+    pub fn new(namespace: &str, name: &str) -> Self {
         let metadata = ObjectMeta {
             namespace: Some(namespace.to_owned()),
             name: Some(name.to_owned()),
@@ -56,15 +63,18 @@ impl Secret {
         }
     }
 
-    pub(crate) fn resource_version(&self) -> &str {
+    /// Empty if it has none.
+    pub fn resource_version(&self) -> &str {
         self.metadata.resource_version.as_deref().unwrap_or_default()
     }
 
-    pub(crate) fn label(&self, key: &str) -> Option<&str> {
+    /// The value of a label.
+    pub fn label(&self, key: &str) -> Option<&str> {
         self.metadata.labels.as_ref()?.get(key).map(String::as_str)
     }
 
-    pub(crate) fn annotation(&self, key: &str) -> Option<&str> {
+    /// The value of an annotation.
+    pub fn annotation(&self, key: &str) -> Option<&str> {
         self.metadata.annotations.as_ref()?.get(key).map(String::as_str)
     }
 }

@@ -1,0 +1,14 @@
+//! The labels and annotations that one part of Coffer writes and another reads.
+
+pub mod key_changes;
+
+/// The label of every target of an ExternalSecret. Its value is "true".
+pub const MANAGED_LABEL: &str = "reconcile.external-secrets.io/managed";
+/// The label of a target that an ExternalSecret owns; see [`crate::hash::owner_label`].
+pub const OWNER_LABEL: &str = "reconcile.external-secrets.io/created-by";
+/// The annotation of a target with the hash of what was written; see [`crate::hash::data_hash`].
+pub const HASH_ANNOTATION: &str = "reconcile.external-secrets.io/data-hash";
+/// The annotation of an ExternalSecret with the version of each remote key at the last sync, as a JSON object.
+pub const SOURCE_VERSIONS: &str = "coffer.dev/source-versions";
+/// The time of the last notification about an ExternalSecret. It is not copied to the target.
+pub const NOTIFIED: &str = "coffer.dev/notified-at";

@@ -1,0 +1,119 @@
+//! References to generators, ClusterGenerator and GeneratorState. The generators' own specs belong to their providers.
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::{Map, Value as Json};
+
+use super::common::{self, Condition, Name};
+
+/// The API group of generators.
+pub const GROUP: &str = "generators.external-secrets.io";
+/// Their only version.
+pub const VERSION: &str = "v1alpha1";
+
+/// Every generator of the External Secrets Operator, with its field in a ClusterGenerator.
+pub const KINDS: [(&str, &str); 17] = [
+    ("ACRAccessToken", "acrAccessTokenSpec"),
+    ("BeyondtrustWorkloadCredentialsDynamicSecret", "beyondtrustWorkloadCredentialsDynamicSecretSpec"),
+    ("CloudsmithAccessToken", "cloudsmithAccessTokenSpec"),
+    ("ECRAuthorizationToken", "ecrAuthorizationTokenSpec"),
+    ("Fake", "fakeSpec"),
+    ("GCRAccessToken", "gcrAccessTokenSpec"),
+    ("GithubAccessToken", "githubAccessTokenSpec"),
+    ("GitlabDeployToken", "gitlabDeployTokenSpec"),
+    ("Grafana", "grafanaSpec"),
+    ("MFA", "mfaSpec"),
+    ("Password", "passwordSpec"),
+    ("QuayAccessToken", "quayAccessTokenSpec"),
+    ("SSHKey", "sshKeySpec"),
+    ("STSSessionToken", "stsSessionTokenSpec"),
+    ("UUID", "uuidSpec"),
+    ("VaultDynamicSecret", "vaultDynamicSecretSpec"),
+    ("Webhook", "webhookSpec"),
+];
+
+/// A generator that produces new values at each refresh.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+#[schemars(extend("required" = ["kind", "name"]))]
+#[non_exhaustive]
+pub struct GeneratorRef {
+    /// Group and version of the generator.
+    #[schemars(extend("default" = "generators.external-secrets.io/v1alpha1"))]
+    pub api_version: String,
+    /// Kind of the generator.
+    #[schemars(extend("enum" = kinds().chain(["ClusterGenerator"]).collect::<Vec<_>>()))]
+    pub kind: String,
+    #[schemars(with = "Name")]
+    pub name: String,
+}
+
+/// The generator to run.
+#[derive(Clone, Default, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(extend("required" = ["kind", "generator"]))]
+#[non_exhaustive]
+pub struct ClusterSpec {
+    /// Kind of the generator.
+    #[schemars(extend("enum" = kinds().collect::<Vec<_>>()))]
+    pub kind: String,
+    /// Settings of the generator, in the field that belongs to its kind.
+    #[schemars(schema_with = "common::one_member")]
+    pub generator: Map<String, Json>,
+}
+
+/// The input for cleaning up after one run of a generator.
+#[derive(Clone, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+#[schemars(extend("required" = ["resource", "state"]))]
+#[non_exhaustive]
+pub struct StateSpec {
+    /// Time at which the operator cleans up and deletes this object.
+    #[schemars(schema_with = "common::time")]
+    pub garbage_collection_deadline: Option<String>,
+    /// The generator's manifest when it ran.
+    pub resource: Json,
+    /// Generator-specific data that identifies the generated credential.
+    pub state: Json,
+}
+
+/// Progress of the cleanup.
+#[derive(Clone, Default, Deserialize, JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct StateStatus {
+    /// Ready reports whether the last reconcile succeeded.
+    pub conditions: Vec<Condition>,
+}
+
+impl GeneratorRef {
+    /// Rejects a reference to another group or version.
+    pub fn check_version(&self) -> Result<(), String> {
+        match self.api_version.split_once('/').unwrap_or(("", &self.api_version)) {
+            ("", "") | (GROUP, VERSION) => Ok(()),
+            (GROUP, _) => {
+                Err(format!("generatorRef references unknown GVK {}, Kind={}", self.api_version, self.kind))
+            }
+            (group, _) => {
+                Err(format!("generatorRef may only reference the generators group, but got {group}"))
+            }
+        }
+    }
+}
+
+impl ClusterSpec {
+    /// The spec that it holds under `passwordSpec`, `sshKeySpec` and so on.
+    ///
+    /// # Errors
+    /// If the field of its kind is not set.
+    pub fn into_inner(self) -> Result<Json, String> {
+        let (kind, field) = (&self.kind, format!("{}Spec", self.kind));
+        let spec = self.generator.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(&field));
+        spec.map(|(_, spec)| spec)
+            .ok_or_else(|| format!("invalid ClusterGenerator: when kind is {kind}, {field} must be set"))
+    }
+}
+
+fn kinds() -> impl Iterator<Item = &'static str> {
+    KINDS.into_iter().map(|(kind, _)| kind)
+}

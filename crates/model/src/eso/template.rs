@@ -1,0 +1,192 @@
+//! The template of an ExternalSecret or PushSecret, and the rules that it must follow.
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::common::{self, Name};
+use crate::Labels;
+
+const SERVICE_ACCOUNT_TOKEN: &str = "kubernetes.io/service-account-token";
+const SERVICE_ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
+const BOOTSTRAP_TOKEN: &str = "bootstrap.kubernetes.io/token";
+
+/// Builds a Secret from the values with Go templates.
+#[derive(Clone, PartialEq, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Template {
+    /// The Secret's type.
+    #[serde(rename = "type")]
+    pub secret_type: String,
+    /// Version of the template engine.
+    #[schemars(extend("default" = "v2", "enum" = ["v2"]))]
+    pub engine_version: String,
+    /// Replace keeps only the rendered keys. Merge also keeps the input keys.
+    #[schemars(extend("default" = "Replace", "enum" = ["Replace", "Merge"]))]
+    pub merge_policy: String,
+    /// One template per key. Takes precedence over templateFrom.
+    pub data: Labels,
+    pub metadata: TemplateMetadata,
+    /// Further templates, applied in order.
+    pub template_from: Box<[TemplateFrom]>,
+}
+
+/// Metadata of the Secret.
+#[derive(Clone, PartialEq, Default, Deserialize, JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct TemplateMetadata {
+    /// One template per annotation.
+    pub annotations: Labels,
+    /// One template per label.
+    pub labels: Labels,
+    /// Finalizers to add.
+    pub finalizers: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct TemplateFrom {
+    /// A ConfigMap in this namespace that holds templates.
+    pub config_map: Option<TemplateSource>,
+    /// A Secret in this namespace that holds templates.
+    pub secret: Option<TemplateSource>,
+    /// A template whose output is a YAML map of keys and values.
+    pub literal: Option<String>,
+    /// Destination of the output: Data, Annotations, Labels, or a field path of a generic target.
+    #[schemars(extend("default" = "Data"))]
+    pub target: String,
+    #[schemars(schema_with = "common::decoding")]
+    pub values_decoding_strategy: String,
+}
+
+#[derive(Clone, PartialEq, Default, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(extend("required" = ["name", "items"]))]
+#[non_exhaustive]
+pub struct TemplateSource {
+    #[schemars(with = "Name")]
+    pub name: String,
+    /// The keys that hold templates.
+    pub items: Vec<TemplateItem>,
+}
+
+#[derive(Clone, PartialEq, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+#[schemars(extend("required" = ["key"]))]
+#[non_exhaustive]
+pub struct TemplateItem {
+    #[schemars(schema_with = "common::key")]
+    pub key: String,
+    /// Values stores the output under the same key. KeysAndValues parses the output as a YAML map.
+    #[schemars(extend("default" = "Values", "enum" = ["Values", "KeysAndValues"]))]
+    pub template_as: String,
+}
+
+/// Shows nothing, because users write passwords into templates.
+impl std::fmt::Debug for Template {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Template").finish_non_exhaustive()
+    }
+}
+
+/// The kind of an object that holds templates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum SourceKind {
+    ConfigMap,
+    Secret,
+}
+
+impl TemplateFrom {
+    /// The ConfigMap and the Secret that it names.
+    pub fn references(&self) -> impl Iterator<Item = (SourceKind, &TemplateSource)> {
+        let both = [(SourceKind::ConfigMap, &self.config_map), (SourceKind::Secret, &self.secret)];
+        both.into_iter().filter_map(|(kind, reference)| Some((kind, reference.as_ref()?)))
+    }
+}
+
+/// A map of the target object that a template can write entries into.
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Section {
+    Data,
+    Labels,
+    Annotations,
+}
+
+impl Section {
+    /// `None` if `target` is a path into a generic target.
+    pub fn parse(target: &str) -> Option<Self> {
+        let names = [
+            ("", Self::Data),
+            ("data", Self::Data),
+            ("labels", Self::Labels),
+            ("annotations", Self::Annotations),
+        ];
+        names.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(target)).map(|(_, section)| section)
+    }
+}
+
+impl Template {
+    /// The ConfigMaps and Secrets that `templateFrom` names.
+    pub fn sources(&self) -> impl Iterator<Item = (SourceKind, &str)> {
+        let references = self.template_from.iter().flat_map(TemplateFrom::references);
+        references.map(|(kind, reference)| (kind, reference.name.as_str()))
+    }
+
+    /// Whether the fetched values go into the Secret beside the rendered ones.
+    pub fn keeps_fetched(&self) -> bool {
+        self.merge_policy == "Merge" || (self.data.is_empty() && self.template_from.is_empty())
+    }
+
+    /// Whether it may give the data key `key` its value.
+    pub fn may_render(&self, key: &str) -> bool {
+        self.data.contains_key(key) || !self.template_from.is_empty()
+    }
+
+    /// The checks that the controller repeats, so that a missing webhook does not bypass them.
+    pub fn check(&self, targets_secret: bool) -> Result<(), String> {
+        let violations = self.violations(targets_secret);
+        if !violations.is_empty() {
+            return Err(violations.join("\n"));
+        }
+        match self.engine_version.as_str() {
+            "" | "v2" => Ok(()),
+            other => Err(format!("unsupported template engine version: {other}")),
+        }
+    }
+
+    /// Uses of Secret types that the control plane fills or trusts, and of paths that could set such a type.
+    pub(super) fn violations(&self, targets_secret: bool) -> Vec<String> {
+        let mut errors = Vec::new();
+        let targets = || self.template_from.iter().map(|from| from.target.as_str());
+        if self.secret_type == SERVICE_ACCOUNT_TOKEN {
+            if self.metadata.annotations.contains_key(SERVICE_ACCOUNT_NAME) {
+                errors.push(format!(
+                    "template.type={SERVICE_ACCOUNT_TOKEN:?} with annotation {SERVICE_ACCOUNT_NAME:?} is not allowed"
+                ));
+            }
+            if targets().any(|target| Section::parse(target) == Some(Section::Annotations)) {
+                errors.push(format!(
+                    "template.type={SERVICE_ACCOUNT_TOKEN:?} with templateFrom target=\"Annotations\" is not allowed"
+                ));
+            }
+        }
+        if self.secret_type == BOOTSTRAP_TOKEN {
+            errors.push(format!("template.type={BOOTSTRAP_TOKEN:?} is not allowed"));
+        }
+        if targets_secret {
+            errors.extend(targets().filter(|target| Section::parse(target).is_none()).map(invalid_target));
+        }
+        errors
+    }
+}
+
+/// The message for a `target` that is no [`Section`] of a Secret.
+pub fn invalid_target(target: &str) -> String {
+    format!(
+        "templateFrom target={target:?} is not allowed when targeting a Secret, must be one of \"Data\", \"Annotations\" or \"Labels\""
+    )
+}

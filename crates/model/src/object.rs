@@ -1,0 +1,87 @@
+//! An API object of any kind. Decoding skips `managedFields`, the largest part of most objects.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
+use serde::{Deserialize, Deserializer};
+use serde_json::{Value as Json, json};
+
+use crate::tree::{self, Problem, Tree};
+
+/// An object of any kind. `spec` and `status` stay untyped so that one malformed object cannot fail a list.
+#[derive(Clone, Default, Deserialize)]
+#[serde(from = "Parts")]
+#[non_exhaustive]
+pub struct Object {
+    /// Without `managedFields`.
+    pub metadata: ObjectMeta,
+    /// Null if it has none.
+    pub spec: Json,
+    /// Null if it has none.
+    pub status: Json,
+    /// Set if `spec` or `status` is incomplete. Such an object may only be reported and deleted.
+    pub problem: Option<Problem>,
+}
+
+#[derive(Deserialize)]
+struct Parts {
+    #[serde(deserialize_with = "metadata")]
+    metadata: ObjectMeta,
+    #[serde(default)]
+    spec: Tree,
+    /// Only operators write it. It records parts of the spec, a few levels deeper and once for each store.
+    #[serde(default)]
+    status: Tree<{ tree::DEPTH + 10 }, { usize::MAX }>,
+}
+
+impl From<Parts> for Object {
+    fn from(Parts { metadata, spec, status }: Parts) -> Self {
+        Self { metadata, spec: spec.json, status: status.json, problem: spec.problem.or(status.problem) }
+    }
+}
+
+impl Object {
+    /// The object as JSON, for which [`tree::check`] fails if it is incomplete.
+    pub fn into_json(self) -> Json {
+        let members = [("metadata", json!(self.metadata)), ("spec", self.spec), ("status", self.status)];
+        Tree { json: members.into_iter().collect(), problem: self.problem }.into_marked()
+    }
+
+    /// The value of a label, or "".
+    pub fn label(&self, key: &str) -> &str {
+        self.metadata.labels.as_ref().and_then(|labels| labels.get(key)).map_or("", String::as_str)
+    }
+}
+
+fn metadata<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMeta, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Fields {
+        name: Option<String>,
+        namespace: Option<String>,
+        uid: Option<String>,
+        resource_version: Option<String>,
+        generation: Option<i64>,
+        creation_timestamp: Option<Time>,
+        deletion_timestamp: Option<Time>,
+        labels: Option<BTreeMap<String, String>>,
+        annotations: Option<BTreeMap<String, String>>,
+        finalizers: Option<Vec<String>>,
+        owner_references: Option<Vec<OwnerReference>>,
+    }
+    let fields = Fields::deserialize(deserializer)?;
+    Ok(ObjectMeta {
+        name: fields.name,
+        namespace: fields.namespace,
+        uid: fields.uid,
+        resource_version: fields.resource_version,
+        generation: fields.generation,
+        creation_timestamp: fields.creation_timestamp,
+        deletion_timestamp: fields.deletion_timestamp,
+        labels: fields.labels,
+        annotations: fields.annotations,
+        finalizers: fields.finalizers,
+        owner_references: fields.owner_references,
+        ..ObjectMeta::default()
+    })
+}

@@ -4,9 +4,9 @@ use coffer_model::Object;
 use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey, Resource, percent_encode};
 use serde::Deserialize;
 
-use crate::shared::Shared;
+use crate::view::View;
 
-impl Shared {
+impl View {
     /// Reads one object past the cache.
     pub(crate) async fn look_up(
         &self,

@@ -21,7 +21,7 @@ pub(crate) struct Metrics {
     pub(crate) external_secret: KindMetrics,
     pub(crate) secret_store: KindMetrics,
     pub(crate) cluster_secret_store: KindMetrics,
-    pub(crate) notifications: crate::notify::Metrics,
+    pub(crate) notifications: NotificationMetrics,
     sync_calls: Arc<Family>,
     sync_errors: Arc<Family>,
     provider_calls: Arc<Family>,
@@ -37,7 +37,7 @@ impl Metrics {
                 "clustersecretstore_status_condition",
                 "clustersecretstore_reconcile_duration",
             ),
-            notifications: crate::notify::Metrics::new(registry),
+            notifications: NotificationMetrics::new(registry),
             sync_calls: registry.counter(
                 "externalsecret_sync_calls_total",
                 "Total number of sync calls",
@@ -107,5 +107,28 @@ impl KindMetrics {
 impl Calls for Metrics {
     fn observe(&self, provider: &'static str, call: &'static str, success: bool) {
         self.provider_calls.increment(&[provider, call, if success { "success" } else { "error" }]);
+    }
+}
+
+/// The counters of notifications.
+pub(crate) struct NotificationMetrics {
+    pub(crate) requests: Arc<Family>,
+    pub(crate) refreshes: Arc<Family>,
+}
+
+impl NotificationMetrics {
+    pub(crate) fn new(registry: &Registry) -> Self {
+        Self {
+            requests: registry.counter(
+                "coffer_notification_requests_total",
+                "Requests to the notification endpoint, by result.",
+                &["result"],
+            ),
+            refreshes: registry.counter(
+                "coffer_notification_refreshes_total",
+                "ExternalSecrets that notifications concerned, by result.",
+                &["result"],
+            ),
+        }
     }
 }

@@ -1,14 +1,86 @@
-//! Settings beyond [`crate::OperatorConfig`].
+//! The operator's public configuration.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_providers::contract::{Ambient, Generator};
+use coffer_providers::contract::{Ambient, Calls, Generator, Provider};
 use coffer_providers::registry;
+use coffer_resolver::Resolver;
+use coffer_runtime::api::Api;
 use coffer_runtime::client::RateLimit;
 use coffer_runtime::health::Health;
+use coffer_runtime::lease::ElectionConfig;
+use coffer_runtime::metrics::Registry;
+use coffer_types::random::Random;
+use coffer_types::time::Clock;
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
+
+use crate::caches::Caches;
+use crate::kinds::Kinds;
+use crate::store;
+use crate::view::{Settings, View};
+
+/// What the operator is started with; the fields are named after upstream's flags.
+pub struct OperatorConfig {
+    /// The API server, over HTTPS or in the same process.
+    pub client: kube::Client,
+    /// Time.
+    pub clock: Arc<dyn Clock>,
+    /// Randomness.
+    pub random: Arc<dyn Random>,
+    /// Where metrics go.
+    pub metrics: Arc<Registry>,
+    /// The external stores; [`coffer_providers::all`] for every one that is built in.
+    pub providers: Vec<Arc<dyn Provider>>,
+    /// `--namespace`: "" for all.
+    pub namespace: String,
+    /// `--controller-class`.
+    pub controller_class: String,
+    /// `--concurrent`: how many ExternalSecrets of one store run at once.
+    pub concurrent: usize,
+    /// `--store-requeue-interval`.
+    pub store_requeue_interval: Duration,
+    /// `--enable-flood-gate`.
+    pub enable_flood_gate: bool,
+    /// `--enable-cluster-store-reconciler`.
+    pub enable_cluster_store_reconciler: bool,
+    /// `--enable-secret-store-reconciler`.
+    pub enable_secret_store_reconciler: bool,
+    /// `--refuse-foreign-keys`: never drop keys of others from a Secret, even with the annotation `coffer.dev/adopt`.
+    pub refuse_foreign_keys: bool,
+    /// `--record-source-versions`: write the version of each remote value that the last sync used into the annotation
+    /// `coffer.dev/source-versions` of the ExternalSecret. Upstream writes none.
+    pub record_source_versions: bool,
+    /// `--enable-leader-election` and its times.
+    pub leader_election: Option<ElectionConfig>,
+    /// Cancelled, as a signal, once the caches are filled.
+    pub synced: CancellationToken,
+}
+
+impl OperatorConfig {
+    /// Upstream's defaults.
+    pub fn new(client: kube::Client, clock: Arc<dyn Clock>, random: Arc<dyn Random>) -> Self {
+        Self {
+            client,
+            clock,
+            random,
+            metrics: Arc::default(),
+            providers: coffer_providers::all(),
+            namespace: String::new(),
+            controller_class: "default".to_owned(),
+            concurrent: 1,
+            store_requeue_interval: store::controller::DEFAULT_REQUEUE,
+            enable_flood_gate: true,
+            enable_cluster_store_reconciler: true,
+            enable_secret_store_reconciler: true,
+            refuse_foreign_keys: false,
+            record_source_versions: true,
+            leader_election: None,
+            synced: CancellationToken::new(),
+        }
+    }
+}
 
 /// Starts work that ends when the token is cancelled.
 pub type LeaderTask = Arc<dyn Fn(CancellationToken) -> BoxFuture<'static, ()> + Send + Sync>;
@@ -52,8 +124,6 @@ pub struct Options {
     pub health: Option<Arc<Health>>,
     /// Whether the built-in controllers idle while the ConfigMap `kube-public/etcd-sync` exists.
     pub idle_on_standby: bool,
-    /// Whether a store may log in with the token of the pod that this process runs in.
-    pub(crate) pod_token: bool,
 }
 
 impl Default for Options {
@@ -76,7 +146,45 @@ impl Default for Options {
             rate_limit: None,
             health: None,
             idle_on_standby: false,
-            pod_token: true,
         }
     }
+}
+
+/// A view with empty caches. `calls` counts the calls to stores.
+pub(crate) fn view(
+    config: &OperatorConfig,
+    options: &Options,
+    api: Api,
+    calls: Option<Arc<dyn Calls>>,
+) -> View {
+    let mut resolver = coffer_resolver::Config::new(api.clone(), config.clock.clone(), config.random.clone());
+    resolver.providers.clone_from(&config.providers);
+    resolver.ambient = options.ambient.clone().unwrap_or(resolver.ambient);
+    resolver.calls = calls.unwrap_or(resolver.calls);
+    resolver.engine =
+        resolver.engine.with_delimiters(&options.template_left_delimiter, &options.template_right_delimiter);
+    resolver.controller_class = Some(config.controller_class.clone());
+    resolver.requires_ready_stores = config.enable_flood_gate;
+    resolver.pod_token = true;
+    let settings = Settings {
+        concurrent: config.concurrent,
+        concurrent_total: options.concurrent_total,
+        store_requeue_interval: config.store_requeue_interval,
+        cluster_stores: config.enable_cluster_store_reconciler && config.namespace.is_empty(),
+        secret_stores: config.enable_secret_store_reconciler,
+        push_secrets: options.push_secrets,
+        cluster_push_secrets: options.cluster_push_secrets,
+        cluster_external_secrets: options.cluster_external_secrets,
+        generic_targets: options.generic_targets,
+        refuse_foreign_keys: config.refuse_foreign_keys,
+        record_source_versions: config.record_source_versions,
+        record_key_changes: options.record_key_changes,
+        ambient: options.ambient.clone(),
+        generators: options.generators.clone(),
+        generator_state: options.generator_state,
+        generator_gc_grace_period: options.generator_gc_grace_period,
+    };
+    let caches = Arc::new(Caches::default());
+    let resolver = Resolver::new(resolver, caches.clone());
+    View { api, clock: config.clock.clone(), caches, resolver, settings, kinds: Kinds::default() }
 }

@@ -3,18 +3,11 @@
 use std::hash::Hash;
 use std::time::Duration;
 
+use coffer_resolver::spec::MIN_INTERVAL;
 use coffer_types::time::Timestamp;
 
-/// The shortest interval. A status records whole seconds, and a shorter interval would let one object keep a
-/// store and the API server busy.
-const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// A refresh comes early by less than the interval divided by this.
 const EARLY_DIVISOR: u32 = 10;
-
-/// `interval`, raised to the minimum. Zero means never, and stays.
-pub(crate) fn floored(interval: Duration) -> Duration {
-    if interval.is_zero() { interval } else { interval.max(MIN_INTERVAL) }
-}
 
 /// The time from the refresh of `object` at `last` to its next one: between 90% and 100% of `interval`, and at
 /// least the minimum.
@@ -68,7 +61,6 @@ mod tests {
     #[test]
     fn intervals_have_a_floor_and_no_ceiling() {
         let nanosecond = Duration::from_nanos(1);
-        assert_eq!([Duration::ZERO, nanosecond, HOUR].map(floored), [Duration::ZERO, MIN_INTERVAL, HOUR]);
         for interval in [Duration::ZERO, nanosecond, MIN_INTERVAL] {
             assert_eq!(period(&0, interval, Timestamp::MIN), MIN_INTERVAL);
         }

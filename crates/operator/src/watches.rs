@@ -1,11 +1,11 @@
 //! The watches that fill the caches and wake the controllers.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_model::Object;
-use coffer_model::annotations::{MANAGED_LABEL, OWNER_LABEL};
+use coffer_resolver::stores::Store;
+use coffer_resolver::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES};
 use coffer_runtime::api::{NAMESPACES, ObjectKey, Resource, SECRETS};
 use coffer_runtime::events::Severity;
 use coffer_runtime::informer::{Change, Informer, Kept, Source};
@@ -18,12 +18,10 @@ use serde_json::json;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::access::SecretMeta;
-use crate::external_secret::spec::ExternalSecret;
-use crate::generator::state::{self, GENERATOR_STATES, State};
+use crate::caches::{SecretMeta, keep_namespace, keep_secret, keep_store};
+use crate::generator_state::{self, GENERATOR_STATES, State};
 use crate::object::Meta;
-use crate::shared::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES, Shared};
-use crate::store::spec::Store;
+use crate::shared::Shared;
 use crate::wire::{self, Detail};
 use crate::{external_secret, push_secret, store};
 
@@ -51,11 +49,8 @@ impl Watches {
             tasks.spawn(self.task("pushsecrets", pushes.clone().watch(self.clone())));
         }
         let caches = &self.shared.caches;
-        let (controller, cache) = (secrets.clone(), caches.external_secrets.clone());
-        let engine = self.shared.engine.clone();
-        let keep = move |object| {
-            ExternalSecret::from_wire(object, Some(&cache), Some(&engine)).map(ExternalSecret::into_kept)
-        };
+        let (controller, shared) = (secrets.clone(), self.shared.clone());
+        let keep = move |object| shared.caches.keep_external_secret(object, &shared.resolver.engine);
         tasks.spawn(self.feed(
             (&EXTERNAL_SECRETS, Detail::Whole),
             &caches.external_secrets,
@@ -126,11 +121,11 @@ impl Watches {
             ),
             None => queue.forget(change.key),
         };
-        if self.shared.options.generator_state {
+        if self.shared.settings.generator_state {
             tasks.spawn(self.feed(
                 (&GENERATOR_STATES, Detail::Whole),
                 &self.shared.caches.generator_states,
-                state::keep,
+                generator_state::keep,
                 changed,
             ));
         }
@@ -223,28 +218,4 @@ impl Watches {
         }
         std::future::pending().await
     }
-}
-
-pub(crate) fn keep_store(object: Object) -> Option<Kept<Store>> {
-    let store = Store::of(&object, object.metadata.namespace.as_deref().is_none_or(str::is_empty))?;
-    wire::keep(object, store)
-}
-
-pub(crate) fn keep_secret(mut object: Object) -> Option<Kept<SecretMeta>> {
-    let mut owners = object.metadata.owner_references.take().into_iter().flatten();
-    let meta = SecretMeta {
-        uid: object.metadata.uid.take().unwrap_or_default(),
-        managed: object.label(MANAGED_LABEL) == "true",
-        created_by: object.label(OWNER_LABEL).to_owned(),
-        controller: owners
-            .find(|owner| owner.controller == Some(true))
-            .map(|owner| owner.uid)
-            .unwrap_or_default(),
-    };
-    wire::keep(object, meta)
-}
-
-pub(crate) fn keep_namespace(mut object: Object) -> Option<Kept<BTreeMap<String, String>>> {
-    let labels = object.metadata.labels.take().unwrap_or_default();
-    wire::keep(object, labels)
 }

@@ -8,14 +8,13 @@ use bytes::Bytes;
 use coffer_model::tree::{self, Tree};
 use coffer_providers::contract::Scope;
 use coffer_providers::registry;
+use coffer_resolver::stores::Store;
 use coffer_runtime::metrics::{Family, Registry};
 use coffer_runtime::serve::{Handler, Reply, reply, status_reply};
 use http::{Method, Request, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value as Json, json};
-
-use crate::store::spec::Store;
 
 /// Room for two objects of the API server's largest size, as in controller-runtime.
 const BODY_LIMIT: usize = 7 * 1024 * 1024;

@@ -1,1 +1,49 @@
 //! Computes what an ExternalSecret produces, from its stores to the rendered Secret.
+//!
+//! The operator and the commands call the same [`Resolver`]. They differ in their [`Lookup`]: the operator has
+//! watches, and a command reads what it needs once. This crate has no queue, watch or event, and writes no target.
+//!
+//! Rendering needs no cluster:
+//!
+//! ```
+//! use std::sync::Arc;
+//!
+//! use coffer_resolver::render::{TemplateSources, render_offline};
+//! use coffer_runtime::{clock::SystemClock, random::SystemRandom};
+//!
+//! let manifest = serde_json::json!({
+//!     "metadata": {"name": "db"},
+//!     "spec": {"target": {"template": {"data": {"user": "{{ .name | upper }}"}}}},
+//! });
+//! let values = [("name".to_owned(), "app".to_owned().into())].into();
+//! let engine = coffer_template::Engine::new(Arc::new(SystemClock::new()), Arc::new(SystemRandom::new()));
+//! let secret = render_offline(&manifest, &values, &TemplateSources::default(), &engine)?;
+//! assert_eq!(secret["data"]["user"], "QVBQ");
+//! # Ok::<(), coffer_resolver::Error>(())
+//! ```
+
+pub mod compare;
+mod error;
+pub mod fetch;
+mod lookup;
+pub mod managed;
+pub mod render;
+mod resolver;
+pub mod spec;
+pub mod store_check;
+pub mod stores;
+
+use coffer_model::eso::GROUP;
+use coffer_runtime::api::Resource;
+
+pub use self::error::{Error, ErrorKind};
+pub use self::lookup::Lookup;
+pub use self::resolver::{Config, Resolver};
+
+/// The resource of ExternalSecrets.
+pub const EXTERNAL_SECRETS: Resource = Resource::namespaced(GROUP, "v1", "externalsecrets", "ExternalSecret");
+/// The resource of SecretStores.
+pub const SECRET_STORES: Resource = Resource::namespaced(GROUP, "v1", "secretstores", "SecretStore");
+/// The resource of ClusterSecretStores.
+pub const CLUSTER_SECRET_STORES: Resource =
+    Resource::cluster(GROUP, "v1", "clustersecretstores", "ClusterSecretStore");

@@ -113,6 +113,14 @@ impl<T> Informer<T> {
         let _ = self.synced.subscribe().wait_for(|synced| *synced).await;
     }
 
+    /// Replaces the content with the result of one list, for a caller that does not watch.
+    pub fn fill(&self, listed: Vec<Kept<T>>) {
+        let entries =
+            listed.into_iter().map(|kept| (kept.key, (kept.resource_version, Arc::new(kept.object))));
+        *self.objects.write() = entries.collect();
+        self.synced.send_replace(true);
+    }
+
     /// Puts an answer to one's own write into the cache, unless a newer state is there or the object is gone.
     /// The watch event of that write then changes nothing.
     pub fn write_through(&self, kept: Kept<T>) {

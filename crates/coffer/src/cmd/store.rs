@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_operator::store_check::{
+use coffer_providers::contract::Ambient;
+use coffer_resolver::store_check::{
     self, CLUSTER_SECRET_STORES, Config, Report, SECRET_STORES, Status, StepName,
 };
-use coffer_providers::contract::Ambient;
 use coffer_runtime::api::{Api, ObjectKey, Resource};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;

@@ -10,19 +10,20 @@ mod succession;
 
 use std::sync::Arc;
 
+use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_runtime::api::Resource;
 use coffer_runtime::metrics::Registry;
 use serde_json::Value as Json;
 
+use self::controller::Controller;
 use crate::push_secret::PUSH_SECRETS;
-use crate::shared::EXTERNAL_SECRETS;
 use crate::watches::Watches;
-use controller::Controller;
+
 pub(crate) use promotion::make_way;
 
 /// The enabled controllers. An operator that is limited to one namespace has none.
 pub(crate) fn controllers(watches: &Watches, registry: &Registry) -> Vec<Arc<Controller>> {
-    let options = &watches.shared.options;
+    let options = &watches.shared.settings;
     [
         (&CLUSTER_EXTERNAL_SECRET, options.cluster_external_secrets),
         (&CLUSTER_PUSH_SECRET, options.cluster_push_secrets),

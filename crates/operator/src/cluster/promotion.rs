@@ -23,9 +23,9 @@ pub(crate) async fn make_way(
     finalizer: &str,
 ) -> Result<bool, ApiError> {
     let (kind, enabled) = if *resource == CLUSTER_EXTERNAL_SECRET.child {
-        (&CLUSTER_EXTERNAL_SECRET, shared.options.cluster_external_secrets)
+        (&CLUSTER_EXTERNAL_SECRET, shared.settings.cluster_external_secrets)
     } else {
-        (&CLUSTER_PUSH_SECRET, shared.options.cluster_push_secrets)
+        (&CLUSTER_PUSH_SECRET, shared.settings.cluster_push_secrets)
     };
     let Some(parent) = (if enabled { waiting_parent(shared, kind, key).await? } else { None }) else {
         return Ok(false);

@@ -4,6 +4,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use coffer_model::secret::Secret;
+use coffer_resolver::EXTERNAL_SECRETS;
+use coffer_resolver::spec::{DeletionPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::Severity;
 use coffer_runtime::informer::Change;
@@ -13,13 +15,13 @@ use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
 use super::provenance::{self, Provenance};
-use super::spec::{DeletionPolicy, ExternalSecret, Spec};
 use super::target::Own;
 use super::triggers::{Indexes, Writing, counts};
-use super::{takeover, versions};
+use super::{status, takeover};
 use crate::cluster;
-use crate::generator::{Holder, Run, Undelivered};
-use crate::shared::{EXTERNAL_SECRETS, FIELD_MANAGER, Shared};
+use crate::generator::{Run, Undelivered};
+use crate::generator_state::Holder;
+use crate::shared::{FIELD_MANAGER, Shared};
 use crate::watches::Watches;
 
 pub(crate) const FINALIZER: &str = "externalsecrets.external-secrets.io/externalsecret-cleanup";
@@ -133,7 +135,7 @@ impl Controller {
         };
         let outcome = tokio::select! {
             biased;
-            outcome = self.shared.pool.budget(namespace).scope(self.pass(&work)) => outcome,
+            outcome = self.shared.resolver.pool.budget(namespace).scope(self.pass(&work)) => outcome,
             () = abandoned, if work.urgency != Urgency::Deletion => Outcome::Done,
         };
         let metrics = &self.shared.metrics;
@@ -203,7 +205,8 @@ impl Controller {
     ) -> Result<(), ApiError> {
         let Some(object) = self.alive(object) else { return Ok(()) };
         let recorded = object.source_versions.as_deref();
-        let annotation = source_versions.and_then(|wanted| versions::patch(&object.uid, recorded, wanted));
+        let annotation =
+            source_versions.and_then(|wanted| status::versions_patch(&object.uid, recorded, wanted));
         if !object.finalizers.iter().any(|finalizer| finalizer == FINALIZER) {
             let mut both = annotation.clone().unwrap_or_default();
             both["metadata"]["resourceVersion"] = object.resource_version.as_str().into();
@@ -239,12 +242,12 @@ impl Controller {
         };
         let cache = &self.shared.caches.external_secrets;
         let (Some(old), Some(new)) =
-            (cache.get(key), ExternalSecret::from_wire(response, Some(cache), Some(&self.shared.engine)))
+            (cache.get(key), self.shared.caches.keep_external_secret(response, &self.shared.resolver.engine))
         else {
             return Ok(());
         };
-        let edited = counts(&old, &new);
-        cache.write_through(new.into_kept());
+        let edited = counts(&old, &new.object);
+        cache.write_through(new);
         // The cache now ignores the watch event of an edit that the response already contained.
         if edited {
             self.changed(&Change { key, old: Some(old), new: cache.get(key) });
@@ -274,7 +277,7 @@ impl Controller {
         self.release(object).await?;
         match deleting_spec(object).filter(|_| !orphans).map(|spec| &spec.target.manifest) {
             Some(None) => _ = self.delete_own(object, &object.target()).await?,
-            Some(Some(kind)) if self.shared.options.generic_targets => {
+            Some(Some(kind)) if self.shared.settings.generic_targets => {
                 _ = self.delete_generic(object, kind).await?;
             }
             _ => {}

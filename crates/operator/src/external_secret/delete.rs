@@ -2,13 +2,14 @@
 
 use coffer_model::hash;
 use coffer_model::secret::Secret;
+use coffer_resolver::managed;
+use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{ApiError, ObjectKey, Preconditions, SECRETS};
 use coffer_runtime::events::Severity;
 
 use super::controller::Controller;
 use super::machine::Ending;
 use super::refresh::{End, failed};
-use super::spec::ExternalSecret;
 use super::triggers::Link;
 use super::{origin, target};
 
@@ -21,7 +22,7 @@ struct Controlled {
 impl Controlled {
     /// A copy keeps the labels and the owner reference of its original, but not its field manager.
     fn check(owner: &ExternalSecret, secret: &Secret) -> Option<Self> {
-        let (metadata, manager) = (&secret.metadata, target::field_manager(owner, Some(secret)));
+        let (metadata, manager) = (&secret.metadata, managed::field_manager(owner, Some(secret)));
         let managers = metadata.managed_fields.as_deref().unwrap_or_default();
         let wrote =
             managers.is_empty() || managers.iter().any(|entry| entry.manager.as_ref() == Some(&manager));

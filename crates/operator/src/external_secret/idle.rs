@@ -2,13 +2,13 @@
 
 use coffer_model::eso::SyncWindows;
 use coffer_model::secret::Secret;
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use coffer_runtime::api::{ApiError, SECRETS};
 
 use super::controller::Controller;
 use super::machine::{self, Ending};
 use super::provenance::{self, Provenance};
 use super::refresh::End;
-use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use super::target;
 
 impl Controller {

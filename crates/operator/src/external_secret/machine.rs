@@ -1,16 +1,16 @@
-//! What an ExternalSecret does next: the whole decision, pure, in three tables.
+//! The ordinary course of a refresh, in three tables. Pure.
 //!
-//! [`observe`] looks at the object and its Secret before anything is asked from
-//! outside; [`fetched`] decides from what the store gave; [`conclude`] says how
-//! each way ends. The controller performs what they answer and decides nothing.
+//! [`observe`] decides from the object whether a refresh is due, [`fetched`] decides from what the store returned,
+//! and [`conclude`] gives the status for each ending. `refresh.rs` combines them with the checks that need the
+//! target: drift, takeover and the recovery of generated values.
 
 use std::time::Duration;
 
 use coffer_model::eso::external_secret::Status;
+use coffer_resolver::spec::{CreationPolicy, DeletionPolicy, RefreshPolicy, Spec};
 use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
 
-use super::spec::{CreationPolicy, DeletionPolicy, RefreshPolicy, Spec};
 use crate::schedule;
 
 /// Reasons of the Ready condition.
@@ -94,6 +94,7 @@ pub(crate) fn observe(snapshot: &Snapshot<'_>) -> Option<Why> {
                 Some(_) => None,
             },
         },
+        _ => None,
     }
 }
 
@@ -161,6 +162,7 @@ pub(crate) fn fetched(empty: bool, deletion: DeletionPolicy, creation: CreationP
             Step::Write { create: true, sweep: false }
         }
         (_, _, CreationPolicy::Owner) => Step::Write { create: true, sweep: true },
+        _ => Step::Leave(Ending::SpecRefused),
     }
 }
 

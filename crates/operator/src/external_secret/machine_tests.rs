@@ -91,7 +91,7 @@ fn what_is_done_with_what_was_fetched() {
                 Orphan | CreateOrMerge => write(true, false),
                 Merge if exists => write(false, false),
                 Merge => Step::Leave(Ending::MergeTargetMissing),
-                None => Step::Leave(Ending::Synced),
+                _ => Step::Leave(Ending::Synced),
             };
             for deletion in [DeletionPolicy::Retain, DeletionPolicy::Delete, DeletionPolicy::Merge] {
                 assert_eq!(

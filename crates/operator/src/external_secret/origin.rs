@@ -1,8 +1,8 @@
 //! How an ExternalSecret came by its Secret, which decides whether it may delete it. Pure.
 
 use coffer_model::secret::Secret;
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 
-use super::spec::{CreationPolicy, ExternalSecret, Spec};
 use super::takeover;
 
 /// Present if the Secret had values before an ExternalSecret first wrote to it. It outlasts hand-overs and releases.

@@ -9,11 +9,10 @@ use coffer_model::eso::generator::GeneratorRef;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_providers::contract::SecretMap;
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use coffer_runtime::informer::Informer;
 use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
-
-use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 
 const PREFIX: &str = "coffer.dev/provenance-";
 /// A longer record is left out. All annotations of an object share 256 KiB.

@@ -5,6 +5,11 @@ use std::time::Duration;
 use coffer_model::eso::external_secret::{DEFAULT_INTERVAL, Status};
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::SecretMap;
+use coffer_resolver::Error;
+use coffer_resolver::fetch::{self, FetchError, Unmatched};
+use coffer_resolver::render::{TemplateSources, source_resource};
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
+use coffer_resolver::stores::WINDOW;
 use coffer_runtime::api::ApiError;
 use coffer_runtime::events::Severity;
 use coffer_runtime::queue::Outcome;
@@ -12,19 +17,15 @@ use coffer_types::time::Timestamp;
 use futures::FutureExt as _;
 use tokio_util::sync::CancellationToken;
 
-use super::assemble::{Assembled, Failure, assemble, resolve_generators};
 use super::controller::Controller;
-use super::generic::render::Inputs;
+use super::generic::build::Inputs;
 use super::machine::{self, Conclusion, Ending, Next, Snapshot, Why};
 use super::provenance::Refresh;
 use super::resume::Cleared;
-use super::sources::{self, TemplateSources};
-use super::spec::{CreationPolicy, ExternalSecret, Spec};
-use super::unmatched::Unmatched;
 use super::write::Fetched;
-use super::{budgeted, generic, status, takeover, target};
-use crate::generator::{Delivery, Holder, Run};
-use crate::reads::WINDOW;
+use super::{generic, status, takeover, target};
+use crate::generator::{self, Delivery, Issuer, Run};
+use crate::generator_state::Holder;
 
 /// How one refresh ended, and what of it is told.
 pub(crate) struct End {
@@ -90,8 +91,8 @@ impl Controller {
     ) -> Result<Outcome, ApiError> {
         let now = self.shared.clock.now();
         let end = match &object.spec {
-            Err(why) => End { message: why.clone(), ..failed(Ending::SpecRefused, why) },
-            Ok(spec) if spec.target.manifest.is_some() && !self.shared.options.generic_targets => {
+            Err(why) => End { message: why.to_string(), ..failed(Ending::SpecRefused, why.to_string()) },
+            Ok(spec) if spec.target.manifest.is_some() && !self.shared.settings.generic_targets => {
                 failed(Ending::GenericDisabled, generic::DISABLED)
             }
             Ok(spec) => {
@@ -170,10 +171,10 @@ impl Controller {
         self.remember(object, |memory| memory.failed || *memory.sources.get_or_insert(now) != now)
     }
 
-    async fn load_sources(&self, object: &ExternalSecret, spec: &Spec) -> Result<TemplateSources, String> {
+    async fn load_sources(&self, object: &ExternalSecret, spec: &Spec) -> Result<TemplateSources, Error> {
         let Some(template) = &spec.target.template else { return Ok(TemplateSources::default()) };
-        template.sources().for_each(|(kind, _)| self.watch(sources::resource(kind)));
-        TemplateSources::load(&self.shared.api, &object.key.namespace, template).await
+        template.sources().for_each(|(kind, _)| self.watch(source_resource(kind)));
+        self.shared.resolver.template_sources(&object.key.namespace, Some(template)).await
     }
 
     /// Fetches and writes. `None` if it was cancelled, is being deleted or belongs to another controller class.
@@ -197,7 +198,7 @@ impl Controller {
             Why::Due => WINDOW.min(spec.interval / 2),
             Why::NeverSynced | Why::Drifted => WINDOW,
         };
-        let generators = resolve_generators(&self.shared, object, spec).await?;
+        let generators = generator::resolve_all(&self.shared, object, spec).await?;
         let mut run = Run::new(&self.shared, object.reference(), Holder::target_of(object));
         if spec.target.manifest.is_none() && !spec.target.creation.keeps_foreign_keys() {
             run.replace_all();
@@ -212,18 +213,19 @@ impl Controller {
         cleared.keep_values(object, spec, &mut run);
         drop(cleared);
         let interruption = run.interruption(cancelled);
+        let mut issuer = Issuer { generators, run: &mut run };
         let fetched = tokio::select! {
             biased;
             () = interruption => None,
-            fetched = assemble(&self.shared, object, spec, max_age, Some((&generators, &mut run))) => Some(fetched),
+            fetched = self.shared.resolver.fetch(object, spec, max_age, Some(&mut issuer)) => Some(fetched),
         };
         let end = match fetched.filter(|_| !cancelled.is_cancelled() && self.alive(object).is_some()) {
-            Some(Ok(assembled)) => {
-                let deliver = self.deliver(object, spec, assembled, &run).boxed();
+            Some(Ok(fetched)) => {
+                let deliver = self.deliver(object, spec, fetched, &run).boxed();
                 let end = Budget::current().interruptible(cancelled.cancelled(), deliver).await;
                 end.map(|end| End { since: run.oldest(), ..end })
             }
-            Some(Err(failure)) => Some(fetch_failed(failure)),
+            Some(Err(error)) => Some(fetch_failed(spec, &error)),
             None => None,
         };
         match run.finish(end.as_ref().map_or(Delivery::NotWanted, |end| end.delivery)).await {
@@ -236,14 +238,14 @@ impl Controller {
         end
     }
 
-    async fn deliver(&self, object: &ExternalSecret, spec: &Spec, assembled: Assembled, run: &Run) -> End {
-        let Assembled { data, skipped, unmatched, versions, .. } = assembled;
-        for skipped in &skipped {
-            self.event(object, Severity::Normal, "MissingProviderSecret", skipped);
+    async fn deliver(&self, object: &ExternalSecret, spec: &Spec, fetched: fetch::Fetched, run: &Run) -> End {
+        let fetch::Fetched { data, absent, unmatched, versions, .. } = fetched;
+        for entry in &absent {
+            self.event(object, Severity::Normal, "MissingProviderSecret", entry.describe_absence(spec));
         }
-        let mut end = self.write_target(object, spec, data, !skipped.is_empty(), unmatched, run).await;
-        if end.ending == Ending::Synced && !skipped.is_empty() {
-            end.message = format!("; {} entries do not exist at the provider", skipped.len());
+        let mut end = self.write_target(object, spec, data, !absent.is_empty(), unmatched, run).await;
+        if end.ending == Ending::Synced && !absent.is_empty() {
+            end.message = format!("; {} entries do not exist at the provider", absent.len());
         }
         // This precedes the status, so that whoever sees the sync sees its versions. An ExternalSecret with a
         // generator gets none: a tool that removed the annotation would cause new passwords.
@@ -270,14 +272,14 @@ impl Controller {
             Err(why) => return failed(Ending::TemplateFailed, format!("could not apply template: {why}")),
         };
         self.remember(object, |memory| memory.sources = Some(sources.fingerprint()));
-        let engine = &self.shared.engine;
+        let engine = &self.shared.resolver.engine;
         if let Some(kind) = &spec.target.manifest {
             let inputs = Inputs { owner: object, spec, kind, data: &data, sources: &sources, engine };
             return self.sync_generic(&inputs).boxed().await;
         }
         let is_empty = data.is_empty();
         let stored = takeover::stored_values(spec, &data, &run.values());
-        let content = budgeted::content(object, spec, data, &sources, engine).await;
+        let content = self.shared.resolver.render(object, spec, data, &sources).await;
         let refresh = Refresh {
             time: run.oldest().unwrap_or_else(|| self.shared.clock.now()),
             generated: run.values(),
@@ -354,10 +356,9 @@ fn conclusion_of(object: &ExternalSecret, ending: Ending) -> Conclusion {
     if is_generic { machine::conclude_generic(ending) } else { machine::conclude(ending) }
 }
 
-fn fetch_failed(failure: Failure) -> End {
-    let message = match failure.missing.len() {
-        0 | 1 => String::new(),
-        _ => format!(": not found: {}", failure.missing.join(", ")),
-    };
-    End { detail: failure.text, message, ..End::from(Ending::FetchFailed) }
+fn fetch_failed(spec: &Spec, error: &FetchError) -> End {
+    let absent: Vec<String> = error.absent.iter().map(|entry| entry.describe(spec)).collect();
+    let message =
+        if 1 < absent.len() { format!(": not found: {}", absent.join(", ")) } else { String::new() };
+    End { detail: error.to_string(), message, ..End::from(Ending::FetchFailed) }
 }

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL};
 use coffer_model::secret::Secret;
 use coffer_model::{Object, hash};
+use coffer_resolver::managed;
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_runtime::events::Severity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
 use super::controller::Controller;
 use super::provenance::Provenance;
-use super::spec::{CreationPolicy, ExternalSecret, Spec};
 use super::{origin, takeover, target};
 
 impl Controller {
@@ -157,7 +158,7 @@ impl Controller {
         key: &ObjectKey,
         secret: &Secret,
     ) -> Result<(), ApiError> {
-        let manager = target::field_manager(object, Some(secret));
+        let manager = managed::field_manager(object, Some(secret));
         self.shared.api.update::<Object>(&SECRETS, key, secret, &manager).await.map(drop)
     }
 }

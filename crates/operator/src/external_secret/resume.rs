@@ -4,6 +4,7 @@
 use coffer_model::annotations::HASH_ANNOTATION;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use coffer_runtime::api::{ApiError, SECRETS};
 use coffer_types::time::Timestamp;
 
@@ -11,7 +12,6 @@ use super::controller::Controller;
 use super::machine::{self, Ending, Snapshot, Why};
 use super::provenance::{self, Provenance, Recovered};
 use super::refresh::{End, failed};
-use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use super::write::refused;
 use super::{generic, takeover, target};
 use crate::generator::Run;

@@ -1,5 +1,6 @@
 //! The status that is written: pure.
 
+use coffer_model::annotations::SOURCE_VERSIONS;
 use coffer_model::eso::Condition;
 use coffer_model::eso::external_secret::Status;
 use coffer_types::time::{Timestamp, rfc3339};
@@ -58,6 +59,12 @@ pub(crate) fn patch(uid: &str, old: &Status, new: &Status) -> Option<Json> {
     Some(json!({"metadata": {"uid": uid}, "status": status}))
 }
 
+/// The merge patch that makes the source versions `wanted`, or `None` when they are that already.
+pub(crate) fn versions_patch(uid: &str, current: Option<&str>, wanted: Option<&str>) -> Option<Json> {
+    // The UID makes sure that an object of the same name that was made since is not touched.
+    (current != wanted).then(|| json!({"metadata": {"uid": uid, "annotations": {SOURCE_VERSIONS: wanted}}}))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -93,5 +100,21 @@ mod tests {
                 "refreshTime": "1970-01-01T00:00:00Z", "syncedResourceVersion": "1-h",
             }}))
         );
+    }
+
+    #[test]
+    fn o5_it_is_written_only_when_it_differs() {
+        let set =
+            |value: Json| Some(json!({"metadata": {"uid": "u", "annotations": {SOURCE_VERSIONS: value}}}));
+        let cases = [
+            (None, None, None),
+            (Some("x"), Some("x"), None),
+            (None, Some("x"), set("x".into())),
+            (Some("x"), Some("y"), set("y".into())),
+            (Some("x"), None, set(Json::Null)),
+        ];
+        for (current, wanted, expected) in cases {
+            assert_eq!(versions_patch("u", current, wanted), expected, "{current:?} {wanted:?}");
+        }
     }
 }

@@ -10,13 +10,14 @@ use coffer_model::eso::external_secret::Rewrite;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_providers::contract::SecretMap;
+use coffer_resolver::fetch::Unmatched;
+use coffer_resolver::managed::{self, Owned};
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use coffer_runtime::informer::Informer;
 
 use super::origin;
 use super::provenance::Provenance;
-use super::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use super::target::{self, Wanted};
-use super::unmatched::Unmatched;
 use crate::object::ADOPT;
 
 /// The most keys that one list in a message names.
@@ -100,7 +101,7 @@ impl<'a> Write<'a> {
         }
         if let Some(index) = self.newly_unmatched() {
             // A composed value keeps its key when a search gives it less. Any other value was merely rotated.
-            let own = target::own_keys(self.owner, self.spec, self.existing);
+            let own = managed::own_keys(self.owner, self.spec, self.existing);
             let lost = old.iter().filter(|(key, value)| {
                 new.get(*key).is_none_or(|next| {
                     next.len() < value.len() && own.contains(*key) && self.is_composed(key)
@@ -184,7 +185,7 @@ impl<'a> Write<'a> {
         let is_edited = !owner.status.synced.starts_with(&format!("{}-", owner.generation));
         let is_tracked = existing.metadata.managed_fields.as_ref().is_some_and(|all| !all.is_empty());
         (is_edited && is_tracked && !is_labelled(owner, existing)).then(|| {
-            let own = target::written_keys(owner, existing);
+            let own = Owned::of(owner, existing).data;
             existing.data.keys().filter(|key| !own.contains(*key)).cloned().collect()
         })
     }
@@ -210,7 +211,7 @@ impl<'a> Write<'a> {
         let keys = self.living.select(&target.namespace, |_, other| {
             let lasts = !other.deleting && other.spec.as_deref().is_ok_and(applies);
             (lasts && other.uid != self.owner.uid && other.targets_secret(&target)).then(|| {
-                let mut keys = target::written_keys(other, self.existing);
+                let mut keys = Owned::of(other, self.existing).data;
                 keys.extend(Provenance::of(self.existing, other).iter().flat_map(Provenance::keys).cloned());
                 keys
             })
@@ -273,7 +274,7 @@ impl<'a> Write<'a> {
                 existing.data.keys().cloned().collect()
             } else if is_repair && !record.is_some_and(|it| it.locates(spec)) {
                 // Nothing shows which key has the generated value, so any that nobody has edited may be it.
-                target::written_keys(owner, existing)
+                Owned::of(owner, existing).data
             } else {
                 BTreeSet::new()
             };

@@ -1,19 +1,16 @@
 //! What the Secret becomes: pure, from what is there and what was fetched.
 
-use std::collections::BTreeSet;
-
 use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL};
 use coffer_model::eso::{API_VERSION, GROUP};
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_providers::contract::SecretMap;
-use coffer_template::Engine;
+use coffer_resolver::managed::{Owned, own_keys};
+use coffer_resolver::render::Rendered;
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
 use super::provenance::{self, Provenance};
-use super::sources::TemplateSources;
-use super::spec::{CreationPolicy, ExternalSecret, Spec};
-use super::template::{self, Rendered};
 
 /// Why the Secret cannot become what is wanted; the text is upstream's event.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +43,7 @@ impl Own {
 
     /// What `owner` has in `secret` according to `managedFields`, if anything.
     pub(crate) fn found(owner: &ExternalSecret, secret: &Secret) -> Option<Self> {
-        let keys = Owned::of(secret, &field_manager(owner, Some(secret))).data;
+        let keys = Owned::of(owner, secret).data;
         (!keys.is_empty()).then(|| Self::of(secret, keys.into_iter().collect()))
     }
 
@@ -91,7 +88,7 @@ pub(crate) fn is_intact(
                 spec.is_periodic()
                     && !spec.has_generators()
                     && secret.metadata.managed_fields.as_ref().is_some_and(|all| !all.is_empty())
-                    && written_keys(owner, secret).is_empty()
+                    && Owned::of(owner, secret).data.is_empty()
             }
         }
     };
@@ -123,14 +120,9 @@ pub(crate) fn has_lost_keys(owner: &ExternalSecret, secret: &Secret) -> bool {
         .is_some_and(|record| record.keys().iter().any(|key| !secret.data.contains_key(key)))
 }
 
-/// The keys that nobody has changed since `owner` wrote them.
-pub(super) fn written_keys(owner: &ExternalSecret, secret: &Secret) -> BTreeSet<String> {
-    Owned::of(secret, &field_manager(owner, Some(secret))).data
-}
-
 /// The hash of the values that nobody has changed since `owner` wrote them, if there are any.
 pub(crate) fn written_hash(owner: &ExternalSecret, secret: &Secret) -> Option<String> {
-    let written = written_keys(owner, secret);
+    let written = Owned::of(owner, secret).data;
     let own = secret.data.iter().filter(|(key, _)| written.contains(*key));
     let own: SecretMap = own.map(|(key, value)| (key.clone(), value.clone())).collect();
     (!own.is_empty()).then(|| hash::data_hash(&own))
@@ -139,57 +131,13 @@ pub(crate) fn written_hash(owner: &ExternalSecret, secret: &Secret) -> Option<St
 /// Whether the field manager of `owner` has a value or the hash. ESO sets its label under that manager before it
 /// has read anything, so the manager alone shows no write.
 pub(super) fn manages_content(owner: &ExternalSecret, secret: &Secret) -> bool {
-    let owned = Owned::of(secret, &field_manager(owner, Some(secret)));
+    let owned = Owned::of(owner, secret);
     !owned.data.is_empty() || owned.annotations.contains(HASH_ANNOTATION)
 }
 
 pub(crate) fn is_controlled_by(secret: &Secret, owner: &ExternalSecret) -> bool {
     let mut owners = secret.metadata.owner_references.iter().flatten();
     owners.any(|reference| reference.controller == Some(true) && reference.uid == owner.uid)
-}
-
-/// The data, labels and annotations that an ExternalSecret contributes to its Secret.
-pub(crate) fn content(
-    owner: &ExternalSecret,
-    spec: &Spec,
-    mut fetched: SecretMap,
-    sources: &TemplateSources,
-    engine: &Engine,
-) -> Result<Rendered, String> {
-    let Some(template) = &spec.target.template else {
-        return Ok(Rendered {
-            data: fetched,
-            labels: owner.labels.clone(),
-            annotations: owner.inherited_annotations(),
-        });
-    };
-    template.check(true)?;
-    let mut rendered = template::render(template, engine, &fetched, sources)?;
-    if template.keeps_fetched() {
-        fetched.append(&mut rendered.data);
-        rendered.data = fetched;
-    }
-    Ok(rendered)
-}
-
-/// The field manager for a write to `existing`. ESO 0.16 does not hash long names; a Secret that it wrote keeps
-/// its manager, so that it still recognises its keys after a hand-back.
-pub(crate) fn field_manager(owner: &ExternalSecret, existing: Option<&Secret>) -> String {
-    let (current, unhashed) =
-        (hash::field_manager(&owner.key.name), hash::unhashed_field_manager(&owner.key.name));
-    let has = |manager: &String| {
-        let mut entries = existing.iter().flat_map(|secret| secret.metadata.managed_fields.iter().flatten());
-        entries.any(|entry| entry.manager.as_ref() == Some(manager))
-    };
-    if has(&unhashed) && !has(&current) { unhashed } else { current }
-}
-
-/// The keys of `secret` that a sync of `owner` replaces or removes.
-pub(crate) fn own_keys(owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> BTreeSet<String> {
-    match spec.target.creation.keeps_foreign_keys() {
-        true => Owned::of(secret, &field_manager(owner, Some(secret))).data,
-        false => secret.data.keys().cloned().collect(),
-    }
 }
 
 /// Whether a sync of `owner` that brings `data` would leave the values of `secret` as they are.
@@ -217,7 +165,7 @@ pub(crate) fn build(
     let key = owner.target();
     let mut secret = existing.cloned().unwrap_or_else(|| Secret::new(&key.namespace, &key.name));
     let was_managed = secret.label(MANAGED_LABEL) == Some("true");
-    let owned = Owned::of(&secret, &field_manager(owner, existing));
+    let owned = Owned::of(owner, &secret);
     let own_keys = content.data.keys().cloned().collect();
     let creation = spec.target.creation;
     if spec.target.immutable {
@@ -232,7 +180,7 @@ pub(crate) fn build(
             dropped = secret.data.keys().cloned().collect();
             secret.data.clear();
         }
-        apply(&mut secret, spec, content);
+        content.apply(spec, &mut secret);
         dropped.retain(|key| !was_managed && !secret.data.contains_key(key));
     }
     mark(&mut secret.metadata, owner, creation, hash::data_hash(&secret.data))?;
@@ -285,52 +233,6 @@ pub(crate) fn differs_for_others_only(
         annotations.insert(HASH_ANNOTATION.to_owned(), hash.to_owned());
     }
     same(existing, &wanted)
-}
-
-/// What an earlier write of the same manager put into the Secret, by managedFields.
-#[derive(Default)]
-struct Owned {
-    data: BTreeSet<String>,
-    labels: BTreeSet<String>,
-    annotations: BTreeSet<String>,
-}
-
-impl Owned {
-    fn of(secret: &Secret, manager: &str) -> Self {
-        let mut owned = Self::default();
-        let entries = secret.metadata.managed_fields.iter().flatten();
-        for entry in entries.filter(|entry| entry.manager.as_deref() == Some(manager)) {
-            let Some(fields) = &entry.fields_v1 else { continue };
-            let keys = |path: &[&str]| {
-                let at = path.iter().try_fold(&fields.0, |value, key| value.get(*key));
-                let members = at.and_then(serde_json::Value::as_object).into_iter().flatten();
-                members.filter_map(|(key, _)| key.strip_prefix("f:").map(str::to_owned)).collect::<Vec<_>>()
-            };
-            owned.data.extend(keys(&["f:data"]));
-            owned.labels.extend(keys(&["f:metadata", "f:labels"]));
-            owned.annotations.extend(keys(&["f:metadata", "f:annotations"]));
-        }
-        owned
-    }
-}
-
-/// Adds `content` and the template's type and finalizers to `secret`.
-pub(super) fn apply(secret: &mut Secret, spec: &Spec, content: Rendered) {
-    secret.data.extend(content.data);
-    secret.metadata.labels.get_or_insert_default().extend(content.labels);
-    secret.metadata.annotations.get_or_insert_default().extend(content.annotations);
-    let Some(template) = &spec.target.template else { return };
-    if !template.secret_type.is_empty() {
-        secret.secret_type = Some(template.secret_type.clone());
-    }
-    if secret.metadata.deletion_timestamp.is_none() {
-        for finalizer in &template.metadata.finalizers {
-            let finalizers = secret.metadata.finalizers.get_or_insert_default();
-            if !finalizers.contains(finalizer) {
-                finalizers.push(finalizer.clone());
-            }
-        }
-    }
 }
 
 fn take_ownership(

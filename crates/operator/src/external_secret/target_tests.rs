@@ -1,5 +1,10 @@
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use coffer_resolver::render::{TemplateSources, content};
+use coffer_runtime::clock::SystemClock;
+use coffer_runtime::random::SystemRandom;
+use coffer_template::Engine;
 use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
@@ -19,12 +24,16 @@ fn data(entries: &[(&str, &str)]) -> SecretMap {
     entries.iter().map(|(key, value)| ((*key).to_owned(), SecretBytes::from((*value).to_owned()))).collect()
 }
 
+fn engine() -> Engine {
+    Engine::new(Arc::new(SystemClock::new()), Arc::new(SystemRandom::default()))
+}
+
 fn secret(object: Json) -> Secret {
     serde_json::from_value(object).unwrap()
 }
 
 fn built(owner: &ExternalSecret, fetched: &SecretMap, existing: Option<&Secret>) -> Result<Wanted, Refusal> {
-    let (spec, engine) = (owner.spec.as_ref().unwrap(), crate::external_secret::test_engine());
+    let (spec, engine) = (owner.spec.as_ref().unwrap(), engine());
     let content = content(owner, spec, fetched.clone(), &TemplateSources::default(), &engine).unwrap();
     build(owner, spec, content, existing)
 }

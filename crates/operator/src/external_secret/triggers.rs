@@ -5,15 +5,16 @@ use std::sync::Arc;
 
 use coffer_model::annotations::MANAGED_LABEL;
 use coffer_model::{Object, hash};
+use coffer_resolver::render::source_resource;
+use coffer_resolver::spec::ExternalSecret;
+use coffer_resolver::stores::Store;
 use coffer_runtime::api::{ObjectKey, Resource, SECRETS};
 use coffer_runtime::informer::Change;
 use coffer_runtime::queue::Urgency;
 
 use super::controller::{Controller, FINALIZER};
-use super::spec::ExternalSecret;
-use super::{machine, sources, takeover};
-use crate::access::SecretMeta;
-use crate::store::spec::Store;
+use super::{machine, takeover};
+use crate::caches::SecretMeta;
 use crate::wire;
 
 /// What the watch told of a Secret while it was being written.
@@ -66,7 +67,7 @@ impl Indexes {
             spec.target.manifest.as_ref().map(|manifest| Link::GenericTarget(&manifest.kind, &name));
         self.set(&generic.unwrap_or(Link::Secret(&name)), &object.key, present);
         for (kind, name) in spec.target.template.iter().flat_map(|template| template.sources()) {
-            self.set(&Link::TemplateSource(sources::resource(kind).kind, name), &object.key, present);
+            self.set(&Link::TemplateSource(source_resource(kind).kind, name), &object.key, present);
         }
     }
 }

@@ -4,6 +4,10 @@ use coffer_model::annotations::{HASH_ANNOTATION, key_changes};
 use coffer_model::secret::Secret;
 use coffer_model::{Object, hash};
 use coffer_providers::contract::SecretMap;
+use coffer_resolver::fetch::Unmatched;
+use coffer_resolver::render::Rendered;
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
+use coffer_resolver::{Error, managed};
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_runtime::events::Severity;
 
@@ -11,18 +15,15 @@ use super::controller::Controller;
 use super::machine::{self, Ending, Step};
 use super::provenance::{self, Provenance, Refresh};
 use super::refresh::{End, failed};
-use super::spec::{CreationPolicy, ExternalSecret, Spec};
 use super::takeover::{self, Blocked, NothingOmitted, Replaceable};
 use super::target::{self, Refusal, Wanted};
-use super::template::Rendered;
-use super::unmatched::Unmatched;
 use super::{origin, release};
 use crate::generator::Delivery;
 
 /// What a refresh has for the Secret.
 pub(super) struct Fetched<'a> {
     /// A template error counts only if the content is needed.
-    pub(super) content: Result<Rendered, String>,
+    pub(super) content: Result<Rendered, Error>,
     /// The fetched values that no generator made; see [`takeover::stored_values`].
     pub(super) stored: SecretMap,
     pub(super) is_empty: bool,
@@ -207,7 +208,7 @@ impl Controller {
         if takes_values {
             unmatched.write(object, &mut wanted.secret);
         }
-        let recorded = current.as_ref().filter(|_| self.shared.options.record_key_changes);
+        let recorded = current.as_ref().filter(|_| self.shared.settings.record_key_changes);
         if let Some(current) = recorded {
             key_changes::keep(current, &mut wanted.secret);
         }
@@ -237,7 +238,7 @@ impl Controller {
         &self,
         object: &ExternalSecret,
         spec: &Spec,
-        content: Result<Rendered, String>,
+        content: Result<Rendered, Error>,
         _: NothingOmitted,
         write: Option<&takeover::Write<'a>>,
         keeps_values: bool,
@@ -282,7 +283,7 @@ impl Controller {
         wanted: &Secret,
     ) -> Result<String, End> {
         let current = replaced.as_ref().map(Replaceable::secret);
-        let (api, manager) = (&self.shared.api, target::field_manager(object, current));
+        let (api, manager) = (&self.shared.api, managed::field_manager(object, current));
         let (result, reason, text): (Result<Object, _>, _, _) = match current {
             Some(current) if target::same(current, wanted) => {
                 return Ok(current.resource_version().to_owned());

@@ -1,6 +1,6 @@
 //! Generators: resolving a `generatorRef`, running it, and cleaning up what it issued.
 
-mod record;
+mod entries;
 mod run;
 pub(crate) mod state;
 
@@ -14,9 +14,9 @@ use coffer_runtime::api::{ObjectKey, Resource};
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
-use crate::shared::Shared;
+use crate::view::View;
 
-pub(crate) use self::record::Holder;
+pub(crate) use self::entries::{Issuer, resolve_all};
 pub(crate) use self::run::{Delivery, Run, Undelivered};
 
 const CLUSTER_GENERATORS: Resource =
@@ -32,9 +32,9 @@ pub(crate) struct Resolved {
 
 impl Resolved {
     /// Whether its controller class lets this operator use it.
-    pub(crate) fn is_ours(&self, shared: &Shared) -> bool {
+    pub(crate) fn is_ours(&self, view: &View) -> bool {
         let class = self.resource["spec"]["controller"].as_str().unwrap_or_default();
-        class.is_empty() || class == shared.settings.controller_class
+        view.resolver.accepts_class(class)
     }
 }
 
@@ -55,22 +55,22 @@ impl From<Unresolved> for String {
 
 /// Reads the generator that `reference` names for an object in `namespace`.
 pub(crate) async fn resolve(
-    shared: &Shared,
+    view: &View,
     namespace: &str,
     reference: &GeneratorRef,
 ) -> Result<Resolved, Unresolved> {
     reference.check_version().map_err(Unresolved::Failed)?;
     let key = ObjectKey::new(namespace, &reference.name);
     let find = |kind: &str, by: &str| {
-        implementation(shared, kind)
+        implementation(view, kind)
             .ok_or_else(|| Unresolved::Unsupported(format!("{by} has unknown kind {kind}")))
     };
     let (generator, spec) = if reference.kind == CLUSTER_GENERATORS.kind {
-        let outer: ClusterSpec = eso::decode_partly(&read_spec(shared, &CLUSTER_GENERATORS, &key).await?);
+        let outer: ClusterSpec = eso::decode_partly(&read_spec(view, &CLUSTER_GENERATORS, &key).await?);
         (find(&outer.kind, "ClusterGenerator")?, outer.into_inner().map_err(Unresolved::Failed)?)
     } else {
         let generator = find(&reference.kind, "generatorRef")?;
-        let spec = read_spec(shared, &resource(generator.kind()), &key).await?;
+        let spec = read_spec(view, &resource(generator.kind()), &key).await?;
         (generator, spec)
     };
     let resource =
@@ -78,8 +78,8 @@ pub(crate) async fn resolve(
     Ok(Resolved { generator, resource })
 }
 
-fn implementation(shared: &Shared, kind: &str) -> Option<Arc<dyn Generator>> {
-    shared.options.generators.iter().find(|generator| generator.kind() == kind).cloned()
+fn implementation(view: &View, kind: &str) -> Option<Arc<dyn Generator>> {
+    view.settings.generators.iter().find(|generator| generator.kind() == kind).cloned()
 }
 
 /// The resource of a generator kind. Its static plural is allocated once per implemented kind.
@@ -89,8 +89,8 @@ fn resource(kind: &'static str) -> Resource {
     Resource::namespaced(GROUP, VERSION, plural, kind)
 }
 
-async fn read_spec(shared: &Shared, resource: &Resource, key: &ObjectKey) -> Result<Json, Unresolved> {
-    match shared.api.get::<Object>(resource, key).await {
+async fn read_spec(view: &View, resource: &Resource, key: &ObjectKey) -> Result<Json, Unresolved> {
+    match view.api.get::<Object>(resource, key).await {
         Ok(Some(object)) if let Some(problem) = object.problem => {
             Err(Unresolved::Failed(problem.to_string()))
         }

@@ -21,7 +21,7 @@ use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
 use super::Resolved;
-use super::record::{self, GENERATOR_STATES, Holder, LEFT, Note, State, UNCONFIRMED};
+use crate::generator_state::{self, GENERATOR_STATES, Holder, LEFT, Note, State, UNCONFIRMED};
 use crate::schedule;
 use crate::shared::{FIELD_MANAGER, Shared};
 
@@ -222,7 +222,7 @@ impl Run {
 
     /// Has the credentials of `key` revoked now. The caller has removed them from all destinations.
     pub(crate) async fn release(&self, key: &str) -> Result<(), ApiError> {
-        self.patch_earlier(key, &record::deadline_patch(self.shared.clock.now())).await
+        self.patch_earlier(key, &generator_state::deadline_patch(self.shared.clock.now())).await
     }
 
     /// Exempts the earlier credentials of `key` from retirement, because a former destination keeps one.
@@ -236,10 +236,10 @@ impl Run {
         struct List {
             items: Vec<Object>,
         }
-        if !self.shared.options.generator_state {
+        if !self.shared.settings.generator_state {
             return Ok(Vec::new());
         }
-        let request = http::Request::get(record::list_path(&self.owner, key)).body(Vec::new());
+        let request = http::Request::get(generator_state::list_path(&self.owner, key)).body(Vec::new());
         let request = request.map_err(|error| ApiError::unreachable(error.to_string()))?;
         let mut states = match self.shared.api.request::<List>(request).await {
             // The CRD is optional.
@@ -259,7 +259,7 @@ impl Run {
         let states = self.states(key).await?;
         let own =
             self.undelivered.issued.get(key).filter(|issued| !issued.exposed).and_then(Issued::state_name);
-        let owner_key = record::owner_key(&self.owner, key);
+        let owner_key = generator_state::owner_key(&self.owner, key);
         for object in states {
             let (state, name) = (State::of(&object), object.metadata.name.as_deref().unwrap_or_default());
             if state.owner_key == owner_key && !state.left && state.deadline.is_none() && Some(name) != own {
@@ -271,14 +271,14 @@ impl Run {
 
     async fn issue(&self, resolved: &Resolved, key: &str) -> Result<Issued, String> {
         let at = self.shared.clock.now();
-        let (recording, context) = self.shared.manager.generator_context(&self.owner.namespace);
+        let (recording, context) = self.shared.resolver.connections.generator_context(&self.owner.namespace);
         let generated = resolved.generator.generate(&resolved.resource["spec"], &context).await;
         let generated = generated.map_err(|error| error.to_string())?;
         let logins = recording.secrets().into_iter().map(|secret| secret.name).collect();
         let note = Note { holder: self.holder.clone(), uid: String::new(), issued: at.to_string(), logins };
         let state = generated
             .state
-            .map(|state| record::manifest(&self.owner, key, &note, &resolved.resource, &state));
+            .map(|state| generator_state::manifest(&self.owner, key, &note, &resolved.resource, &state));
         Ok(Issued {
             by: resolved.clone(),
             data: generated.data,
@@ -291,7 +291,7 @@ impl Run {
     }
 
     async fn record(&self, issued: &mut Issued) -> Result<(), ApiError> {
-        let wanted = self.shared.options.generator_state && !issued.recorded;
+        let wanted = self.shared.settings.generator_state && !issued.recorded;
         let Some(state) = issued.state.as_ref().filter(|_| wanted) else { return Ok(()) };
         let key = ObjectKey::new(&self.owner.namespace, "");
         match self.shared.api.create::<IgnoredAny>(&GENERATOR_STATES, &key, "", state, FIELD_MANAGER).await {
@@ -306,8 +306,8 @@ impl Run {
         for name in self.undelivered.issued.values().filter_map(Issued::state_name) {
             self.patch(name, &json!({"metadata": {"annotations": {UNCONFIRMED: null}}})).await?;
         }
-        let deadline = self.shared.clock.now().checked_add(self.shared.options.generator_gc_grace_period);
-        let mut patch = record::deadline_patch(deadline.unwrap_or(Timestamp::MAX));
+        let deadline = self.shared.clock.now().checked_add(self.shared.settings.generator_gc_grace_period);
+        let mut patch = generator_state::deadline_patch(deadline.unwrap_or(Timestamp::MAX));
         for (name, version) in retired {
             patch["metadata"]["resourceVersion"] = version.into();
             match self.patch(&name, &patch).await {
@@ -324,7 +324,7 @@ impl Run {
     fn retired(&self, key: &str) -> Vec<(String, String)> {
         let (caches, namespace) = (&self.shared.caches, &self.owner.namespace);
         let own = self.undelivered.issued.get(key).and_then(Issued::state_name);
-        let owner_key = record::owner_key(&self.owner, key);
+        let owner_key = generator_state::owner_key(&self.owner, key);
         let is_replaced = |holder: &Holder| match holder {
             _ if *holder == self.holder => true,
             Holder::Secret(name) => caches.secrets.get(&ObjectKey::new(namespace, name)).is_none(),
@@ -361,7 +361,9 @@ impl Run {
     async fn discard(&self, issued: &Issued) {
         let done = match issued.state_name() {
             _ if issued.exposed => true,
-            Some(name) => self.patch(name, &record::deadline_patch(self.shared.clock.now())).await.is_ok(),
+            Some(name) => {
+                self.patch(name, &generator_state::deadline_patch(self.shared.clock.now())).await.is_ok()
+            }
             None => self.revoke(issued).await,
         };
         if !done {
@@ -373,7 +375,7 @@ impl Run {
     /// Revokes a credential that has no record and was never delivered. Returns whether that succeeded.
     async fn revoke(&self, issued: &Issued) -> bool {
         let Some(state) = &issued.state else { return true };
-        let (_, context) = self.shared.manager.generator_context(&self.owner.namespace);
+        let (_, context) = self.shared.resolver.connections.generator_context(&self.owner.namespace);
         issued
             .by
             .generator

@@ -16,19 +16,17 @@ use std::time::Duration;
 use coffer_model::eso::external_secret::Manifest;
 use coffer_model::eso::generator::StateStatus;
 use coffer_model::{Object, eso};
+use coffer_resolver::spec::{CreationPolicy, Spec};
 use coffer_runtime::api::{ApiError, ObjectKey, Preconditions, SECRETS};
 use coffer_runtime::queue::{Outcome, Work};
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
-use super::record::{FINALIZER, Holder, NOTE, Note};
 use super::{Resolved, implementation};
-use crate::external_secret::spec::{CreationPolicy, Spec};
 use crate::external_secret::status::set_condition;
+use crate::generator_state::{FINALIZER, GENERATOR_STATES, Holder, NOTE, Note, State};
 use crate::push_secret::PUSH_SECRETS;
 use crate::shared::{FIELD_MANAGER, Shared};
-
-pub(crate) use super::record::{GENERATOR_STATES, State, keep};
 
 /// How often the Secrets that a revocation needs are brought up to date in memory.
 const LOGIN_REFRESH: Duration = Duration::from_secs(300);
@@ -155,7 +153,7 @@ impl Case<'_> {
     }
 
     async fn revoke(&self, resolved: &Resolved, _: Unused) -> Result<Outcome, ApiError> {
-        let (recording, context) = self.shared.manager.cleanup_context(&self.key.namespace);
+        let (recording, context) = self.shared.resolver.connections.cleanup_context(&self.key.namespace);
         let state = &self.object.spec["state"];
         let Err(error) = resolved.generator.cleanup(&resolved.resource["spec"], state, &context).await else {
             return self.set_finalizer(false).await;
@@ -221,7 +219,11 @@ impl Case<'_> {
     /// Keeps the generator's login in memory, because deleting a namespace removes its Secrets first.
     async fn remember_logins(&self, note: &Note) {
         for name in &note.logins {
-            self.shared.manager.remember_credential(&ObjectKey::new(&self.key.namespace, name)).await;
+            self.shared
+                .resolver
+                .connections
+                .remember_credential(&ObjectKey::new(&self.key.namespace, name))
+                .await;
         }
     }
 

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_model::annotations::NOTIFIED;
+use coffer_resolver::EXTERNAL_SECRETS;
+use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::queue::{Outcome, QueueConfig, Work, WorkQueue};
 use futures::StreamExt as _;
@@ -15,8 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::matching;
 use super::message::Change;
-use crate::external_secret::spec::ExternalSecret;
-use crate::shared::{EXTERNAL_SECRETS, FIELD_MANAGER, Shared};
+use crate::shared::{FIELD_MANAGER, Shared};
 
 /// Requests to the API server at once.
 const CONCURRENT: usize = 8;

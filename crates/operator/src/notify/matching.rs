@@ -7,12 +7,12 @@ use std::sync::Arc;
 use coffer_model::eso::store::StoreKey;
 use coffer_providers::contract::Find;
 use coffer_providers::strategies::compile_name;
+use coffer_resolver::spec::{ExternalSecret, Source, Spec};
+use coffer_resolver::stores::Store;
 use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
 use super::message::{Change, Origin, text};
-use crate::external_secret::spec::{ExternalSecret, Source, Spec};
-use crate::store::spec::Store;
 
 /// The length of the hyphen and the random characters that end the ARN of a secret.
 const ARN_SUFFIX: usize = 7;
@@ -42,7 +42,7 @@ pub(super) fn reads(
     let data_from = spec.data_from.iter().filter_map(|entry| match &entry.source {
         Source::Extract(remote) => Some((&entry.store, Read::Key(&remote.remote.key))),
         Source::Find(find) => Some((&entry.store, Read::Find(find))),
-        Source::Generator(_) | Source::Nothing => None,
+        _ => None,
     });
     data.chain(data_from).any(|(own, read)| {
         let store = own.as_ref().or(spec.store.as_ref()).and_then(|store| stores(&store.key(namespace)));

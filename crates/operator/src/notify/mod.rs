@@ -16,7 +16,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use coffer_providers::contract::Environment;
-use coffer_runtime::metrics::{Family, Registry};
+use coffer_runtime::metrics::Registry;
 use coffer_runtime::serve::{Handler, Reply, reply, status_reply};
 use coffer_types::time::Clock;
 use futures::future::BoxFuture;
@@ -30,6 +30,7 @@ use self::limit::Bucket;
 use self::marker::Marker;
 use self::message::Message;
 use self::tokens::TokenFile;
+use crate::metrics::NotificationMetrics;
 use crate::shared::Shared;
 
 /// The endpoint's path.
@@ -55,31 +56,8 @@ pub struct Endpoint {
     tokens: TokenFile,
     bucket: Mutex<Bucket>,
     delay: Duration,
-    metrics: Metrics,
+    metrics: NotificationMetrics,
     marker: Mutex<Option<Arc<Marker>>>,
-}
-
-/// The counters of notifications.
-pub(crate) struct Metrics {
-    requests: Arc<Family>,
-    refreshes: Arc<Family>,
-}
-
-impl Metrics {
-    pub(crate) fn new(registry: &Registry) -> Self {
-        Self {
-            requests: registry.counter(
-                "coffer_notification_requests_total",
-                "Requests to the notification endpoint, by result.",
-                &["result"],
-            ),
-            refreshes: registry.counter(
-                "coffer_notification_refreshes_total",
-                "ExternalSecrets that notifications concerned, by result.",
-                &["result"],
-            ),
-        }
-    }
 }
 
 impl Endpoint {
@@ -93,7 +71,7 @@ impl Endpoint {
             tokens: TokenFile::open(settings.token_file, settings.environment, now).await?,
             bucket: Mutex::new(Bucket::new(settings.rate)),
             delay: settings.delay,
-            metrics: Metrics::new(metrics),
+            metrics: NotificationMetrics::new(metrics),
             marker: Mutex::default(),
             clock,
         })

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL, SOURCE_VERSIONS};
+use coffer_resolver::fetch::UNMATCHED_PREFIX;
 use serde_json::Value as Json;
 
-use crate::external_secret::{origin, unmatched};
+use crate::external_secret::origin;
 
 /// Metadata that only the operator reads.
 const BOOKKEEPING: [&str; 7] = [
@@ -33,7 +34,7 @@ fn fields(object: &Json) -> BTreeMap<String, &Json> {
     {
         let entries =
             map.as_object().into_iter().flatten().filter(|(key, _)| {
-                !BOOKKEEPING.contains(&key.as_str()) && !key.starts_with(unmatched::PREFIX)
+                !BOOKKEEPING.contains(&key.as_str()) && !key.starts_with(UNMATCHED_PREFIX)
             });
         fields.extend(entries.map(|(key, value)| (format!("{prefix}{key}"), value)));
     }

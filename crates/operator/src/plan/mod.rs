@@ -8,20 +8,18 @@ mod push;
 mod rehearse;
 
 use coffer_model::Object;
+use coffer_resolver::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES};
 use coffer_runtime::api::{Api, ApiError, NAMESPACES, Resource, SECRETS};
-use coffer_runtime::events;
 use coffer_runtime::informer::{Informer, Kept, Source};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use kube::runtime::watcher::{self, Event};
 use serde::Serialize;
-use tokio_util::sync::CancellationToken;
 
-use crate::external_secret::spec::ExternalSecret;
-use crate::shared::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES, Shared};
-use crate::watches::{keep_namespace, keep_secret, keep_store};
+use crate::caches::{keep_namespace, keep_secret, keep_store};
+use crate::view::View;
 use crate::wire::{self, Detail};
-use crate::{OperatorConfig, Options};
+use crate::{OperatorConfig, Options, options};
 
 pub use self::push::{Action, Effect, PushEntry};
 
@@ -104,57 +102,53 @@ pub fn run(mut config: OperatorConfig, options: Options) -> BoxFuture<'static, R
     // The stores' conditions are another operator's opinion. The rehearsal validates them itself.
     let validate_stores = std::mem::take(&mut config.enable_flood_gate);
     let api = Api::new(config.client.clone());
-    let (recorder, _) = events::channel("plan", api.clone(), config.clock.clone());
-    let shared = crate::share(&config, options, api, recorder);
+    let view = options::view(&config, &options, api, None);
     async move {
-        list_all(&shared, &namespace).await?;
-        let objects = shared.caches.external_secrets.select("", |_, object| Some(object.clone()));
-        let rehearsal = rehearse::Rehearsal::new(&shared, validate_stores);
+        list_all(&view, &namespace).await?;
+        let objects = view.caches.external_secrets.select("", |_, object| Some(object.clone()));
+        let rehearsal = rehearse::Rehearsal::new(&view, validate_stores);
         let entries = futures::stream::iter(0..objects.len()).map(|index| rehearsal.entry(&objects[index]));
         let items = entries.buffered(config.concurrent.max(1)).collect().await;
-        let pushes = push::run(&shared, &namespace, config.concurrent.max(1)).await;
-        shared.manager.close().await;
+        let pushes = push::run(&view, &namespace, config.concurrent.max(1)).await;
+        view.resolver.connections.close().await;
         let push_secrets_unknown = pushes.as_ref().err().map(|error| error.message.clone());
         Ok(Report { items, push_secrets: pushes.unwrap_or_default(), push_secrets_unknown })
     }
     .boxed()
 }
 
-async fn list_all(shared: &Shared, namespace: &str) -> Result<(), ApiError> {
-    let caches = &shared.caches;
-    let keep = |object: Object| {
-        ExternalSecret::from_wire(object, None, Some(&shared.engine)).map(ExternalSecret::into_kept)
-    };
-    list(shared, &EXTERNAL_SECRETS, namespace, &caches.external_secrets, keep).await?;
-    list(shared, &SECRET_STORES, namespace, &caches.secret_stores, keep_store).await?;
+async fn list_all(view: &View, namespace: &str) -> Result<(), ApiError> {
+    let caches = &view.caches;
+    let keep = |object| caches.keep_external_secret(object, &view.resolver.engine);
+    list(view, &EXTERNAL_SECRETS, namespace, &caches.external_secrets, keep).await?;
+    list(view, &SECRET_STORES, namespace, &caches.secret_stores, keep_store).await?;
     // Cluster-wide permissions are needed only if a ClusterSecretStore is in use.
     let users =
         caches.external_secrets.select("", |_, object| object.stores().into_iter().find(|key| key.cluster));
     if users.is_empty() {
-        return list(shared, &SECRETS, namespace, &caches.secrets, keep_secret).await;
+        return list(view, &SECRETS, namespace, &caches.secrets, keep_secret).await;
     }
-    list(shared, &CLUSTER_SECRET_STORES, "", &caches.cluster_stores, keep_store).await?;
-    list(shared, &NAMESPACES, "", &caches.namespaces, keep_namespace).await?;
-    list(shared, &SECRETS, "", &caches.secrets, keep_secret).await
+    list(view, &CLUSTER_SECRET_STORES, "", &caches.cluster_stores, keep_store).await?;
+    list(view, &NAMESPACES, "", &caches.namespaces, keep_namespace).await?;
+    list(view, &SECRETS, "", &caches.secrets, keep_secret).await
 }
 
 /// Fills `cache` once, without retrying or watching.
 async fn list<T>(
-    shared: &Shared,
+    view: &View,
     resource: &Resource,
     namespace: &str,
     cache: &Informer<T>,
     keep: impl Fn(Object) -> Option<Kept<T>>,
 ) -> Result<(), ApiError> {
     let detail = if [SECRETS, NAMESPACES].contains(resource) { Detail::Metadata } else { Detail::Whole };
-    let Source { plural, mut events } = wire::watch(shared.api.client(), resource, namespace, detail);
+    let Source { plural, mut events } = wire::watch(view.api.client(), resource, namespace, detail);
     let mut listed = Vec::new();
     let error: ApiError = loop {
         match events.next().await {
-            Some(Ok(Event::InitApply(object))) => listed.push(Ok(Event::Apply(keep(object)))),
+            Some(Ok(Event::InitApply(object))) => listed.extend(keep(object)),
             Some(Ok(Event::InitDone)) => {
-                let source = Source { plural, events: futures::stream::iter(listed) };
-                cache.run(source, |kept| kept, |_| {}, &*shared.clock, CancellationToken::new()).await;
+                cache.fill(listed);
                 return Ok(());
             }
             Some(Ok(_)) => {}

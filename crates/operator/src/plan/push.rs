@@ -2,16 +2,17 @@
 
 use coffer_model::Object;
 use coffer_providers::contract::Address;
+use coffer_resolver::CLUSTER_SECRET_STORES;
 use coffer_runtime::api::{ApiError, NAMESPACES, SECRETS};
 use coffer_runtime::informer::Informer;
 use futures::StreamExt as _;
 use serde::Serialize;
 
 use super::list;
+use crate::caches::{keep_namespace, keep_secret, keep_store};
 use crate::object::kept;
 use crate::push_secret::{PUSH_SECRETS, PushSecret, rehearse};
-use crate::shared::{CLUSTER_SECRET_STORES, Shared};
-use crate::watches::{keep_namespace, keep_secret, keep_store};
+use crate::view::View;
 
 /// What the operator would do at one address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -78,30 +79,26 @@ pub struct PushEntry {
     pub deletion: Vec<Effect>,
 }
 
-pub(super) async fn run(
-    shared: &Shared,
-    namespace: &str,
-    concurrent: usize,
-) -> Result<Vec<PushEntry>, ApiError> {
-    if !shared.options.push_secrets {
+pub(super) async fn run(view: &View, namespace: &str, concurrent: usize) -> Result<Vec<PushEntry>, ApiError> {
+    if !view.settings.push_secrets {
         return Ok(Vec::new());
     }
     let cache = Informer::default();
     let keep = |object: Object| kept(&object.into_json(), PushSecret::parse);
-    match list(shared, &PUSH_SECRETS, namespace, &cache, keep).await {
+    match list(view, &PUSH_SECRETS, namespace, &cache, keep).await {
         // The CRD is optional.
         Err(error) if error.is_not_found() => return Ok(Vec::new()),
         result => result?,
     }
-    let (objects, caches) = (cache.select("", |_, object| Some(object.clone())), &shared.caches);
+    let (objects, caches) = (cache.select("", |_, object| Some(object.clone())), &view.caches);
     if caches.namespaces.is_empty() && objects.iter().any(|object| object.uses_cluster_stores()) {
-        list(shared, &CLUSTER_SECRET_STORES, "", &caches.cluster_stores, keep_store).await?;
-        list(shared, &NAMESPACES, "", &caches.namespaces, keep_namespace).await?;
-        list(shared, &SECRETS, "", &caches.secrets, keep_secret).await?;
+        list(view, &CLUSTER_SECRET_STORES, "", &caches.cluster_stores, keep_store).await?;
+        list(view, &NAMESPACES, "", &caches.namespaces, keep_namespace).await?;
+        list(view, &SECRETS, "", &caches.secrets, keep_secret).await?;
     }
     let entries = futures::stream::iter(0..objects.len()).map(|index| {
         let object = &objects[index];
-        shared.pool.budget(object.namespace()).scope(rehearse(shared, &cache, object))
+        view.resolver.pool.budget(object.namespace()).scope(rehearse(view, &cache, object))
     });
     Ok(entries.buffered(concurrent).collect().await)
 }

@@ -7,6 +7,10 @@ use coffer_model::eso::store::StoreKey;
 use coffer_model::secret::Secret;
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Scope, SecretMap};
+use coffer_resolver::fetch::Unmatched;
+use coffer_resolver::render::{TemplateSources, check_syntax};
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
+use coffer_resolver::stores::WINDOW;
 use coffer_runtime::api::SECRETS;
 use coffer_template::Meter;
 use parking_lot::Mutex;
@@ -14,19 +18,13 @@ use serde_json::{Value as Json, json};
 use tokio::sync::OnceCell;
 
 use super::{Entry, Verdict, difference};
-use crate::external_secret::assemble::{assemble, resolve_generators};
-use crate::external_secret::generic::render::Inputs;
-use crate::external_secret::generic::{self, Kinds};
+use crate::external_secret::generic::build::Inputs;
 use crate::external_secret::machine::{self, Ending, Snapshot, Step, Why};
 use crate::external_secret::provenance::Provenance;
-use crate::external_secret::sources::TemplateSources;
-use crate::external_secret::spec::{CreationPolicy, ExternalSecret, Spec};
 use crate::external_secret::takeover::{self, Blocked};
-use crate::external_secret::unmatched::Unmatched;
-use crate::external_secret::{budgeted, delete, origin, target, template};
-use crate::generator::Unresolved;
-use crate::reads::WINDOW;
-use crate::shared::Shared;
+use crate::external_secret::{delete, generic, origin, target};
+use crate::generator::{self, Unresolved};
+use crate::view::View;
 
 const NOT_MANAGED: &str =
     "this operator would ignore it; see --controller-class and --enable-cluster-store-reconciler";
@@ -58,20 +56,19 @@ fn compared(keys: BTreeSet<String>, detail: &str) -> Finding {
 type StoreCheck = Arc<OnceCell<Result<(), Finding>>>;
 
 pub(super) struct Rehearsal<'a> {
-    shared: &'a Shared,
+    view: &'a View,
     validate_stores: bool,
     stores: Mutex<HashMap<StoreKey, StoreCheck>>,
-    kinds: Kinds,
 }
 
 impl<'a> Rehearsal<'a> {
-    pub(super) fn new(shared: &'a Shared, validate_stores: bool) -> Self {
-        Self { shared, validate_stores, stores: Mutex::default(), kinds: Kinds::default() }
+    pub(super) fn new(view: &'a View, validate_stores: bool) -> Self {
+        Self { view, validate_stores, stores: Mutex::default() }
     }
 
     pub(super) async fn entry(&self, object: &ExternalSecret) -> Entry {
         let found = async { self.gather(object).await?.judge().await };
-        let found = self.shared.pool.budget(&object.key.namespace).scope(found).await;
+        let found = self.view.resolver.pool.budget(&object.key.namespace).scope(found).await;
         let Finding { verdict, keys, detail } = found.unwrap_or_else(|finding| finding);
         let (namespace, name) = (object.key.namespace.clone(), object.key.name.clone());
         Entry {
@@ -85,10 +82,10 @@ impl<'a> Rehearsal<'a> {
     }
 
     async fn gather<'b>(&'b self, object: &'b ExternalSecret) -> Result<Case<'b>, Finding> {
-        let shared = self.shared;
+        let view = self.view;
         let spec = object.spec.as_deref().map_err(unsupported)?;
         if object.deleting {
-            let secret = shared.caches.secrets.get(&object.target());
+            let secret = view.caches.secrets.get(&object.target());
             let verdict = match secret.is_some_and(|secret| secret.controller == object.uid) {
                 _ if spec.target.manifest.is_some() => Verdict::Unknown,
                 true if self.must_stay(object).await? => Verdict::Unchanged,
@@ -98,41 +95,33 @@ impl<'a> Rehearsal<'a> {
             return Err(finding(verdict, "the ExternalSecret is being deleted"));
         }
         self.check_support(object, spec).await?;
-        let fetched =
-            assemble(shared, object, spec, WINDOW, None).await.map_err(|failure| unknown(failure.text))?;
-        let (data, is_partial, unmatched) = (fetched.data, !fetched.skipped.is_empty(), fetched.unmatched);
-        let sources = match &spec.target.template {
-            Some(template) => {
-                TemplateSources::load(&shared.api, &object.key.namespace, template).await.map_err(unknown)?
-            }
-            None => TemplateSources::default(),
-        };
+        let fetched = view.resolver.fetch(object, spec, WINDOW, None).await.map_err(unknown)?;
+        let (data, is_partial, unmatched) = (fetched.data, !fetched.absent.is_empty(), fetched.unmatched);
+        let sources = view.resolver.template_sources(&object.key.namespace, spec.target.template.as_deref());
+        let sources = sources.await.map_err(unknown)?;
         let (existing, secret) = match &spec.target.manifest {
-            Some(kind) => {
-                (self.kinds.get(&shared.api, kind, &object.target()).await.map_err(unknown)?.1, None)
-            }
+            Some(kind) => (view.kinds.get(&view.api, kind, &object.target()).await.map_err(unknown)?.1, None),
             None => {
                 let secret: Option<Secret> =
-                    shared.api.get(&SECRETS, &object.target()).await.map_err(unknown)?;
+                    view.api.get(&SECRETS, &object.target()).await.map_err(unknown)?;
                 (secret.as_ref().map(|secret| json!(secret)), secret)
             }
         };
-        Ok(Case { shared, object, spec, data, is_partial, unmatched, sources, existing, secret })
+        Ok(Case { view, object, spec, data, is_partial, unmatched, sources, existing, secret })
     }
 
     async fn must_stay(&self, object: &ExternalSecret) -> Result<bool, Finding> {
-        let secret: Option<Secret> =
-            self.shared.api.get(&SECRETS, &object.target()).await.map_err(unknown)?;
+        let secret: Option<Secret> = self.view.api.get(&SECRETS, &object.target()).await.map_err(unknown)?;
         Ok(secret.is_some_and(|secret| origin::must_stay(object, &secret)))
     }
 
     async fn check_support(&self, object: &ExternalSecret, spec: &Spec) -> Result<(), Finding> {
-        if spec.target.manifest.is_some() && !self.shared.options.generic_targets {
+        if spec.target.manifest.is_some() && !self.view.settings.generic_targets {
             return Err(unsupported(generic::DISABLED));
         }
-        let generators = resolve_generators(self.shared, object, spec).await;
+        let generators = generator::resolve_all(self.view, object, spec).await;
         let generators =
-            generators.filter(|_| self.shared.manages(object)).ok_or_else(|| unsupported(NOT_MANAGED))?;
+            generators.filter(|_| self.view.manages(object)).ok_or_else(|| unsupported(NOT_MANAGED))?;
         match generators.into_values().find_map(Result::err) {
             Some(error @ Unresolved::Unsupported(_)) => return Err(unsupported(error)),
             Some(error) => return Err(unknown(error)),
@@ -147,13 +136,14 @@ impl<'a> Rehearsal<'a> {
 
     /// Whether the store would become ready under this operator. A missing store fails when it is read.
     async fn check_store(&self, key: &StoreKey) -> Result<(), Finding> {
-        let Some(store) = self.shared.store(key) else { return Ok(()) };
-        let (provider, spec) = self.shared.manager.provider(&store).map_err(unsupported)?;
+        let Some(store) = self.view.store(key) else { return Ok(()) };
+        let (provider, spec) = self.view.resolver.connections.provider(&store).map_err(unsupported)?;
         let scope = Scope { cluster: key.cluster, store: key.name.clone(), namespace: key.namespace.clone() };
         provider.check(&spec, &scope).map_err(|error| unsupported(format!("{key}: {error}")))?;
         if self.validate_stores && !provider.is_referent(&spec, &scope) {
-            let validated =
-                async { self.shared.manager.connect(&store, "", false).await?.client.validate().await };
+            let validated = async {
+                self.view.resolver.connections.connect(&store, "", false).await?.client.validate().await
+            };
             validated.await.map_err(|error| unknown(format!("{key}: {error}")))?;
         }
         Ok(())
@@ -162,7 +152,7 @@ impl<'a> Rehearsal<'a> {
 
 /// Everything that was read for one ExternalSecret.
 struct Case<'a> {
-    shared: &'a Shared,
+    view: &'a View,
     object: &'a ExternalSecret,
     spec: &'a Spec,
     /// Without generated values.
@@ -183,12 +173,8 @@ impl Case<'_> {
             template
                 .check(target.manifest.as_ref().is_none_or(|kind| kind.is_secret()))
                 .map_err(unsupported)?;
-            template::check_syntax(
-                template,
-                &self.shared.engine.with_meter(&Meter::default()),
-                &self.sources,
-            )
-            .map_err(unknown)?;
+            check_syntax(template, &self.view.resolver.engine.with_meter(&Meter::default()), &self.sources)
+                .map_err(unknown)?;
         }
         let out_of_date = self.is_out_of_date();
         if !out_of_date && !self.spec.is_periodic() {
@@ -253,7 +239,7 @@ impl Case<'_> {
     /// Whether the operator would refresh at once, for a reason other than the interval.
     fn is_out_of_date(&self) -> bool {
         let current = self.object.current();
-        let snapshot = Snapshot::new(self.spec, &self.object.status, &current, self.shared.clock.now());
+        let snapshot = Snapshot::new(self.spec, &self.object.status, &current, self.view.clock.now());
         let intact = match &self.secret {
             Some(secret) => target::is_intact(self.object, self.spec, secret, None),
             None => self.existing.as_ref().is_some_and(|existing| generic::is_intact(existing, None)),
@@ -271,15 +257,15 @@ impl Case<'_> {
             spec: self.spec,
             existing: self.secret.as_ref()?,
             stored: &self.data,
-            living: &self.shared.caches.external_secrets,
+            living: &self.view.caches.external_secrets,
             lacks_entries: self.is_partial || (self.data.is_empty() && !self.spec.has_generators()),
             unmatched: &self.unmatched,
-            refuse_foreign_keys: self.shared.settings.refuse_foreign_keys,
+            refuse_foreign_keys: self.view.settings.refuse_foreign_keys,
         })
     }
 
     async fn judge_generated(&self, out_of_date: bool) -> Result<Finding, Finding> {
-        let living = &self.shared.caches.external_secrets;
+        let living = &self.view.caches.external_secrets;
         if let Some(secret) = &self.secret {
             target::check_controller(self.object, self.spec, secret)
                 .map_err(|refusal| unknown(refusal.into_text()))?;
@@ -336,13 +322,13 @@ impl Case<'_> {
 
     async fn wanted(&self) -> Result<Json, Finding> {
         let Self { object, spec, data, sources, .. } = self;
-        let engine = &self.shared.engine;
+        let engine = &self.view.resolver.engine;
         if let Some(kind) = &spec.target.manifest {
             let inputs = Inputs { owner: object, spec, kind, data, sources, engine };
-            return budgeted::generic(&inputs, self.existing.as_ref()).await.map_err(unknown);
+            return inputs.build(self.existing.as_ref()).await.map_err(unknown);
         }
         let content =
-            budgeted::content(object, spec, data.clone(), sources, engine).await.map_err(unknown)?;
+            self.view.resolver.render(object, spec, data.clone(), sources).await.map_err(unknown)?;
         let wanted = target::build(object, spec, content, self.secret.as_ref());
         let wanted = wanted.map_err(|refusal| unknown(refusal.into_text()))?;
         // Without their values, the keys of a generator would seem to be dropped.

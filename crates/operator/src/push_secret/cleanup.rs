@@ -48,7 +48,8 @@ impl Attempt<'_> {
                 None => !key.cluster,
                 Some(found) if !shared.is_ours(&found) => false,
                 Some(found) => shared
-                    .manager
+                    .resolver
+                    .connections
                     .cleanup_writer(&found, &meta.namespace)
                     .await
                     .is_err_and(|why| why.lacks_login),

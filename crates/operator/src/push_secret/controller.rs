@@ -7,6 +7,8 @@ use std::time::Duration;
 use coffer_model::eso::push_secret::{Spec, UpdatePolicy};
 use coffer_model::eso::store::StoreKey;
 use coffer_providers::budget::Budget;
+use coffer_resolver::stores::Store;
+use coffer_resolver::{CLUSTER_SECRET_STORES, SECRET_STORES};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::{Reference, Severity};
 use coffer_runtime::informer::{Change, Informer};
@@ -28,13 +30,13 @@ use super::review::is_rival;
 use super::source::{self, GENERATOR_STATE_KEY};
 use super::sync::{Attempt, Finished, SOURCE_DELETED};
 use super::{PUSH_SECRETS, PushSecret, SYNCED_IF_NOT_EXISTS, interval};
-use crate::access::SecretMeta;
+use crate::caches::SecretMeta;
 use crate::external_secret::status::set_condition;
-use crate::generator::{Delivery, Holder, Run, Undelivered};
+use crate::generator::{Delivery, Run, Undelivered};
+use crate::generator_state::Holder;
 use crate::metrics::KindMetrics;
 use crate::object::{Meta, finalizer_patch, kept, retry};
-use crate::shared::{CLUSTER_SECRET_STORES, FIELD_MANAGER, SECRET_STORES, Shared};
-use crate::store::spec::Store;
+use crate::shared::{FIELD_MANAGER, Shared};
 use crate::watches::Watches;
 use crate::{cluster, shutdown};
 
@@ -210,7 +212,11 @@ impl Controller {
                     &*self.shared.clock,
                     stop,
                     Box::pin(
-                        self.shared.pool.budget(&key.namespace).scope(self.reconcile(key, stop, cancelled)),
+                        self.shared
+                            .resolver
+                            .pool
+                            .budget(&key.namespace)
+                            .scope(self.reconcile(key, stop, cancelled)),
                     ),
                 )
                 .await

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_model::eso::push_secret::{DeletionPolicy, Spec, Status, StoreRef, UpdatePolicy, store_id};
+use coffer_resolver::stores::Store;
 use coffer_runtime::api::Resource;
 use coffer_types::go::duration;
 use coffer_types::time::Timestamp;
@@ -34,7 +35,6 @@ use self::generated::Origin;
 use self::ledger::{Ledger, Location, Record};
 use self::ownership::{Rules, Standing};
 use crate::object::{ADOPT, Meta};
-use crate::store::spec::Store;
 
 pub use offline::{Rendered, render};
 pub(crate) use rehearse::rehearse;

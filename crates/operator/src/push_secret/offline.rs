@@ -2,12 +2,12 @@
 
 use coffer_model::eso::push_secret::StoreRef;
 use coffer_providers::contract::{Push, PushRef, SecretMap, SourceSecret};
+use coffer_resolver::render::TemplateSources;
 use coffer_template::{Engine, Meter};
 use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 
 use super::{entries, parse_spec, source};
-use crate::TemplateSources;
 
 /// One value that a PushSecret would write.
 #[non_exhaustive]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use coffer_model::eso::push_secret::{Spec, store_id};
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Found, SourceSecret};
+use coffer_resolver::stores::Store;
 use coffer_runtime::informer::Informer;
 use tokio_util::sync::CancellationToken;
 
@@ -21,18 +22,13 @@ use super::sync::{Item, colliding_sources};
 use super::{PushSecret, UNPUSHED_SOURCE, conflict, interval, remedy, unverifiable};
 use crate::generator;
 use crate::plan::{Action, Effect, PushEntry};
-use crate::shared::Shared;
-use crate::store::spec::Store;
+use crate::view::View;
 
 const NOT_MANAGED: &str = "no store or generator of this operator's class is involved";
 
-pub(crate) async fn rehearse(
-    shared: &Shared,
-    cache: &Informer<PushSecret>,
-    object: &PushSecret,
-) -> PushEntry {
+pub(crate) async fn rehearse(view: &View, cache: &Informer<PushSecret>, object: &PushSecret) -> PushEntry {
     let stop = CancellationToken::new();
-    let survey = Survey::new(shared, object, &stop);
+    let survey = Survey::new(view, object, &stop);
     let mut rehearsal = Rehearsal {
         survey,
         cache,
@@ -64,7 +60,7 @@ struct Rehearsal<'a> {
 
 impl Rehearsal<'_> {
     async fn push(&mut self) -> Result<(), String> {
-        let (shared, object) = (self.survey.shared, self.survey.object);
+        let (view, object) = (self.survey.view, self.survey.object);
         let spec = object.spec.as_ref().map_err(String::clone)?;
         interval(spec)?;
         let (stores, errors) = self.survey.stores(spec);
@@ -76,10 +72,10 @@ impl Rehearsal<'_> {
             self.note(Action::Skip, "", NOT_MANAGED);
             return Ok(());
         }
-        let (sources, generated) = match source::peek(shared, &object.meta, &spec.selector).await? {
+        let (sources, generated) = match source::peek(view, &object.meta, &spec.selector).await? {
             Peeked::Secrets(mut sources, versions) => {
                 self.survey.versions = versions;
-                source::render(shared, &object.meta, spec, &mut sources).await??;
+                source::render(view, &object.meta, spec, &mut sources).await??;
                 (sources, false)
             }
             Peeked::Generated => (vec![SourceSecret::default()], true),
@@ -161,8 +157,8 @@ impl Rehearsal<'_> {
 
     async fn owns_generator(&self, spec: &Spec) -> Result<bool, String> {
         let Some(reference) = &spec.selector.generator_ref else { return Ok(true) };
-        let shared = self.survey.shared;
-        Ok(generator::resolve(shared, &self.survey.object.meta.namespace, reference).await?.is_ours(shared))
+        let view = self.survey.view;
+        Ok(generator::resolve(view, &self.survey.object.meta.namespace, reference).await?.is_ours(view))
     }
 
     async fn write(

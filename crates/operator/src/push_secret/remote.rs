@@ -9,6 +9,7 @@ use coffer_providers::contract::{
     Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Receipt, RemoteKey, RemoteRef,
     SecretWriter, SecretsClient, SourceSecret,
 };
+use coffer_resolver::stores::Writable;
 use serde_json::Value as Json;
 use tokio_util::sync::CancellationToken;
 
@@ -17,8 +18,7 @@ use super::ledger::Location;
 use super::ownership::Proof;
 use super::seed::Seed;
 use crate::object::Meta;
-use crate::shared::Shared;
-use crate::store::manager::Writable;
+use crate::view::View;
 
 pub(super) const STOPPING: &str = "the operator is shutting down";
 /// After so many transient failures in a row the store counts as down, so that its remaining entries do not each
@@ -45,21 +45,24 @@ pub(super) struct Remote {
 
 impl Remote {
     pub(super) async fn open(
-        shared: &Shared,
+        view: &View,
         key: &StoreKey,
         owner: &Meta,
         stop: &CancellationToken,
     ) -> Result<Self, String> {
         let namespace = &owner.namespace;
-        let store = shared.usable_store(key, namespace)?;
-        let (provider, spec) = shared.manager.provider(&store).map_err(|error| error.to_string())?;
+        let store = view.resolver.usable_store(key, namespace)?;
+        let (provider, spec) =
+            view.resolver.connections.provider(&store).map_err(|error| error.to_string())?;
         let server = provider.address(&spec).unwrap_or_default();
         let writer = if owner.is_deleting() {
-            until(stop, shared.manager.cleanup_writer(&store, namespace)).await?.map_err(|why| why.error)
+            until(stop, view.resolver.connections.cleanup_writer(&store, namespace))
+                .await?
+                .map_err(|why| why.error)
         } else {
-            until(stop, shared.manager.writer(&store, namespace)).await?
+            until(stop, view.resolver.connections.writer(&store, namespace)).await?
         };
-        let Writable { reader, writer } = writer.map_err(|error| error.to_string())?;
+        let Writable { reader, writer, .. } = writer.map_err(|error| error.to_string())?;
         Ok(Self {
             id: store_id(key),
             name: key.name.clone(),

@@ -93,7 +93,7 @@ impl<'a> Review<'a> {
         for owner in pending {
             let is_neighbour = owner.meta.namespace == meta.namespace;
             let records = Box::pin(intentions(
-                Survey::new(survey.shared, &owner, survey.stop),
+                Survey::new(survey.view, &owner, survey.stop),
                 is_neighbour.then_some(&stand_in),
             ));
             let records = predict(&Budget::current().for_rehearsal(), records).await?;
@@ -147,8 +147,7 @@ impl<'a> Review<'a> {
         };
         if survey.object.seeds() && survey.records().any(is_occupied) {
             // A record would keep its store from being deleted.
-            let stays =
-                survey.shared.store(&survey.key_of(&record.store)).is_some_and(|store| !store.deleting);
+            let stays = survey.view.store(&survey.key_of(&record.store)).is_some_and(|store| !store.deleting);
             return Ok(if stays {
                 Verdict::Hold(Reason::OnlyCopy)
             } else {
@@ -239,14 +238,14 @@ async fn predict<T>(
 
 /// The sources of a PushSecret that is being deleted, as far as the verdicts on `stale` depend on them.
 pub(super) async fn last_sources(survey: &Survey<'_>, stale: &[Record]) -> Result<Vec<SourceSecret>, String> {
-    let (shared, meta) = (survey.shared, &survey.object.meta);
+    let (view, meta) = (survey.view, &survey.object.meta);
     let is_secret = |record: &Record| record.location.as_ref().is_some_and(|at| at.provider == KUBERNETES);
     if !stale.iter().any(|record| is_secret(record) || needs_value(record)) {
         return Ok(Vec::new());
     }
     let Ok(spec) = &survey.object.spec else {
         // Any Secret in the namespace may be the source.
-        return Ok(shared.caches.secrets.select(&meta.namespace, |key, _| {
+        return Ok(view.caches.secrets.select(&meta.namespace, |key, _| {
             Some(SourceSecret {
                 name: key.name.clone(),
                 namespace: key.namespace.clone(),
@@ -254,14 +253,14 @@ pub(super) async fn last_sources(survey: &Survey<'_>, stale: &[Record]) -> Resul
             })
         }));
     };
-    let peeked = source::peek(shared, meta, &spec.selector).await;
+    let peeked = source::peek(view, meta, &spec.selector).await;
     let Peeked::Secrets(mut sources, _) =
         peeked.map_err(|error| format!("could not get source secret: {error}"))?
     else {
         return Ok(Vec::new());
     };
     // A template that no longer renders leaves nothing to compare with.
-    if source::render(shared, meta, spec, &mut sources).await?.is_err() {
+    if source::render(view, meta, spec, &mut sources).await?.is_err() {
         sources.iter_mut().for_each(|source| source.data.clear());
     }
     Ok(sources)
@@ -289,7 +288,7 @@ async fn bundles<'s>(survey: &Survey<'_>, stale: &[Record], sources: &'s [Source
         .collect();
     let mut bundles = Bundles::new();
     for id in stores {
-        let Some(store) = survey.shared.store(&survey.key_of(&id)) else { continue };
+        let Some(store) = survey.view.store(&survey.key_of(&id)) else { continue };
         for (index, source) in sources.iter().enumerate() {
             let mut writes = survey.writes(&store, source).await.unwrap_or_default();
             writes.retain(|write| write.entry.route.secret_key.is_empty());
@@ -302,7 +301,7 @@ async fn bundles<'s>(survey: &Survey<'_>, stale: &[Record], sources: &'s [Source
 /// What the next push of another PushSecret would record. Its source and template are used only for a neighbour
 /// in the same namespace, which gets a `stand_in` for a source that is unknown.
 async fn intentions(mut survey: Survey<'_>, stand_in: Option<&SourceSecret>) -> Result<Vec<Record>, String> {
-    let (shared, object) = (survey.shared, survey.object);
+    let (view, object) = (survey.view, survey.object);
     let unresolved = survey.ledger.records().filter(|record| record.location.is_none() && !record.stale);
     let mut records: Vec<Record> = unresolved.cloned().collect();
     if let Ok(spec) = &object.spec {
@@ -318,14 +317,14 @@ async fn intentions(mut survey: Survey<'_>, stand_in: Option<&SourceSecret>) -> 
                     Err(format!("cannot tell what PushSecret {name} wants: {error}"))
                 }
             };
-            match source::peek(shared, &object.meta, &spec.selector).await {
+            match source::peek(view, &object.meta, &spec.selector).await {
                 Ok(Peeked::Secrets(found, _)) if !found.is_empty() => sources = found,
                 // The source may be mistyped or late, and the entries of `data` are still wanted.
                 Ok(_) => {}
                 Err(error) => unread(error)?,
             }
             // Keys that a failing template does not produce cannot be pushed.
-            source::render(shared, &object.meta, spec, &mut sources).await.map(drop).or_else(unread)?;
+            source::render(view, &object.meta, spec, &mut sources).await.map(drop).or_else(unread)?;
         }
         let (stores, missing) = survey.stores(spec);
         for store in stores {

@@ -10,6 +10,7 @@ use coffer_model::eso::template::Template;
 use coffer_model::secret::Secret;
 use coffer_providers::budget::{self, Budget};
 use coffer_providers::contract::SourceSecret;
+use coffer_resolver::render::{TemplateSources, render_template};
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS, percent_encode};
 use coffer_runtime::informer;
 use coffer_template::{Engine, Limit, Meter};
@@ -17,11 +18,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kube::api::ListParams;
 use serde::Deserialize;
 
-use crate::external_secret::template;
 use crate::generator::{self, Run};
 use crate::object::Meta;
-use crate::shared::Shared;
-use crate::{TemplateSources, wire};
+use crate::view::View;
+use crate::wire;
 
 pub(super) const GENERATOR_STATE_KEY: &str = "__pushsecret";
 /// Secrets per list response, each of up to 1 MiB.
@@ -38,14 +38,9 @@ pub(super) enum Found {
     OtherClass,
 }
 
-pub(super) async fn read(
-    shared: &Shared,
-    owner: &Meta,
-    source: &Source,
-    run: &mut Run,
-) -> Result<Found, String> {
-    match (peek(shared, owner, source).await?, &source.generator_ref) {
-        (Peeked::Generated, Some(reference)) => generate(shared, owner, reference, run).await,
+pub(super) async fn read(view: &View, owner: &Meta, source: &Source, run: &mut Run) -> Result<Found, String> {
+    match (peek(view, owner, source).await?, &source.generator_ref) {
+        (Peeked::Generated, Some(reference)) => generate(view, owner, reference, run).await,
         (Peeked::Secrets(secrets, versions), _) => {
             // An earlier spec may have used a generator.
             run.supersede(GENERATOR_STATE_KEY);
@@ -64,31 +59,31 @@ pub(super) enum Peeked {
     Generated,
 }
 
-pub(super) async fn peek(shared: &Shared, owner: &Meta, source: &Source) -> Result<Peeked, String> {
+pub(super) async fn peek(view: &View, owner: &Meta, source: &Source) -> Result<Peeked, String> {
     let mut versions = Versions::new();
     match (&source.secret, &source.generator_ref) {
         (Some(SecretSource { name: Some(name), .. }), _) => {
-            let secret = get(shared, &owner.namespace, &name.0, &mut versions).await?;
+            let secret = get(view, &owner.namespace, &name.0, &mut versions).await?;
             Ok(secret.map_or(Peeked::Absent, |secret| Peeked::Secrets(vec![secret], versions)))
         }
         (_, Some(_)) => Ok(Peeked::Generated),
         (Some(SecretSource { selector: Some(selector), .. }), _) => {
-            Ok(Peeked::Secrets(list(shared, &owner.namespace, selector, &mut versions).await?, versions))
+            Ok(Peeked::Secrets(list(view, &owner.namespace, selector, &mut versions).await?, versions))
         }
         _ => Err("no secret selector provided".to_owned()),
     }
 }
 
 async fn get(
-    shared: &Shared,
+    view: &View,
     namespace: &str,
     name: &str,
     versions: &mut Versions,
 ) -> Result<Option<SourceSecret>, String> {
     let key = ObjectKey::new(namespace, name);
-    match shared.api.get(&SECRETS, &key).await.map_err(|error| error.to_string())? {
+    match view.api.get(&SECRETS, &key).await.map_err(|error| error.to_string())? {
         // Absence can delete remote values, so one 404 is not enough: the watch must agree.
-        None if shared.caches.secrets.get(&key).is_some() => {
+        None if view.caches.secrets.get(&key).is_some() => {
             Err("the Secret is cached but was not found".into())
         }
         None => Ok(None),
@@ -97,7 +92,7 @@ async fn get(
 }
 
 async fn list(
-    shared: &Shared,
+    view: &View,
     namespace: &str,
     selector: &Selector,
     versions: &mut Versions,
@@ -114,7 +109,7 @@ async fn list(
     loop {
         let request = http::Request::get(format!("{path}&limit={PAGE_SIZE}{next}")).body(Vec::new());
         let request = request.map_err(|error| error.to_string())?;
-        let list: List = shared.api.request(request).await.map_err(|error| error.to_string())?;
+        let list: List = view.api.request(request).await.map_err(|error| error.to_string())?;
         for secret in list.items {
             sources.push(hold(secret, versions).await?);
         }
@@ -128,24 +123,23 @@ async fn list(
 
 /// The names of the Secrets that `selector` matches. It reads no value.
 pub(super) async fn names(
-    shared: &Shared,
+    view: &View,
     namespace: &str,
     selector: impl ToString,
 ) -> Result<BTreeSet<String>, ApiError> {
-    let secrets: kube::Api<wire::Watched> =
-        informer::dynamic(shared.api.client().clone(), &SECRETS, namespace);
+    let secrets: kube::Api<wire::Watched> = informer::dynamic(view.api.client().clone(), &SECRETS, namespace);
     let list = secrets.list_metadata(&ListParams::default().labels(&selector.to_string())).await?;
     Ok(list.items.into_iter().filter_map(|item| item.metadata.name).collect())
 }
 
 async fn generate(
-    shared: &Shared,
+    view: &View,
     owner: &Meta,
     reference: &GeneratorRef,
     run: &mut Run,
 ) -> Result<Found, String> {
-    let resolved = generator::resolve(shared, &owner.namespace, reference).await?;
-    if !resolved.is_ours(shared) {
+    let resolved = generator::resolve(view, &owner.namespace, reference).await?;
+    if !resolved.is_ours(view) {
         return Ok(Found::OtherClass);
     }
     let data = run.generate(&resolved, GENERATOR_STATE_KEY).await?;
@@ -181,14 +175,14 @@ fn convert(secret: Secret) -> SourceSecret {
 /// Applies the template of `spec`, if it has one. The outer error is a failed read or wait, and the inner one is the
 /// template's own.
 pub(super) async fn render(
-    shared: &Shared,
+    view: &View,
     owner: &Meta,
     spec: &Spec,
     secrets: &mut [SourceSecret],
 ) -> Result<Result<(), String>, String> {
     let Some(template) = &spec.template else { return Ok(Ok(())) };
-    let sources = TemplateSources::load(&shared.api, &owner.namespace, template).await?;
-    let inputs = Arc::new((template.clone(), sources, shared.engine.clone()));
+    let sources = view.resolver.template_sources(&owner.namespace, Some(template)).await?;
+    let inputs = Arc::new((template.clone(), sources, view.resolver.engine.clone()));
     for secret in secrets {
         let (inputs, original) = (inputs.clone(), secret.clone());
         let render = move |meter: &Meter| -> Result<SourceSecret, String> {
@@ -212,7 +206,7 @@ pub(super) fn apply_template(
     sources: &TemplateSources,
     engine: &Engine,
 ) -> Result<(), String> {
-    let rendered = template::render(template, engine, &secret.data, sources)?;
+    let rendered = render_template(template, engine, &secret.data, sources)?;
     secret.secret_type.clone_from(&template.secret_type);
     secret.data.extend(rendered.data);
     secret.labels.extend(rendered.labels);

@@ -8,6 +8,7 @@ use coffer_model::eso::push_secret::{Entry, Spec, StoreRef, store_id};
 use coffer_model::eso::store::StoreKey;
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{SecretMap, SourceSecret};
+use coffer_resolver::stores::Store;
 use coffer_template::Meter;
 use tokio_util::sync::CancellationToken;
 
@@ -17,11 +18,10 @@ use super::ledger::{Input, Key, Ledger, Location, Record};
 use super::ownership::{Rules, Standing};
 use super::remote::Remote;
 use super::source::Versions;
-use crate::shared::Shared;
-use crate::store::spec::Store;
+use crate::view::View;
 
 pub(super) struct Survey<'a> {
-    pub(super) shared: &'a Shared,
+    pub(super) view: &'a View,
     pub(super) object: &'a PushSecret,
     pub(super) stop: &'a CancellationToken,
     /// A working copy, which stays accurate when a step fails or is cancelled.
@@ -32,9 +32,9 @@ pub(super) struct Survey<'a> {
 }
 
 impl<'a> Survey<'a> {
-    pub(super) fn new(shared: &'a Shared, object: &'a PushSecret, stop: &'a CancellationToken) -> Self {
+    pub(super) fn new(view: &'a View, object: &'a PushSecret, stop: &'a CancellationToken) -> Self {
         Self {
-            shared,
+            view,
             object,
             stop,
             ledger: object.ledger.clone(),
@@ -62,14 +62,14 @@ impl<'a> Survey<'a> {
             errors.push("no store matches the labelSelector in secretStoreRefs".to_owned());
         }
         // Without an error its entries would count as removed, although the spec still wants them.
-        for store in stores.values().filter(|store| store.deleting && self.shared.is_ours(store)) {
+        for store in stores.values().filter(|store| store.deleting && self.view.is_ours(store)) {
             errors.push(format!(
                 "{} is being deleted; under deletionPolicy None it goes and its values stay, and under Delete they \
                  are deleted once secretStoreRefs no longer selects it",
                 store_id(&store.key)
             ));
         }
-        let is_active = |store: &Arc<Store>| !store.deleting && self.shared.is_ours(store);
+        let is_active = |store: &Arc<Store>| !store.deleting && self.view.is_ours(store);
         for (index, rule) in spec.data_to.iter().enumerate() {
             if let Some(target @ StoreRef { name: None, .. }) = &rule.store_ref
                 && stores.values().any(is_active)
@@ -84,10 +84,10 @@ impl<'a> Survey<'a> {
     }
 
     fn resolve(&self, reference: &StoreRef) -> Result<Vec<Arc<Store>>, String> {
-        let (caches, namespace) = (&self.shared.caches, self.object.meta.namespace.as_str());
+        let (caches, namespace) = (&self.view.caches, self.object.meta.namespace.as_str());
         let Some(selector) = &reference.label_selector else {
             let name = reference.name.as_ref().ok_or("refStore Name must be provided")?;
-            return Ok(vec![self.shared.existing_store(&StoreKey::new(
+            return Ok(vec![self.view.resolver.existing_store(&StoreKey::new(
                 reference.is_cluster(),
                 namespace,
                 &name.0,
@@ -108,7 +108,8 @@ impl<'a> Survey<'a> {
         store: &Arc<Store>,
         source: &'s SourceSecret,
     ) -> Result<Vec<Write<'s>>, String> {
-        let (spec, store, engine) = (self.object.spec.clone()?, store.clone(), self.shared.engine.clone());
+        let (spec, store, engine) =
+            (self.object.spec.clone()?, store.clone(), self.view.resolver.engine.clone());
         let data = source.data.clone();
         let expand = move |meter: &Meter| -> Result<Vec<(Entry, Option<SecretMap>)>, String> {
             let is_target = |target: &StoreRef| target.means(&store.key, &store.labels);
@@ -128,7 +129,7 @@ impl<'a> Survey<'a> {
             return known.clone();
         }
         let key = self.key_of(store);
-        let remote = Remote::open(self.shared, &key, &self.object.meta, self.stop).await;
+        let remote = Remote::open(self.view, &key, &self.object.meta, self.stop).await;
         let failed = |error| format!("could not get secrets client for store {}: {error}", key.name);
         let remote = remote.map(Arc::new).map_err(failed);
         self.remotes.insert(store.to_owned(), remote.clone());
@@ -254,6 +255,6 @@ impl<'a> Survey<'a> {
     }
 
     pub(super) fn is_other_class(&self, store_id: &str) -> bool {
-        self.shared.store(&self.key_of(store_id)).is_some_and(|store| !self.shared.is_ours(&store))
+        self.view.store(&self.key_of(store_id)).is_some_and(|store| !self.view.is_ours(&store))
     }
 }

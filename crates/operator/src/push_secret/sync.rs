@@ -6,6 +6,7 @@ use std::sync::Arc;
 use coffer_model::eso::push_secret::{Spec, UpdatePolicy, store_id};
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Found, SourceSecret};
+use coffer_resolver::stores::Store;
 use coffer_runtime::api::ApiError;
 use coffer_runtime::events::Severity;
 use serde_json::{Value as Json, json};
@@ -22,8 +23,8 @@ use super::ownership::{Rules, Standing, Step, differs};
 use super::remote::{Remote, STOPPING};
 use super::survey::Survey;
 use super::{PUSH_SECRETS, PushSecret, UNPUSHED_SOURCE, blocked, conflict, seed, source, unverifiable};
-use crate::generator::{Holder, Run};
-use crate::store::spec::Store;
+use crate::generator::Run;
+use crate::generator_state::Holder;
 
 pub(super) const SOURCE_DELETED: &str = "SourceDeleted";
 const CONFLICT: &str = "Conflict";

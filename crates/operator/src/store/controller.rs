@@ -9,6 +9,8 @@ use coffer_model::eso::store::StoreKey;
 use coffer_providers::catalog;
 use coffer_providers::client::ignored_variables;
 use coffer_providers::contract::{Capabilities, Maintenance, ProviderError, Validation};
+use coffer_resolver::stores::Store;
+use coffer_resolver::{CLUSTER_SECRET_STORES, SECRET_STORES};
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::events::{Reference, Severity};
 use coffer_runtime::informer::Change;
@@ -16,10 +18,9 @@ use coffer_runtime::queue::{Outcome, Urgency, Work, WorkQueue};
 use parking_lot::Mutex;
 use serde_json::json;
 
-use super::spec::Store;
-use crate::access::SecretMeta;
+use crate::caches::SecretMeta;
 use crate::external_secret::status::set_condition;
-use crate::shared::{CLUSTER_SECRET_STORES, FIELD_MANAGER, SECRET_STORES, Shared};
+use crate::shared::{FIELD_MANAGER, Shared};
 
 const IGNORE_MAINTENANCE: &str = "external-secrets.io/ignore-maintenance-checks";
 
@@ -49,7 +50,7 @@ struct Verdict {
 
 impl Controller {
     pub(crate) fn new(shared: Arc<Shared>, queue: Arc<Queue>) -> Self {
-        if let Some(ambient) = &shared.options.ambient {
+        if let Some(ambient) = &shared.settings.ambient {
             let ignored = ignored_variables(ambient.environment.variables());
             if !ignored.is_empty() {
                 tracing::warn!("some environment variables have no effect: {}", ignored.join("; "));
@@ -111,7 +112,7 @@ impl Controller {
 
     async fn pass(&self, key: &StoreKey) -> Outcome {
         let Some(store) = self.shared.store(key) else {
-            self.shared.manager.forget(key).await;
+            self.shared.resolver.connections.forget(key).await;
             self.metrics(key).forget(&key.name, &key.namespace);
             self.users.lock().retain(|_, users| {
                 users.remove(key);
@@ -129,9 +130,9 @@ impl Controller {
                 return Outcome::Retry;
             }
         };
-        self.shared.manager.expire(key);
+        self.shared.resolver.connections.expire(key);
         let verdict = self.validate(&store).await;
-        for secret in self.shared.manager.credentials_of(key).await {
+        for secret in self.shared.resolver.connections.credentials_of(key).await {
             self.users.lock().entry(secret).or_default().insert(key.clone());
         }
         self.event(&store, verdict.event.0, verdict.ready.1, &verdict.event.1);
@@ -150,7 +151,7 @@ impl Controller {
     }
 
     async fn validate(&self, store: &Store) -> Verdict {
-        let (provider, spec) = match self.shared.manager.provider(store) {
+        let (provider, spec) = match self.shared.resolver.connections.provider(store) {
             Ok(found) => found,
             Err(error) => {
                 let feature = store.provider.as_ref().ok().and_then(|(key, _)| catalog::feature(key));
@@ -170,7 +171,7 @@ impl Controller {
             // Its credentials lie with who uses it: there is nothing to connect with yet.
             return verdict(Ok(Validation::Unknown), capabilities);
         }
-        let connection = match self.shared.manager.connect(store, "", true).await {
+        let connection = match self.shared.resolver.connections.connect(store, "", true).await {
             Ok(connection) => connection,
             Err(error) => return verdict(Err(Failed::Connect(error)), capabilities),
         };
@@ -182,7 +183,7 @@ impl Controller {
         if store.annotations.contains_key(IGNORE_MAINTENANCE) {
             return;
         }
-        let Ok((provider, _)) = self.shared.manager.provider(store) else { return };
+        let Ok((provider, _)) = self.shared.resolver.connections.provider(store) else { return };
         let (reason, text) = match provider.maintenance() {
             Maintenance::Maintained => return,
             Maintenance::NotMaintained => (

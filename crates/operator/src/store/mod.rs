@@ -1,6 +1,3 @@
 //! SecretStore and ClusterSecretStore.
 
 pub(crate) mod controller;
-pub(crate) mod manager;
-pub(crate) mod spec;
-mod usage;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coffer_operator::{TemplateSources, render_external_secret};
+use coffer_operator::TemplateSources;
 use coffer_runtime::random::SystemRandom;
 use coffer_template::Engine;
 use serde_json::{Value as Json, json};
@@ -20,7 +20,8 @@ fn render(target: &Json) -> Result<Json, String> {
     let fetched = fetched.map(|(key, value)| (key.to_owned(), value.to_owned().into())).into();
     let engine = Engine::new(Arc::new(World::new().clock), Arc::new(SystemRandom::default()));
     let manifest = json!({"metadata": {"name": "es", "labels": {"own": "x"}}, "spec": {"target": target}});
-    render_external_secret(&manifest, &fetched, &sources, &engine)
+    #[expect(deprecated, reason = "the released function keeps working")]
+    coffer_operator::render_external_secret(&manifest, &fetched, &sources, &engine)
 }
 
 fn items(keys: &[&str]) -> Json {

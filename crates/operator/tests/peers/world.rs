@@ -7,7 +7,6 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
-use coffer_operator::source::StoreReader;
 use coffer_operator::{OperatorConfig, Options};
 use coffer_providers::contract::{Ambient, ProviderError};
 use coffer_providers::https::{Https, Tls};
@@ -269,6 +268,7 @@ impl World {
     }
 
     /// The version of `key` that a store of this namespace holds now.
+    #[expect(deprecated, reason = "the released type keeps working")]
     pub(crate) async fn current_version(
         &self,
         store: &str,
@@ -277,7 +277,9 @@ impl World {
         let store = self.get(&STORES, store).await.unwrap();
         let (clock, random) = (Arc::new(SystemClock::new()), Arc::new(SystemRandom::default()));
         let client = self.api.client().clone();
-        let reader = StoreReader::connect(client, clock, random, &store, &self.namespace).await?;
+        let reader =
+            coffer_operator::source::StoreReader::connect(client, clock, random, &store, &self.namespace)
+                .await?;
         let version = reader.current_version(key).await;
         reader.close().await;
         version

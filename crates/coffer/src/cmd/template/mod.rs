@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use coffer_operator::{TemplateSources, push_secret, render_external_secret};
+use coffer_operator::push_secret;
 use coffer_providers::contract::SecretMap;
+use coffer_resolver::render::{TemplateSources, render_offline};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use coffer_template::{Data, Engine};
@@ -82,8 +83,8 @@ fn manifests(
         let [kind, name] = [&manifest["kind"], &manifest["metadata"]["name"]]
             .map(|field| field.as_str().unwrap_or_default());
         let object = match kind {
-            "ExternalSecret" => render_external_secret(&manifest, data, &sources, engine)
-                .and_then(with_valid_keys)
+            "ExternalSecret" => render_offline(&manifest, data, &sources, engine)
+                .map_err(String::from).and_then(with_valid_keys)
                 .map(|object| if readable && object["kind"] == "Secret" { with_string_data(object) } else { object }),
             "PushSecret" => push_secret::render(&manifest, data, &sources, engine).map(|entries| {
                 json!({"pushSecret": name, "entries": entries.iter().map(|entry| pushed(entry, readable)).collect::<Json>()})

@@ -1,18 +1,17 @@
 //! Reads and writes of generic targets.
 
 use coffer_model::eso::external_secret::Manifest;
+use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, Preconditions, Resource};
 use coffer_runtime::events::Severity;
 use serde_json::Value as Json;
 
+use super::build::{Inputs, content_hash};
 use super::controls;
-use super::render::{Inputs, content_hash};
-use crate::external_secret::budgeted;
 use crate::external_secret::controller::Controller;
 use crate::external_secret::delete::{Deletion, not_ours};
 use crate::external_secret::machine::{self, Ending, Step};
 use crate::external_secret::refresh::{End, failed};
-use crate::external_secret::spec::{ExternalSecret, Spec};
 use crate::external_secret::write::delivery_after;
 use crate::generator::Delivery;
 use crate::shared::FIELD_MANAGER;
@@ -82,7 +81,7 @@ impl Controller {
                     failed(Ending::DeleteFailed, format!("failed to delete target resource: {error}"))
                 }
             },
-            Step::Write { .. } => match budgeted::generic(inputs, existing.as_ref()).await {
+            Step::Write { .. } => match inputs.build(existing.as_ref()).await {
                 Ok(wanted) => self.put_generic(object, &resource, &wanted, existing.is_some()).await,
                 Err(why) => failed(Ending::TemplateFailed, why),
             },

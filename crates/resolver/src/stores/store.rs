@@ -1,4 +1,4 @@
-//! A store as it is read from the API: parsed once, valid after.
+//! A store whose spec is checked once, when it is read from the API.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,25 +20,37 @@ const PATTERN_MEMORY: usize = 2 << 20;
 
 /// One store. No `Debug` of the provider's part: the fake's holds values.
 #[derive(Clone)]
-pub(crate) struct Store {
-    pub(crate) key: StoreKey,
-    pub(crate) uid: String,
-    pub(crate) resource_version: String,
-    pub(crate) generation: i64,
-    pub(crate) labels: BTreeMap<String, String>,
-    pub(crate) annotations: BTreeMap<String, String>,
-    pub(crate) deleting: bool,
-    pub(crate) finalizers: Vec<String>,
-    pub(crate) class: String,
+pub struct Store {
+    /// Its kind, namespace and name.
+    pub key: StoreKey,
+    /// Differs between objects that had the same name.
+    pub uid: String,
+    /// Changes with every write.
+    pub resource_version: String,
+    /// Changes with the spec.
+    pub generation: i64,
+    /// Its labels.
+    pub labels: BTreeMap<String, String>,
+    /// Its annotations.
+    pub annotations: BTreeMap<String, String>,
+    /// Whether it has a deletion timestamp.
+    pub deleting: bool,
+    /// Its finalizers.
+    pub finalizers: Vec<String>,
+    /// Its controller class, or "".
+    pub class: String,
     /// The provider's key and its specification, or why there is not exactly one.
-    pub(crate) provider: Result<(String, Json), String>,
+    pub provider: Result<(String, Json), String>,
     pub(crate) retry: Option<RetrySettings>,
     /// Names the part of `retrySettings` that is invalid and has no effect.
-    pub(crate) retry_warning: Option<String>,
-    pub(crate) refresh_interval: Result<Option<Duration>, String>,
+    pub retry_warning: Option<String>,
+    /// The time between validations, if it sets one.
+    pub refresh_interval: Result<Option<Duration>, String>,
     pub(crate) admits: Vec<Admission>,
-    pub(crate) capabilities: String,
-    pub(crate) conditions: Vec<Condition>,
+    /// What the last validation found that it can do.
+    pub capabilities: String,
+    /// The conditions of its status.
+    pub conditions: Vec<Condition>,
 }
 
 /// One entry of `spec.conditions`: which namespaces may use a cluster store.
@@ -51,12 +63,12 @@ pub(crate) struct Admission {
 
 impl Store {
     /// From the API's JSON; `None` when it has no name.
-    pub(crate) fn parse(object: &Json, cluster: bool) -> Option<Self> {
+    pub fn parse(object: &Json, cluster: bool) -> Option<Self> {
         Self::of(&Object::deserialize(object).ok()?, cluster)
     }
 
     /// `None` when `object` has no name. A store whose spec is incomplete has no provider, so it cannot be used.
-    pub(crate) fn of(object: &Object, cluster: bool) -> Option<Self> {
+    pub fn of(object: &Object, cluster: bool) -> Option<Self> {
         let metadata = object.metadata.clone();
         let name = metadata.name.filter(|name| !name.is_empty())?;
         let key = StoreKey::new(cluster, &metadata.namespace.unwrap_or_default(), &name);
@@ -88,7 +100,7 @@ impl Store {
     }
 
     /// Rejects namespace patterns that do not compile, with the messages of upstream's webhook.
-    pub(crate) fn check_conditions(&self) -> Result<(), String> {
+    pub fn check_conditions(&self) -> Result<(), String> {
         let mut errors = Vec::new();
         for (condition, admission) in self.admits.iter().enumerate() {
             for (index, (regex, _)) in admission.regexes.iter().enumerate() {
@@ -101,13 +113,18 @@ impl Store {
     }
 
     /// Whether its Ready condition is True.
-    pub(crate) fn is_ready(&self) -> bool {
+    pub fn is_ready(&self) -> bool {
         Condition::ready(&self.conditions).is_some_and(Condition::holds)
+    }
+
+    /// Whether only some namespaces may use it.
+    pub(crate) fn restricts_namespaces(&self) -> bool {
+        self.key.cluster && !self.admits.is_empty()
     }
 
     /// Whether an ExternalSecret of a namespace with these labels may use it.
     pub(crate) fn admits(&self, labels: &BTreeMap<String, String>, namespace: &str) -> Result<bool, String> {
-        if !self.key.cluster || self.admits.is_empty() {
+        if !self.restricts_namespaces() {
             return Ok(true);
         }
         for admission in &self.admits {

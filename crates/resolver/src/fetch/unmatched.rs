@@ -11,13 +11,14 @@ use coffer_model::secret::Secret;
 use coffer_providers::contract::Find;
 use serde_json::json;
 
-use super::spec::ExternalSecret;
+use crate::spec::ExternalSecret;
 
-pub(crate) const PREFIX: &str = "coffer.dev/unmatched-";
+/// The start of the name of each annotation that lists searches without matches.
+pub const PREFIX: &str = "coffer.dev/unmatched-";
 
 /// The digest of each search, by the index of its `dataFrom` entry.
 #[derive(Default, Hash)]
-pub(crate) struct Unmatched(BTreeMap<usize, String>);
+pub struct Unmatched(BTreeMap<usize, String>);
 
 impl Unmatched {
     /// `store` is that of the entry, because several entries may send one search to different stores.
@@ -28,14 +29,14 @@ impl Unmatched {
     }
 
     /// The index of the first entry that `secret` does not list.
-    pub(super) fn first_new(&self, owner: &ExternalSecret, secret: &Secret) -> Option<usize> {
+    pub fn first_new(&self, owner: &ExternalSecret, secret: &Secret) -> Option<usize> {
         let listed = secret.annotation(&annotation(owner)).unwrap_or_default();
         let is_listed = |digest: &str| listed.split(',').any(|known| known == digest);
         self.0.iter().find(|(_, digest)| !is_listed(digest)).map(|(index, _)| *index)
     }
 
     /// Replaces the list of `owner` in `wanted`.
-    pub(super) fn write(&self, owner: &ExternalSecret, wanted: &mut Secret) {
+    pub fn write(&self, owner: &ExternalSecret, wanted: &mut Secret) {
         let annotations = wanted.metadata.annotations.get_or_insert_default();
         if self.0.is_empty() {
             annotations.remove(&annotation(owner));

@@ -7,49 +7,40 @@ use async_trait::async_trait;
 use coffer_model::secret::Secret;
 use coffer_providers::contract::{Access, ProviderError, SecretMap, ServiceAccount};
 use coffer_runtime::api::{Api, CONFIG_MAPS, ObjectKey, SECRETS, SERVICE_ACCOUNTS};
-use coffer_runtime::informer::Informer;
 use coffer_types::SecretBytes;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
+
+use crate::Lookup;
+use crate::lookup::Snapshot;
 
 /// Where a pod finds its own token.
 const POD_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 /// The most credential Secrets that are remembered; more are forgotten all at once.
 const REMEMBERED: usize = 1024;
 
-/// What the operator keeps of each Secret in the cluster: never a value.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct SecretMeta {
-    pub(crate) uid: String,
-    pub(crate) managed: bool,
-    /// The owner label.
-    pub(crate) created_by: String,
-    /// The UID of the controller owner, or "".
-    pub(crate) controller: String,
-}
-
 /// The reader that all stores share.
 pub(crate) struct Credentials {
     api: Api,
-    secrets: Arc<Informer<SecretMeta>>,
+    lookup: Arc<dyn Lookup>,
     cache: Mutex<HashMap<ObjectKey, (String, Arc<SecretMap>)>>,
     pod_token: bool,
 }
 
 impl Credentials {
-    pub(crate) fn new(api: Api, secrets: Arc<Informer<SecretMeta>>) -> Self {
-        Self { api, secrets, cache: Mutex::default(), pod_token: true }
+    pub(crate) fn new(api: Api, lookup: Arc<dyn Lookup>, pod_token: bool) -> Self {
+        Self { api, lookup, cache: Mutex::default(), pod_token }
     }
 
-    /// Allows or denies the token of this process's pod. A tool's pod is not the operator's.
-    pub(crate) fn with_pod_token(self, pod_token: bool) -> Self {
-        Self { pod_token, ..self }
+    /// Reads every Secret when it is needed. A command's pod is not the operator's, so its token is not used.
+    pub(crate) fn for_command(client: kube::Client) -> Self {
+        Self::new(Api::new(client), Arc::new(Snapshot::default()), false)
     }
 
     /// The version that the watch knows; "" when there is no such Secret.
     pub(crate) fn version(&self, key: &ObjectKey) -> String {
-        self.secrets.get_versioned(key).map(|(version, _)| version).unwrap_or_default()
+        self.lookup.secret_version(key).unwrap_or_default()
     }
 
     /// The data with its version, if the Secret exists; no API read when the watch knows no newer one.
@@ -75,7 +66,7 @@ impl Credentials {
 }
 
 /// One connection's view: what it read, in which version.
-pub(crate) struct Recording {
+pub struct Recording {
     credentials: Arc<Credentials>,
     read: Mutex<BTreeMap<ObjectKey, String>>,
     /// Whether something was read that no watch tells about.
@@ -104,7 +95,7 @@ impl Recording {
     }
 
     /// Whether `error` lasts until a deleted object of that namespace is restored.
-    pub(crate) fn explains(&self, error: &ProviderError) -> bool {
+    pub fn explains(&self, error: &ProviderError) -> bool {
         let denied = matches!(error, ProviderError::Auth(_));
         self.deleted.lock().is_some_and(|deleted| deleted == Deleted::Lost || denied)
     }
@@ -117,7 +108,7 @@ impl Recording {
     }
 
     /// The Secrets that were read.
-    pub(crate) fn secrets(&self) -> Vec<ObjectKey> {
+    pub fn secrets(&self) -> Vec<ObjectKey> {
         self.read.lock().keys().cloned().collect()
     }
 

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// How old a value may be that is shared.
-pub(crate) const WINDOW: Duration = Duration::from_secs(5);
+pub const WINDOW: Duration = Duration::from_secs(5);
 /// How long a value is kept at most.
 const KEPT: Duration = WINDOW;
 /// The time between sweeps, by which a value can outlive [`KEPT`].
@@ -35,14 +35,14 @@ const FAILURE_KEPT: Duration = Duration::from_secs(900);
 
 /// What is read.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) enum What {
+pub(crate) enum ReadKey {
     Key(RemoteKey),
     Find(Find),
 }
 
-/// What came.
+/// What a store returned.
 #[derive(Clone)]
-pub(crate) enum Answer {
+pub(crate) enum ReadResult {
     Document(Document),
     Map(Arc<SecretMap>),
 }
@@ -50,7 +50,7 @@ pub(crate) enum Answer {
 /// The shared reads. The first part of a key is the connection's number.
 pub(crate) struct Reads {
     clock: Arc<dyn Clock>,
-    entries: Mutex<HashMap<(u64, What), Arc<Entry>>>,
+    entries: Mutex<HashMap<(u64, ReadKey), Arc<Entry>>>,
     swept: Mutex<Duration>,
     /// The bytes of large values, as of the last sweep plus those stored since.
     large: AtomicUsize,
@@ -72,15 +72,15 @@ struct State {
 struct Last {
     /// When the read began: what changed later may be missing from it.
     began: Duration,
-    result: Result<Answer, ProviderError>,
+    result: Result<ReadResult, ProviderError>,
 }
 
 impl Last {
     /// The size of a value that counts towards [`LARGE_TOTAL`], or zero.
     fn large_size(&self) -> usize {
         let size = match &self.result {
-            Ok(Answer::Document(document)) => document.content.len(),
-            Ok(Answer::Map(map)) => coffer_providers::budget::size(map),
+            Ok(ReadResult::Document(document)) => document.content.len(),
+            Ok(ReadResult::Map(map)) => coffer_providers::budget::size(map),
             Err(_) => 0,
         };
         if SMALL < size { size } else { 0 }
@@ -98,17 +98,17 @@ impl Reads {
         }
     }
 
-    /// What `read` gives, or what it gave to somebody at most `max_age` ago. With a `max_age` of zero only a
+    /// ReadKey `read` gives, or what it gave to somebody at most `max_age` ago. With a `max_age` of zero only a
     /// read that begins from now on counts, and no earlier failure either.
     pub(crate) async fn get<Fut>(
         &self,
         client: u64,
-        what: What,
+        what: ReadKey,
         max_age: Duration,
         read: impl FnOnce() -> Fut,
-    ) -> Result<Answer, ProviderError>
+    ) -> Result<ReadResult, ProviderError>
     where
-        Fut: Future<Output = Result<Answer, ProviderError>>,
+        Fut: Future<Output = Result<ReadResult, ProviderError>>,
     {
         let asked = self.clock.monotonic();
         self.sweep_if_due(asked);
@@ -235,12 +235,12 @@ mod tests {
         }
 
         async fn get(&self, client: u64, key: &str, max_age: u64, found: bool) -> bool {
-            let what = What::Key(RemoteKey { key: key.to_owned(), ..RemoteKey::default() });
+            let what = ReadKey::Key(RemoteKey { key: key.to_owned(), ..RemoteKey::default() });
             let calls = self.calls.clone();
             let read = || async move {
                 calls.fetch_add(1, Ordering::SeqCst);
                 tokio::task::yield_now().await;
-                let document = Answer::Document(Document::new(SecretBytes::from("x".to_owned())));
+                let document = ReadResult::Document(Document::new(SecretBytes::from("x".to_owned())));
                 if found { Ok(document) } else { Err(ProviderError::NotFound) }
             };
             self.reads.get(client, what, Duration::from_millis(max_age), read).await.is_ok()
@@ -311,8 +311,10 @@ mod tests {
         {
             let document = Document::new(vec![0; size].into());
             held.push(Arc::downgrade(&document.content));
-            let what = What::Key(RemoteKey { key: key.to_string(), ..RemoteKey::default() });
-            assert!(reads.get(1, what, WINDOW, || async { Ok(Answer::Document(document)) }).await.is_ok());
+            let what = ReadKey::Key(RemoteKey { key: key.to_string(), ..RemoteKey::default() });
+            assert!(
+                reads.get(1, what, WINDOW, || async { Ok(ReadResult::Document(document)) }).await.is_ok()
+            );
         }
         assert_eq!(held.iter().filter(|value| 0 < value.strong_count()).count(), 16 + 2);
     }

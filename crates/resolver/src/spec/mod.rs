@@ -1,4 +1,6 @@
-//! An ExternalSecret as it is read from the API: parsed once, valid after.
+//! An ExternalSecret whose spec is checked once, when it is read from the API.
+
+mod parse;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,97 +16,130 @@ use coffer_model::{Object, hash};
 use coffer_providers::contract::{Find, RemoteRef};
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::events::Reference;
-use coffer_runtime::informer::{Informer, Kept};
 use coffer_template::Engine;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-use super::parse;
+use crate::{Error, ErrorKind};
+
+/// The shortest interval. A status records whole seconds, and a shorter interval would let one object keep a
+/// store and the API server busy.
+pub const MIN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One ExternalSecret.
 #[derive(Debug, Clone)]
-pub(crate) struct ExternalSecret {
-    pub(crate) key: ObjectKey,
-    pub(crate) uid: String,
-    pub(crate) resource_version: String,
-    pub(crate) generation: i64,
-    pub(crate) labels: BTreeMap<String, String>,
+#[non_exhaustive]
+pub struct ExternalSecret {
+    /// Its namespace and name.
+    pub key: ObjectKey,
+    /// Differs between objects that had the same name.
+    pub uid: String,
+    /// Changes with every write.
+    pub resource_version: String,
+    /// Changes with the spec.
+    pub generation: i64,
+    /// Its labels.
+    pub labels: BTreeMap<String, String>,
     /// Without the operator's own.
-    pub(crate) annotations: BTreeMap<String, String>,
+    pub annotations: BTreeMap<String, String>,
     /// The operator's own annotation: the versions at the last sync.
-    pub(crate) source_versions: Option<String>,
-    pub(crate) finalizers: Vec<String>,
-    pub(crate) deleting: bool,
-    /// The specification, or why it cannot be followed.
-    pub(crate) spec: Result<Arc<Spec>, String>,
-    pub(crate) status: Status,
+    pub source_versions: Option<String>,
+    /// Its finalizers.
+    pub finalizers: Vec<String>,
+    /// Whether it has a deletion timestamp.
+    pub deleting: bool,
+    /// The spec, or why it is invalid.
+    pub spec: Result<Arc<Spec>, Error>,
+    /// The result of the last sync.
+    pub status: Status,
 }
 
-/// What is wanted.
+/// A valid spec, with its defaults applied.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Spec {
-    pub(crate) store: Option<StoreRef>,
-    pub(crate) refresh: RefreshPolicy,
+#[non_exhaustive]
+pub struct Spec {
+    /// The store of the entries that name none.
+    pub store: Option<StoreRef>,
+    /// When the values are read again.
+    pub refresh: RefreshPolicy,
     /// Zero for never.
-    pub(crate) interval: Duration,
-    pub(crate) target: Target,
-    pub(crate) data: Box<[DataEntry]>,
-    pub(crate) data_from: Box<[FromEntry]>,
-    pub(crate) windows: Option<Box<SyncWindows>>,
+    pub interval: Duration,
+    /// The object that receives the values.
+    pub target: Target,
+    /// The entries that each provide one key.
+    pub data: Box<[DataEntry]>,
+    /// The entries that each provide several keys.
+    pub data_from: Box<[FromEntry]>,
+    /// The times at which a periodic refresh may run.
+    pub windows: Option<Box<SyncWindows>>,
     /// A hash of the whole spec, if it has generators or renders random values.
-    pub(crate) digest: Option<Box<str>>,
+    pub digest: Option<Box<str>>,
     /// Like `digest`, without the creation and deletion policies, which affect no value.
-    pub(crate) values_digest: Option<Box<str>>,
+    pub values_digest: Option<Box<str>>,
     /// Whether it is rendered once, with random values that no record can locate.
-    pub(crate) renders_random: bool,
+    pub renders_random: bool,
     /// The hash of the `rewrite` of each entry of `data_from`, if the spec has generators.
-    pub(crate) rewrite_digests: Box<[String]>,
+    pub rewrite_digests: Box<[String]>,
 }
 
 impl Spec {
     /// The generators that `dataFrom` names, with the index of their entry.
-    pub(crate) fn generators(&self) -> impl Iterator<Item = (usize, &GeneratorRef)> {
+    pub fn generators(&self) -> impl Iterator<Item = (usize, &GeneratorRef)> {
         self.data_from.iter().enumerate().filter_map(|(index, entry)| match &entry.source {
             Source::Generator(reference) => Some((index, reference)),
             _ => None,
         })
     }
 
-    pub(crate) fn has_generators(&self) -> bool {
+    /// Whether `dataFrom` names a generator.
+    pub fn has_generators(&self) -> bool {
         self.generators().next().is_some()
     }
 
     /// Whether it refreshes at an interval.
-    pub(crate) fn is_periodic(&self) -> bool {
+    pub fn is_periodic(&self) -> bool {
         self.refresh == RefreshPolicy::Periodic && !self.interval.is_zero()
     }
 
     /// The template, if an edit of its sources brings the next refresh forward. Such an edit never regenerates
     /// a password or overrides a refresh policy or sync window.
-    pub(crate) fn followed_template(&self) -> Option<&Template> {
+    pub fn followed_template(&self) -> Option<&Template> {
         let follows = self.is_periodic() && self.windows.is_none() && !self.has_generators();
         self.target.template.as_deref().filter(|template| follows && template.sources().next().is_some())
     }
 }
 
+/// When the values are read again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RefreshPolicy {
+#[non_exhaustive]
+pub enum RefreshPolicy {
+    /// At the interval, and after an edit.
     Periodic,
+    /// Never.
     CreatedOnce,
+    /// After an edit of the ExternalSecret.
     OnChange,
 }
 
+/// Whether the target is created, and who owns it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CreationPolicy {
+#[non_exhaustive]
+pub enum CreationPolicy {
+    /// It is created, with an owner reference.
     Owner,
+    /// It is created without an owner reference.
     Orphan,
+    /// Keys are added to a target that exists.
     Merge,
+    /// Like `Merge`, but a missing target is created.
     CreateOrMerge,
+    /// Nothing is written.
     None,
 }
 
 impl CreationPolicy {
-    pub(crate) fn as_str(self) -> &'static str {
+    /// The value in a manifest.
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Owner => "Owner",
             Self::Orphan => "Orphan",
@@ -115,81 +150,103 @@ impl CreationPolicy {
     }
 
     /// Whether a target that was edited or deleted is restored before the next refresh.
-    pub(crate) fn repairs_drift(self) -> bool {
+    pub fn repairs_drift(self) -> bool {
         !matches!(self, Self::Orphan | Self::None)
     }
 
     /// Whether keys of others stay.
-    pub(crate) fn keeps_foreign_keys(self) -> bool {
+    pub fn keeps_foreign_keys(self) -> bool {
         matches!(self, Self::Merge | Self::CreateOrMerge)
     }
 }
 
+/// What happens when the store no longer has the values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum DeletionPolicy {
+#[non_exhaustive]
+pub enum DeletionPolicy {
+    /// The target stays, and the sync fails.
     Retain,
+    /// The target is deleted.
     Delete,
+    /// The synced keys are removed from the target.
     Merge,
 }
 
+/// The object that receives the values.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Target {
+pub struct Target {
     /// "" for the ExternalSecret's own name.
     pub(crate) name: String,
-    pub(crate) creation: CreationPolicy,
-    pub(crate) deletion: DeletionPolicy,
-    pub(crate) immutable: bool,
-    pub(crate) template: Option<Box<Template>>,
-    pub(crate) manifest: Option<Box<Manifest>>,
+    /// Whether it is created, and who owns it.
+    pub creation: CreationPolicy,
+    /// What happens when the values are gone.
+    pub deletion: DeletionPolicy,
+    /// Whether it is marked as immutable.
+    pub immutable: bool,
+    /// How its content is rendered.
+    pub template: Option<Box<Template>>,
+    /// Its kind, for a generic target.
+    pub manifest: Option<Box<Manifest>>,
 }
 
+/// An entry of `data`.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct DataEntry {
+pub struct DataEntry {
     pub(crate) secret_key: String,
-    pub(crate) remote: RemoteRef,
+    /// The value to read.
+    pub remote: RemoteRef,
     pub(crate) decoding: String,
     pub(crate) refuse_null_bytes: bool,
-    pub(crate) store: Option<StoreRef>,
+    /// Overrides the spec's store.
+    pub store: Option<StoreRef>,
 }
 
+/// An entry of `dataFrom`.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct FromEntry {
-    pub(crate) source: Source,
+pub struct FromEntry {
+    /// Where its values come from.
+    pub source: Source,
     pub(crate) conversion: String,
     pub(crate) decoding: String,
     pub(crate) refuse_null_bytes: bool,
-    pub(crate) rewrites: Vec<Rewrite>,
-    pub(crate) store: Option<StoreRef>,
+    /// The operations on its keys.
+    pub rewrites: Vec<Rewrite>,
+    /// Overrides the spec's store.
+    pub store: Option<StoreRef>,
 }
 
+/// Where the values of a `dataFrom` entry come from.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Source {
+#[non_exhaustive]
+pub enum Source {
+    /// Every remote secret that matches.
     Find(Find),
+    /// The members of one structured value.
     Extract(RemoteRef),
+    /// A generator.
     Generator(GeneratorRef),
-    /// A store and nothing to read from it: upstream takes it and it gives nothing.
+    /// Only a store is named. ESO accepts such an entry, and it provides no keys.
     Nothing,
 }
 
 impl ExternalSecret {
     /// From the API's JSON; `None` when it has no name.
-    pub(crate) fn parse(object: &Json) -> Option<Self> {
-        Self::from_wire(Object::deserialize(object).ok()?, None, None)
+    pub fn parse(object: &Json) -> Option<Self> {
+        Self::new(Object::deserialize(object).ok()?, None, None)
     }
 
-    /// Shares the parsed spec with the copy in `cache` if the generation is the same.
-    pub(crate) fn from_wire(
-        object: Object,
-        cache: Option<&Informer<Self>>,
-        engine: Option<&Engine>,
-    ) -> Option<Self> {
+    /// `None` when `object` has no name. The parsed spec of `earlier` is shared if its generation is the same.
+    /// Without an `engine`, any mention of a random function in a template counts as a call.
+    pub fn new(object: Object, earlier: Option<&Self>, engine: Option<&Engine>) -> Option<Self> {
         let metadata = object.metadata;
         let name = metadata.name.filter(|name| !name.is_empty())?;
         let key = ObjectKey::new(metadata.namespace.unwrap_or_default(), name);
         let (uid, generation) = (metadata.uid.unwrap_or_default(), metadata.generation.unwrap_or_default());
-        let spec = match cache.and_then(|cache| cache.get(&key)) {
+        let spec = match earlier {
             Some(cached) if cached.uid == uid && cached.generation == generation => cached.spec.clone(),
-            _ if let Some(problem) = object.problem => Err(problem.to_string()),
+            _ if let Some(problem) = object.problem => {
+                Err(Error::caused_by(ErrorKind::InvalidSpec, "", problem))
+            }
             _ => parse::parse_spec(&object.spec, engine).map(Arc::new),
         };
         let mut annotations = metadata.annotations.unwrap_or_default();
@@ -212,11 +269,8 @@ impl ExternalSecret {
         })
     }
 
-    pub(crate) fn into_kept(self) -> Kept<Self> {
-        Kept { key: self.key.clone(), resource_version: self.resource_version.clone(), object: self }
-    }
-
-    pub(crate) fn reference(&self) -> Reference {
+    /// The subject of an event.
+    pub fn reference(&self) -> Reference {
         Reference {
             api_version: API_VERSION.to_owned(),
             kind: "ExternalSecret".to_owned(),
@@ -235,31 +289,31 @@ impl ExternalSecret {
     }
 
     /// Name of the Secret.
-    pub(crate) fn target(&self) -> ObjectKey {
+    pub fn target(&self) -> ObjectKey {
         let name = self.spec.as_ref().map_or("", |spec| spec.target.name.as_str());
         let name = if name.is_empty() { &self.key.name } else { name };
         ObjectKey::new(self.key.namespace.clone(), name)
     }
 
     /// Whether its target is the Secret `key`, and not a generic target of that name.
-    pub(crate) fn targets_secret(&self, key: &ObjectKey) -> bool {
+    pub fn targets_secret(&self, key: &ObjectKey) -> bool {
         self.target() == *key && !self.spec.as_ref().is_ok_and(|spec| spec.target.manifest.is_some())
     }
 
     /// Whether the status names the target as the Secret that was last written.
-    pub(crate) fn is_bound(&self) -> bool {
+    pub fn is_bound(&self) -> bool {
         self.status.binding == self.target().name
     }
 
     /// The Secret that was last written, if the target has another name now.
-    pub(crate) fn previous_target(&self) -> Option<ObjectKey> {
+    pub fn previous_target(&self) -> Option<ObjectKey> {
         let name = &self.status.binding;
         (!name.is_empty() && *name != self.target().name).then(|| ObjectKey::new(&self.key.namespace, name))
     }
 
     /// What `status.syncedResourceVersion` must be for this state to count as synced. Earlier releases left the
     /// source versions out of the hash; that form still counts.
-    pub(crate) fn current(&self) -> String {
+    pub fn current(&self) -> String {
         let without = self.synced_version(None);
         match self.source_versions.as_deref() {
             Some(versions) if without != self.status.synced => self.synced_version(Some(versions)),
@@ -269,7 +323,7 @@ impl ExternalSecret {
 
     /// The `syncedResourceVersion` that ESO computes once the object has these source versions. ESO hashes every
     /// annotation, and would refresh after a hand-back if one were left out.
-    pub(crate) fn synced_version(&self, source_versions: Option<&str>) -> String {
+    pub fn synced_version(&self, source_versions: Option<&str>) -> String {
         let Some(versions) = source_versions else {
             return hash::synced_version(self.generation, &self.labels, &self.annotations);
         };
@@ -280,7 +334,7 @@ impl ExternalSecret {
 
     /// The queue lane. ExternalSecrets share one if they depend on the same stores and kinds of generator, so
     /// an unresponsive store delays only those that use it.
-    pub(crate) fn lane(&self) -> u64 {
+    pub fn lane(&self) -> u64 {
         let generators = self.spec.iter().flat_map(|spec| spec.generators());
         let generators: Vec<_> =
             generators.map(|(_, generator)| (&self.key.namespace, &generator.kind)).collect();
@@ -288,7 +342,7 @@ impl ExternalSecret {
     }
 
     /// Every store that is named.
-    pub(crate) fn stores(&self) -> Vec<StoreKey> {
+    pub fn stores(&self) -> Vec<StoreKey> {
         let Ok(spec) = &self.spec else { return Vec::new() };
         let top = spec.store.iter().filter(|store| !store.name.is_empty());
         let entries = spec.data_from.iter().filter_map(|entry| entry.store.as_ref());
@@ -311,6 +365,7 @@ mod tests {
         ExternalSecret::parse(&json!({"metadata": {"name": "a", "namespace": "ns"}, "spec": spec}))
             .unwrap()
             .spec
+            .map_err(String::from)
     }
 
     #[test]
@@ -321,6 +376,15 @@ mod tests {
         assert_eq!(
             (spec.target.creation, spec.target.deletion),
             (CreationPolicy::Owner, DeletionPolicy::Retain)
+        );
+    }
+
+    #[test]
+    fn an_interval_has_a_floor_unless_it_is_zero() {
+        let interval = |text: &str| spec(json!({"refreshInterval": text})).unwrap().interval;
+        assert_eq!(
+            ["0s", "1ns", "1h"].map(interval),
+            [Duration::ZERO, MIN_INTERVAL, Duration::from_secs(3600)]
         );
     }
 

@@ -7,30 +7,32 @@ use std::sync::atomic::Ordering;
 use coffer_providers::contract::{ProviderContext, ProviderError, Scope};
 use coffer_runtime::api::ObjectKey;
 
-use super::{Connection, Login, Manager, Writable};
-use crate::access::Recording;
-use crate::store::spec::Store;
+use super::{Connection, Connections, Login, Writable};
+use crate::stores::access::Recording;
+use crate::stores::store::Store;
 
 /// Why a store cannot be cleaned up.
-pub(crate) struct NoWriter {
-    pub(crate) error: ProviderError,
+#[non_exhaustive]
+pub struct NoWriter {
+    /// Why the login failed.
+    pub error: ProviderError,
     /// Whether only restoring a deleted object of the namespace can help.
-    pub(crate) lacks_login: bool,
+    pub lacks_login: bool,
 }
 
-impl Manager {
+impl Connections {
     /// Like [`Self::generator_context`], for revoking a credential.
-    pub(crate) fn cleanup_context(&self, namespace: &str) -> (Arc<Recording>, ProviderContext) {
+    pub fn cleanup_context(&self, namespace: &str) -> (Arc<Recording>, ProviderContext) {
         self.namespace_context(Recording::for_cleanup(self.credentials.clone(), namespace), namespace)
     }
 
     /// Reads a Secret into memory for a later cleanup. If that fails, the cleanup reads it.
-    pub(crate) async fn remember_credential(&self, key: &ObjectKey) {
+    pub async fn remember_credential(&self, key: &ObjectKey) {
         drop(self.credentials.read(key).await);
     }
 
     /// Like [`Self::writer`], for a PushSecret that is being deleted. The fallback is shared with nobody.
-    pub(crate) async fn cleanup_writer(&self, store: &Store, namespace: &str) -> Result<Writable, NoWriter> {
+    pub async fn cleanup_writer(&self, store: &Store, namespace: &str) -> Result<Writable, NoWriter> {
         let other = |error| NoWriter { error, lacks_login: false };
         if let Ok(writer) = self.writer(store, namespace).await {
             return Ok(writer);

@@ -3,6 +3,7 @@
 use coffer_model::eso::external_secret::Manifest;
 use coffer_model::eso::generator::{GROUP, VERSION};
 use coffer_model::{Object, hash};
+use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::Resource;
 use coffer_runtime::events::Reference;
 use coffer_runtime::informer::Kept;
@@ -10,19 +11,18 @@ use coffer_types::time::{Timestamp, rfc3339};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
-use crate::external_secret::spec::ExternalSecret;
 use crate::wire;
 
 pub(crate) const GENERATOR_STATES: Resource =
     Resource::namespaced(GROUP, VERSION, "generatorstates", "GeneratorState");
-pub(super) const FINALIZER: &str = "generatorstate.externalsecrets.io/finalizer";
+pub(crate) const FINALIZER: &str = "generatorstate.externalsecrets.io/finalizer";
 const OWNER_KEY_LABEL: &str = "generators.external-secrets.io/owner-key";
 /// Holds a [`Note`].
-pub(super) const NOTE: &str = "coffer.dev/credential";
+pub(crate) const NOTE: &str = "coffer.dev/credential";
 /// Present until the credential is known to have reached every destination.
-pub(super) const UNCONFIRMED: &str = "coffer.dev/unconfirmed";
+pub(crate) const UNCONFIRMED: &str = "coffer.dev/unconfirmed";
 /// Present if a store that no longer gets new values may still have the credential.
-pub(super) const LEFT: &str = "coffer.dev/left-in-store";
+pub(crate) const LEFT: &str = "coffer.dev/left-in-store";
 /// The API server shortens a `generateName` to this length too.
 const PREFIX_LENGTH: usize = 58;
 
@@ -51,38 +51,38 @@ impl Holder {
 /// What Coffer adds to a GeneratorState. Those of ESO and of earlier releases have none.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Note {
-    pub(super) holder: Holder,
+pub(crate) struct Note {
+    pub(crate) holder: Holder,
     /// The UID of the state that this was written on. A copy or a restored state has another.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub(super) uid: String,
+    pub(crate) uid: String,
     /// Orders credentials more finely than `creationTimestamp`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub(super) issued: String,
+    pub(crate) issued: String,
     /// The Secrets that the generator logged in with.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) logins: Vec<String>,
+    pub(crate) logins: Vec<String>,
 }
 
 impl Note {
-    pub(super) fn of(object: &Object) -> Option<Self> {
+    pub(crate) fn of(object: &Object) -> Option<Self> {
         serde_json::from_str(object.metadata.annotations.as_ref()?.get(NOTE)?).ok()
     }
 }
 
 /// What the cache holds of a GeneratorState.
 pub(crate) struct State {
-    pub(super) owner_key: String,
-    pub(super) issued: Option<Timestamp>,
-    pub(super) confirmed: bool,
-    pub(super) left: bool,
-    pub(super) deleting: bool,
-    pub(super) holder: Option<Holder>,
-    pub(super) deadline: Option<Timestamp>,
+    pub(crate) owner_key: String,
+    pub(crate) issued: Option<Timestamp>,
+    pub(crate) confirmed: bool,
+    pub(crate) left: bool,
+    pub(crate) deleting: bool,
+    pub(crate) holder: Option<Holder>,
+    pub(crate) deadline: Option<Timestamp>,
 }
 
 impl State {
-    pub(super) fn of(object: &Object) -> Self {
+    pub(crate) fn of(object: &Object) -> Self {
         let (metadata, note) = (&object.metadata, Note::of(object));
         let issued = note.as_ref().and_then(|note| note.issued.parse().ok());
         let has = |key: &str| metadata.annotations.as_ref().is_some_and(|all| all.contains_key(key));
@@ -104,12 +104,12 @@ pub(crate) fn keep(object: Object) -> Option<Kept<State>> {
 }
 
 /// The label that the states of one generator entry share, as ESO computes it.
-pub(super) fn owner_key(owner: &Reference, key: &str) -> String {
+pub(crate) fn owner_key(owner: &Reference, key: &str) -> String {
     hash::text_hash(&format!("{}-{}-{}-{key}", owner.kind, owner.namespace, owner.name))
 }
 
 /// A new GeneratorState. Its name follows from its content, so a repeated request cannot record a credential twice.
-pub(super) fn manifest(owner: &Reference, key: &str, note: &Note, resource: &Json, state: &Json) -> Json {
+pub(crate) fn manifest(owner: &Reference, key: &str, note: &Note, resource: &Json, state: &Json) -> Json {
     let Reference { api_version, kind, name, uid, .. } = owner;
     let prefix = format!("gen-{}-{name}-", kind.to_lowercase());
     let digest = hash::text_hash(&json!([uid, key, note.issued, state]).to_string());
@@ -129,12 +129,12 @@ pub(super) fn manifest(owner: &Reference, key: &str, note: &Note, resource: &Jso
 }
 
 /// The patch that has a credential revoked at `time`.
-pub(super) fn deadline_patch(time: Timestamp) -> Json {
+pub(crate) fn deadline_patch(time: Timestamp) -> Json {
     json!({"spec": {"garbageCollectionDeadline": rfc3339(time)}})
 }
 
 /// The path that lists the states of one generator entry.
-pub(super) fn list_path(owner: &Reference, key: &str) -> String {
+pub(crate) fn list_path(owner: &Reference, key: &str) -> String {
     let path = GENERATOR_STATES.path(&owner.namespace, "", "");
     format!("{path}?labelSelector={OWNER_KEY_LABEL}%3D{}", owner_key(owner, key))
 }

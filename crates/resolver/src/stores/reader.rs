@@ -1,28 +1,27 @@
-//! What a store holds now, for tools beside the operator.
+//! Reads the current version of a remote key, and never its value.
 //!
-//! It is asked with the caller's own permissions: the caller's client reads the
-//! store's credentials, so that nobody learns what they could not read themselves.
-//! Absent: values. Only versions leave this file.
+//! The store's credentials are read with the caller's permissions.
+
+#![expect(deprecated, reason = "this module implements the deprecated type")]
 
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_providers::contract::{
-    Ambient, Calls, Context, ProviderContext, ProviderError, Scope, SecretsClient,
-};
-use coffer_runtime::api::Api;
+use coffer_providers::contract::{Ambient, Context, ProviderContext, ProviderError, Scope, SecretsClient};
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
 use serde_json::Value as Json;
 
-use crate::access::{Credentials, Recording};
-use crate::store::spec::Store;
+use super::access::{Credentials, Recording};
+use super::store::Store;
+use crate::resolver::Uncounted;
 
 /// How long a store may take; whoever looks waits for it.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection to one store.
+#[deprecated(note = "use `coffer_resolver::compare::run`, whose result has the versions")]
 pub struct StoreReader {
     client: Arc<dyn SecretsClient>,
     clock: Arc<dyn Clock>,
@@ -64,7 +63,7 @@ impl StoreReader {
         let provider = coffer_providers::registry::store(&key);
         let provider = provider.ok_or_else(|| config(format!("there is no provider {key:?}")))?;
         let scope = Scope { cluster, store: store.key.name, namespace: namespace.to_owned() };
-        let credentials = Arc::new(Credentials::new(Api::new(client), Arc::default()).with_pod_token(false));
+        let credentials = Arc::new(Credentials::for_command(client));
         let context = Context {
             access: Arc::new(Recording::new(credentials)),
             clock: clock.clone(),
@@ -89,7 +88,7 @@ impl StoreReader {
     pub async fn close(self) {
         tokio::select! {
             () = self.client.close() => {}
-            () = self.clock.sleep(PATIENCE) => {}
+            () = self.clock.sleep(TIMEOUT) => {}
         }
     }
 }
@@ -100,18 +99,11 @@ async fn within<T>(
 ) -> Result<T, ProviderError> {
     tokio::select! {
         answer = answer => answer,
-        () = clock.sleep(PATIENCE) => {
-            let text = format!("the store did not answer within {} s", PATIENCE.as_secs());
+        () = clock.sleep(TIMEOUT) => {
+            let text = format!("the store did not answer within {} s", TIMEOUT.as_secs());
             Err(ProviderError::Retryable(text))
         }
     }
-}
-
-/// Nobody asks a tool for metrics.
-pub(crate) struct Uncounted;
-
-impl Calls for Uncounted {
-    fn observe(&self, _: &'static str, _: &'static str, _: bool) {}
 }
 
 #[cfg(test)]

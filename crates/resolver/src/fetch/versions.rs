@@ -1,21 +1,18 @@
-//! Which version of each remote value a refresh used, as an annotation of the ExternalSecret: pure.
+//! The version of each remote value that a refresh used, for an annotation of the ExternalSecret. Pure.
 //!
-//! A stock operator does not write it. So that it changes nothing else, it is no
-//! part of the annotations that are compared or copied into the Secret.
+//! ESO does not write this annotation. It causes no refresh, and is not copied into the Secret.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use coffer_model::annotations::SOURCE_VERSIONS;
 use coffer_providers::contract::RemoteKey;
-use serde_json::{Value as Json, json};
 
 /// The longest value; of the 256 KiB that an object's annotations may hold the rest is left to others.
 const MAX_BYTES: usize = 64 * 1024;
 
 /// What one refresh read.
 #[derive(Debug, Default)]
-pub(crate) struct SourceVersions(BTreeMap<String, Seen>);
+pub struct SourceVersions(BTreeMap<String, Seen>);
 
 #[derive(Debug)]
 struct Seen {
@@ -52,25 +49,23 @@ impl SourceVersions {
         }
     }
 
-    /// The annotation's value; `None` when no store told a version, or more than fits.
-    pub(crate) fn annotation(&self) -> Option<String> {
-        let known: BTreeMap<&str, &str> = self
-            .0
+    /// The remote keys that have one version.
+    pub(crate) fn known(&self) -> BTreeMap<&str, &str> {
+        self.0
             .iter()
             .filter_map(|(key, seen)| Some((key.as_str(), seen.version.as_deref()?)))
             .filter(|(_, version)| !version.is_empty())
-            .collect();
+            .collect()
+    }
+
+    /// The value of the annotation. `None` if no store reported a version, or if the versions do not fit.
+    pub fn annotation(&self) -> Option<String> {
+        let known = self.known();
         if known.is_empty() {
             return None;
         }
         serde_json::to_string(&known).ok().filter(|text| text.len() <= MAX_BYTES)
     }
-}
-
-/// The merge patch that makes the annotation `wanted`, or `None` when it is that already.
-pub(crate) fn patch(uid: &str, current: Option<&str>, wanted: Option<&str>) -> Option<Json> {
-    // The UID makes sure that an object of the same name that was made since is not touched.
-    (current != wanted).then(|| json!({"metadata": {"uid": uid, "annotations": {SOURCE_VERSIONS: wanted}}}))
 }
 
 #[cfg(test)]
@@ -112,21 +107,5 @@ mod tests {
         let remote = RemoteKey { key: "k".repeat(MAX_BYTES), ..RemoteKey::default() };
         versions.add(1, &remote, "1");
         assert_eq!(versions.annotation(), None);
-    }
-
-    #[test]
-    fn o5_it_is_written_only_when_it_differs() {
-        let set =
-            |value: Json| Some(json!({"metadata": {"uid": "u", "annotations": {SOURCE_VERSIONS: value}}}));
-        let cases = [
-            (None, None, None),
-            (Some("x"), Some("x"), None),
-            (None, Some("x"), set("x".into())),
-            (Some("x"), Some("y"), set("y".into())),
-            (Some("x"), None, set(Json::Null)),
-        ];
-        for (current, wanted, expected) in cases {
-            assert_eq!(patch("u", current, wanted), expected, "{current:?} {wanted:?}");
-        }
     }
 }

@@ -13,7 +13,7 @@ use coffer_providers::contract::{
     Access, Ambient, Clients, Context, Provider, ProviderContext, ProviderError, RemoteKey, RetrySettings,
     Scope, Validation,
 };
-use coffer_runtime::api::{Api, Resource};
+use coffer_runtime::api::Resource;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
 use futures::FutureExt as _;
@@ -23,14 +23,14 @@ use serde_json::Value as Json;
 
 use self::judge::{Attempt, Ending};
 use self::observe::Log;
-use crate::access::{Credentials, Recording};
-use crate::source::Uncounted;
-use crate::store::spec::Store;
+use crate::resolver::Uncounted;
+use crate::stores::Store;
+use crate::stores::access::{Credentials, Recording};
 
 /// The resource of SecretStores.
-pub const SECRET_STORES: Resource = crate::shared::SECRET_STORES;
+pub const SECRET_STORES: Resource = crate::SECRET_STORES;
 /// The resource of ClusterSecretStores.
-pub const CLUSTER_SECRET_STORES: Resource = crate::shared::CLUSTER_SECRET_STORES;
+pub const CLUSTER_SECRET_STORES: Resource = crate::CLUSTER_SECRET_STORES;
 
 /// The key that is read when a provider's own validation does not contact the store. It need not exist.
 const PROBE_KEY: &str = "coffer-store-check";
@@ -124,7 +124,7 @@ pub struct Report {
 /// credentials. `None` if the object has no name.
 pub fn run(client: kube::Client, config: Config, object: &Json) -> BoxFuture<'static, Option<Report>> {
     let store = Store::parse(object, object["kind"] == CLUSTER_SECRET_STORES.kind);
-    let credentials = Credentials::new(Api::new(client), Arc::default()).with_pod_token(false);
+    let credentials = Credentials::for_command(client);
     let access = Arc::new(Recording::new(Arc::new(credentials)));
     async move { Some(check(&config, access, &store?).await) }.boxed()
 }

@@ -1,18 +1,26 @@
 //! Decoding of an ExternalSecret's `spec`. Pure.
 
+use std::time::Duration;
+
 use coffer_model::eso::external_secret::{self as declared, SEVERAL_SOURCES};
+use coffer_model::eso::template::Template;
 use coffer_model::eso::{self, SyncWindows};
 use coffer_providers::contract::{Find, RemoteKey, RemoteRef};
 use coffer_template::Engine;
 use serde_json::Value as Json;
 
-use super::spec::{
-    CreationPolicy, DataEntry, DeletionPolicy, FromEntry, RefreshPolicy, Source, Spec, Target,
+use super::{
+    CreationPolicy, DataEntry, DeletionPolicy, FromEntry, MIN_INTERVAL, RefreshPolicy, Source, Spec, Target,
 };
+use crate::{Error, ErrorKind};
 
-pub(super) fn parse_spec(spec: &Json, engine: Option<&Engine>) -> Result<Spec, String> {
-    let raw = eso::decode::<declared::Spec>(spec).map_err(|error| error.to_string())?;
-    let interval = crate::schedule::floored(raw.interval()?);
+pub(super) fn parse_spec(spec: &Json, engine: Option<&Engine>) -> Result<Spec, Error> {
+    checked(eso::decode(spec)?, spec, engine).map_err(|why| Error::new(ErrorKind::InvalidSpec, why))
+}
+
+/// The digests cover `spec`, the JSON that `raw` was decoded from.
+fn checked(raw: declared::Spec, spec: &Json, engine: Option<&Engine>) -> Result<Spec, String> {
+    let interval = floored(raw.interval()?);
     let refresh = match raw.refresh_policy.as_str() {
         "" | "Periodic" => RefreshPolicy::Periodic,
         "CreatedOnce" => RefreshPolicy::CreatedOnce,
@@ -23,8 +31,8 @@ pub(super) fn parse_spec(spec: &Json, engine: Option<&Engine>) -> Result<Spec, S
     let generates =
         raw.data_from.iter().flat_map(|entry| &entry.source_ref).any(|source| source.generator_ref.is_some());
     let is_periodic = refresh == RefreshPolicy::Periodic && !interval.is_zero();
-    let renders_random =
-        !is_periodic && super::template::calls_random_function(&spec["target"]["template"], engine);
+    let renders_random = !is_periodic
+        && raw.target.template.as_deref().is_some_and(|template| calls_random_function(template, engine));
     Ok(Spec {
         renders_random,
         store: raw.secret_store_ref,
@@ -45,6 +53,11 @@ pub(super) fn parse_spec(spec: &Json, engine: Option<&Engine>) -> Result<Spec, S
             .map(|entry| coffer_model::hash::json_hash(&entry["rewrite"]))
             .collect(),
     })
+}
+
+/// `interval`, raised to the minimum. Zero means never, and stays.
+fn floored(interval: Duration) -> Duration {
+    if interval.is_zero() { interval } else { interval.max(MIN_INTERVAL) }
 }
 
 fn without_policies(spec: &Json) -> Json {
@@ -112,4 +125,27 @@ fn from_entry(entry: declared::DataFrom) -> Result<FromEntry, String> {
     };
     let refuse_null_bytes = null_bytes == "Fail";
     Ok(FromEntry { source, conversion, decoding, refuse_null_bytes, rewrites: entry.rewrite, store })
+}
+
+/// Whether the inline text of a template calls a function that makes a credential. A salted hash is none.
+/// Any mention counts without an `engine`, which has the delimiters, and in a text that it cannot read.
+fn calls_random_function(template: &Template, engine: Option<&Engine>) -> bool {
+    const PREFIXES: [&str; 9] = [
+        "randAlpha",
+        "randAscii",
+        "randBytes",
+        "randNumeric",
+        "uuidv4",
+        "genPrivateKey",
+        "genCA",
+        "genSelfSignedCert",
+        "genSignedCert",
+    ];
+    let literals = template.template_from.iter().filter_map(|from| from.literal.as_ref());
+    let mut texts = template.data.values().chain(literals);
+    let is_random = |name: &str| PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+    texts.any(|text| {
+        let calls = engine.and_then(|engine| engine.calls(text.as_bytes(), is_random).ok());
+        calls.unwrap_or_else(|| PREFIXES.iter().any(|prefix| text.contains(prefix)))
+    })
 }

@@ -3,12 +3,16 @@
 use std::collections::BTreeMap;
 
 use coffer_model::eso::template::{Section, SourceKind, Template, TemplateItem, invalid_target};
+use coffer_model::secret::Secret;
 use coffer_providers::contract::SecretMap;
 use coffer_providers::{budget, strategies};
 use coffer_template::{Data, Engine, Limit, Meter, limits, yaml};
 use coffer_types::SecretBytes;
 
+use super::failed;
 use super::sources::TemplateSources;
+use crate::Error;
+use crate::spec::Spec;
 
 /// Where the text of a [`Part`] comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -81,13 +85,36 @@ impl Part<'_> {
 
 /// The entries that a template produces for a Secret.
 #[derive(Default)]
-pub(crate) struct Rendered {
-    pub(crate) data: SecretMap,
-    pub(crate) labels: BTreeMap<String, String>,
-    pub(crate) annotations: BTreeMap<String, String>,
+#[non_exhaustive]
+pub struct Rendered {
+    /// The values by key.
+    pub data: SecretMap,
+    /// The labels of the target.
+    pub labels: BTreeMap<String, String>,
+    /// The annotations of the target.
+    pub annotations: BTreeMap<String, String>,
 }
 
 impl Rendered {
+    /// Adds the entries and the template's type and finalizers to `secret`.
+    pub fn apply(self, spec: &Spec, secret: &mut Secret) {
+        secret.data.extend(self.data);
+        secret.metadata.labels.get_or_insert_default().extend(self.labels);
+        secret.metadata.annotations.get_or_insert_default().extend(self.annotations);
+        let Some(template) = &spec.target.template else { return };
+        if !template.secret_type.is_empty() {
+            secret.secret_type = Some(template.secret_type.clone());
+        }
+        if secret.metadata.deletion_timestamp.is_none() {
+            for finalizer in &template.metadata.finalizers {
+                let finalizers = secret.metadata.finalizers.get_or_insert_default();
+                if !finalizers.contains(finalizer) {
+                    finalizers.push(finalizer.clone());
+                }
+            }
+        }
+    }
+
     fn extend(&mut self, section: Section, entries: SecretMap) {
         let map = match section {
             Section::Labels => &mut self.labels,
@@ -99,12 +126,21 @@ impl Rendered {
 }
 
 /// A value for a field that holds text, such as a label.
-pub(super) fn text(value: &SecretBytes) -> String {
+pub(crate) fn text(value: &SecretBytes) -> String {
     String::from_utf8_lossy(value.expose()).into_owned()
 }
 
 /// Renders every part for a Secret. The result does not include `data` ittemplate.
-pub(crate) fn render(
+pub fn render_template(
+    template: &Template,
+    engine: &Engine,
+    data: &SecretMap,
+    sources: &TemplateSources,
+) -> Result<Rendered, Error> {
+    render_parts(template, engine, data, sources).map_err(|why| failed(engine, why))
+}
+
+fn render_parts(
     template: &Template,
     engine: &Engine,
     data: &SecretMap,
@@ -127,13 +163,11 @@ pub(crate) fn render(
 }
 
 /// Parses every part without executing it.
-pub(crate) fn check_syntax(
-    template: &Template,
-    engine: &Engine,
-    sources: &TemplateSources,
-) -> Result<(), String> {
-    let parts = parts(template, sources).map_err(|(_, why)| why)?;
-    parts.iter().try_for_each(|part| engine.check(part.key, part.text).map_err(|error| part.explain(&error)))
+pub fn check_syntax(template: &Template, engine: &Engine, sources: &TemplateSources) -> Result<(), Error> {
+    let parts = parts(template, sources).map_err(|(_, why)| failed(engine, why))?;
+    parts.iter().try_for_each(|part| {
+        engine.check(part.key, part.text).map_err(|error| failed(engine, part.explain(&error)))
+    })
 }
 
 /// All parts in ESO's order: a later one overwrites an earlier one.
@@ -181,28 +215,4 @@ fn is_document(template_as: &str) -> Result<bool, String> {
         "KeysAndValues" => Ok(true),
         other => Err(format!("unknown scope '{other}': expected 'Values' or 'KeysAndValues'")),
     }
-}
-
-/// Whether the inline text of a template calls a function that makes a credential. A salted hash is none.
-/// Any mention counts without an `engine`, which has the delimiters, and in a text that it cannot read.
-pub(super) fn calls_random_function(template: &serde_json::Value, engine: Option<&Engine>) -> bool {
-    const PREFIXES: [&str; 9] = [
-        "randAlpha",
-        "randAscii",
-        "randBytes",
-        "randNumeric",
-        "uuidv4",
-        "genPrivateKey",
-        "genCA",
-        "genSelfSignedCert",
-        "genSignedCert",
-    ];
-    let data = template["data"].as_object().into_iter().flat_map(|data| data.values());
-    let literals = template["templateFrom"].as_array().into_iter().flatten().map(|from| &from["literal"]);
-    let mut texts = data.chain(literals).filter_map(serde_json::Value::as_str);
-    let is_random = |name: &str| PREFIXES.iter().any(|prefix| name.starts_with(prefix));
-    texts.any(|text| {
-        let calls = engine.and_then(|engine| engine.calls(text.as_bytes(), is_random).ok());
-        calls.unwrap_or_else(|| PREFIXES.iter().any(|prefix| text.contains(prefix)))
-    })
 }

@@ -6,33 +6,36 @@ use coffer_template::{Engine, Meter};
 use serde_json::Value as Json;
 
 use super::sources::TemplateSources;
-use super::spec::ExternalSecret;
-use super::{generic, target};
+use super::{content, render_generic};
+use crate::spec::ExternalSecret;
+use crate::{Error, ErrorKind};
 
 /// The Secret or generic target that the ExternalSecret `manifest` makes of the fetched values `data`. The
 /// operator's own labels, hash annotation and owner reference are left out.
 ///
 /// # Errors
-/// If the manifest is invalid or its template fails. The text contains no value.
-pub fn render_external_secret(
+/// If the manifest is invalid or its template fails.
+pub fn render_offline(
     manifest: &Json,
     data: &SecretMap,
     sources: &TemplateSources,
     engine: &Engine,
-) -> Result<Json, String> {
-    let object = ExternalSecret::parse(manifest)
-        .ok_or("invalid metadata: a name is required, and labels and annotations must be strings")?;
-    let spec = object.spec.as_ref().map_err(String::clone)?;
+) -> Result<Json, Error> {
+    let invalid = |message| Error::new(ErrorKind::InvalidSpec, message);
+    let object = ExternalSecret::parse(manifest).ok_or_else(|| {
+        invalid("invalid metadata: a name is required, and labels and annotations must be strings")
+    })?;
+    let spec = object.spec.as_ref().map_err(Error::clone)?;
     let engine = &engine.with_meter(&Meter::default());
     if let Some(kind) = &spec.target.manifest {
-        return generic::render::Inputs { owner: &object, spec, kind, data, sources, engine }.render(None);
+        return render_generic(&object, (spec, kind), data, sources, engine, None);
     }
-    let content = target::content(&object, spec, data.clone(), sources, engine)?;
+    let content = content(&object, spec, data.clone(), sources, engine)?;
     let key = object.target();
     let mut secret = Secret::new(&key.namespace, &key.name);
-    target::apply(&mut secret, spec, content);
+    content.apply(spec, &mut secret);
     secret.metadata.namespace.take_if(|namespace| namespace.is_empty());
     secret.metadata.labels.take_if(|labels| labels.is_empty());
     secret.metadata.annotations.take_if(|annotations| annotations.is_empty());
-    serde_json::to_value(secret).map_err(|_| "the Secret cannot be encoded".to_owned())
+    serde_json::to_value(secret).map_err(|_| invalid("the Secret cannot be encoded"))
 }

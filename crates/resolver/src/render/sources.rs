@@ -1,6 +1,6 @@
 //! The ConfigMaps and Secrets from which `templateFrom` reads templates.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -9,12 +9,14 @@ use coffer_model::eso::template::{SourceKind, Template};
 use coffer_model::hash;
 use coffer_providers::budget::{self, Budget};
 use coffer_providers::contract::SecretMap;
-use coffer_runtime::api::{Api, CONFIG_MAPS, ObjectKey, Resource, SECRETS};
+use coffer_runtime::api::{CONFIG_MAPS, ObjectKey, Resource, SECRETS};
 use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 
+use crate::{Error, ErrorKind, Resolver};
+
 /// The resource of the objects of `kind`.
-pub(crate) fn resource(kind: SourceKind) -> &'static Resource {
+pub fn source_resource(kind: SourceKind) -> &'static Resource {
     if kind == SourceKind::Secret { &SECRETS } else { &CONFIG_MAPS }
 }
 
@@ -37,31 +39,13 @@ impl TemplateSources {
         self.insert(kind, name, manifest).map(drop)
     }
 
-    /// Reads the sources of `template`. A missing one is reported when the template is rendered.
-    pub(crate) async fn load(api: &Api, namespace: &str, template: &Template) -> Result<Self, String> {
-        let mut sources = Self::default();
-        let mut wanted: Vec<(SourceKind, &str)> = template.sources().collect();
-        wanted.sort_unstable();
-        wanted.dedup();
-        for (kind, name) in wanted {
-            let found = api.get::<Json>(resource(kind), &ObjectKey::new(namespace, name)).await;
-            if let Some(object) =
-                found.map_err(|error| format!("error fetching templateFrom data: {error}"))?
-            {
-                let size = sources.insert(kind, name, &object)?;
-                drop(object);
-                Budget::current().keep(size).await?;
-            }
-        }
-        Ok(sources)
-    }
-
     /// Returns the size of the data.
     fn insert(&mut self, kind: SourceKind, name: &str, object: &Json) -> Result<usize, String> {
         let mut data = SecretMap::new();
         for (field, encoded) in [("data", kind == SourceKind::Secret), ("stringData", false)] {
             for (key, value) in object[field].as_object().into_iter().flatten() {
-                let invalid = |what| format!("{} {name}: {field}.{key} is not {what}", resource(kind).kind);
+                let invalid =
+                    |what| format!("{} {name}: {field}.{key} is not {what}", source_resource(kind).kind);
                 let text =
                     if value.is_null() { "" } else { value.as_str().ok_or_else(|| invalid("a string"))? };
                 let bytes = if encoded {
@@ -78,7 +62,7 @@ impl TemplateSources {
     }
 
     pub(super) fn text(&self, kind: SourceKind, name: &str, key: &str) -> Result<&[u8], String> {
-        let resource = resource(kind);
+        let resource = source_resource(kind);
         let data = self.0.get(&(kind, name.to_owned()));
         let data = data.ok_or_else(|| format!("{} {name:?} not found", resource.plural))?;
         let missing = || format!("error in {} {name}: missing key {key}", resource.kind.to_lowercase());
@@ -86,7 +70,32 @@ impl TemplateSources {
     }
 
     /// Changes when the data of a source does.
-    pub(super) fn fingerprint(&self) -> u64 {
+    pub fn fingerprint(&self) -> u64 {
         self.0.values().fold(1, |before, data| hash::fingerprint(&before, data.as_ref()))
+    }
+}
+
+impl Resolver {
+    /// Reads the sources of `template`, if there is one. A missing source is reported when it is rendered.
+    pub async fn template_sources(
+        &self,
+        namespace: &str,
+        template: Option<&Template>,
+    ) -> Result<TemplateSources, Error> {
+        let mut sources = TemplateSources::default();
+        let wanted: BTreeSet<(SourceKind, &str)> = template.into_iter().flat_map(Template::sources).collect();
+        for (kind, name) in wanted {
+            let found = self.api.get::<Json>(source_resource(kind), &ObjectKey::new(namespace, name)).await;
+            let failed =
+                |error| Error::caused_by(ErrorKind::Api, "error fetching templateFrom data: ", error);
+            if let Some(object) = found.map_err(failed)? {
+                let size = sources
+                    .insert(kind, name, &object)
+                    .map_err(|why| Error::new(ErrorKind::Template, why))?;
+                drop(object);
+                Budget::current().keep(size).await?;
+            }
+        }
+        Ok(sources)
     }
 }

@@ -10,7 +10,7 @@ use coffer_template::{Data, Engine, Meter, MissingKey, Regexp};
 use coffer_types::SecretBytes;
 use serde_json::value::RawValue;
 
-use super::template::text;
+use crate::render::template::text;
 
 /// The longest key between two operations. A Secret's keys have at most 253 bytes.
 const KEY_LIMIT: usize = 64 * 1024;
@@ -145,7 +145,7 @@ mod tests {
     fn check(rewrites: Json, map: &[(&str, &str)]) -> Result<Vec<String>, String> {
         let rewrites = Vec::<Rewrite>::deserialize(rewrites).unwrap();
         let map = map.iter().map(|(key, value)| ((*key).to_owned(), SecretBytes::from((*value).to_owned())));
-        let map = apply(&crate::external_secret::test_engine(), &rewrites, map.collect())?;
+        let map = apply(&crate::render::test_engine(), &rewrites, map.collect())?;
         Ok(map
             .iter()
             .map(|(key, value)| format!("{key}={}", String::from_utf8_lossy(value.expose())))

@@ -26,9 +26,11 @@ use parking_lot::Mutex;
 use tokio::sync::{RwLock, RwLockReadGuard};
 use tokio_util::sync::CancellationToken;
 
-use super::spec::Store;
-use crate::access::{Credentials, Recording};
-use crate::reads::Reads;
+pub use self::cleanup::NoWriter;
+use super::access::{Credentials, Recording};
+use super::reads::Reads;
+use super::store::Store;
+use crate::Config;
 
 /// A connection that used what no watch tells about (a token, a ConfigMap) is made anew after this time.
 const UNWATCHED_AGE: Duration = Duration::from_secs(600);
@@ -45,11 +47,13 @@ const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// The clients of one login. A call needs the whole connection to be held, or the login may be closed under it.
 #[derive(Clone)]
-pub(crate) struct Connection {
+pub struct Connection {
     /// Identifies the store's spec and credentials. A new login with the same ones keeps the number.
     pub(crate) number: u64,
-    pub(crate) client: Arc<dyn SecretsClient>,
-    pub(crate) provider: Arc<dyn Provider>,
+    /// Reads the store.
+    pub client: Arc<dyn SecretsClient>,
+    /// The kind of the store.
+    pub provider: Arc<dyn Provider>,
     writer: Option<Arc<dyn SecretWriter>>,
     /// Its reference count shows whether anybody uses the connection.
     login: Arc<Login>,
@@ -58,7 +62,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Whether anybody but the manager holds it.
+    /// Whether anybody but [`Connections`] holds it.
     fn is_in_use(&self) -> bool {
         1 < Arc::strong_count(&self.login)
     }
@@ -83,7 +87,7 @@ impl Drop for Login {
 }
 
 /// All connections.
-pub(crate) struct Manager {
+pub struct Connections {
     providers: HashMap<&'static str, Arc<dyn Provider>>,
     credentials: Arc<Credentials>,
     clock: Arc<dyn Clock>,
@@ -185,23 +189,15 @@ impl Slot {
     }
 }
 
-impl Manager {
-    pub(crate) fn new(
-        providers: Vec<Arc<dyn Provider>>,
-        credentials: Arc<Credentials>,
-        clock: Arc<dyn Clock>,
-        random: Arc<dyn Random>,
-        calls: Arc<dyn Calls>,
-        reads: Arc<Reads>,
-    ) -> Self {
-        let providers = providers.into_iter().map(|provider| (provider.key(), provider)).collect();
+impl Connections {
+    pub(crate) fn new(config: &Config, credentials: Arc<Credentials>, reads: Arc<Reads>) -> Self {
         Self {
-            providers,
+            providers: config.providers.iter().map(|provider| (provider.key(), provider.clone())).collect(),
             credentials,
-            ambient: Ambient::direct(clock.clone()),
-            clock,
-            random,
-            calls,
+            ambient: config.ambient.clone(),
+            clock: config.clock.clone(),
+            random: config.random.clone(),
+            calls: config.calls.clone(),
             reads,
             stores: Mutex::default(),
             retired: Arc::default(),
@@ -210,16 +206,8 @@ impl Manager {
         }
     }
 
-    /// Gives providers a network and an environment. By default they have no proxies, variables or files.
-    pub(crate) fn with_ambient(self, ambient: Option<Ambient>) -> Self {
-        Self { ambient: ambient.unwrap_or(self.ambient), ..self }
-    }
-
     /// The provider of a store.
-    pub(crate) fn provider(
-        &self,
-        store: &Store,
-    ) -> Result<(Arc<dyn Provider>, serde_json::Value), ProviderError> {
+    pub fn provider(&self, store: &Store) -> Result<(Arc<dyn Provider>, serde_json::Value), ProviderError> {
         let (key, spec) = store.provider.clone().map_err(ProviderError::Config)?;
         let provider = self.providers.get(key.as_str()).cloned().ok_or_else(|| {
             let name = &store.key.name;
@@ -231,14 +219,14 @@ impl Manager {
     }
 
     /// Starts a validation: the next use of each of the store's connections logs in again.
-    pub(super) fn expire(&self, key: &StoreKey) {
+    pub fn expire(&self, key: &StoreKey) {
         self.with_state(key, |state| state.validations += 1);
         self.sweep();
     }
 
     /// A connection for a caller in `namespace` ("" for the store itself). With `fresh`, only a login of the last
     /// [`FRESH_AGE`] or a failure of the last [`BACKOFF_BASE`] is reused.
-    pub(crate) async fn connect(
+    pub async fn connect(
         &self,
         store: &Store,
         namespace: &str,
@@ -293,7 +281,7 @@ impl Manager {
     }
 
     /// The store's writer for a PushSecret in `namespace`.
-    pub(crate) async fn writer(&self, store: &Store, namespace: &str) -> Result<Writable, ProviderError> {
+    pub async fn writer(&self, store: &Store, namespace: &str) -> Result<Writable, ProviderError> {
         self.writer_of(self.connect(store, namespace, false).await?)
     }
 
@@ -309,7 +297,7 @@ impl Manager {
     }
 
     /// The context of a generator. Its references resolve only in `namespace`.
-    pub(crate) fn generator_context(&self, namespace: &str) -> (Arc<Recording>, ProviderContext) {
+    pub fn generator_context(&self, namespace: &str) -> (Arc<Recording>, ProviderContext) {
         self.namespace_context(Recording::new(self.credentials.clone()), namespace)
     }
 
@@ -355,7 +343,7 @@ impl Manager {
     }
 
     /// The Secrets that a store's connections read.
-    pub(crate) async fn credentials_of(&self, key: &StoreKey) -> Vec<ObjectKey> {
+    pub async fn credentials_of(&self, key: &StoreKey) -> Vec<ObjectKey> {
         let slots: Vec<_> = self.with_state(key, |state| state.slots.values().cloned().collect());
         let mut found = Vec::new();
         for slot in slots {
@@ -367,7 +355,7 @@ impl Manager {
     }
 
     /// Ends the connections of a store that is gone.
-    pub(crate) async fn forget(&self, key: &StoreKey) {
+    pub async fn forget(&self, key: &StoreKey) {
         let state = self.stores.lock().remove(key).unwrap_or_default();
         for slot in state.slots.into_values() {
             if let Some(old) = slot.lock().await.made.take() {
@@ -377,7 +365,7 @@ impl Manager {
     }
 
     /// Ends all connections, at shutdown.
-    pub(crate) async fn close(&self) {
+    pub async fn close(&self) {
         let slots: Vec<_> =
             self.stores.lock().drain().flat_map(|(_, state)| state.slots.into_values()).collect();
         let mut clients: Vec<_> = self.retired.lock().drain().map(|(_, old)| old).collect();
@@ -437,9 +425,12 @@ impl Manager {
 }
 
 /// Both sides of one connection. The reader shares no reads.
-pub(crate) struct Writable {
-    pub(crate) reader: Arc<dyn SecretsClient>,
-    pub(crate) writer: Arc<dyn SecretWriter>,
+#[non_exhaustive]
+pub struct Writable {
+    /// Reads the store directly.
+    pub reader: Arc<dyn SecretsClient>,
+    /// Writes to the store.
+    pub writer: Arc<dyn SecretWriter>,
 }
 
 /// Drops a connection's cached reads after each write. A failed write may have taken effect too.

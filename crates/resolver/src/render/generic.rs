@@ -2,19 +2,18 @@
 
 use coffer_model::eso::external_secret::Manifest;
 use coffer_model::eso::template::{Section, SourceKind, Template};
-use coffer_model::{hash, tree};
+use coffer_model::tree;
 use coffer_providers::contract::SecretMap;
 use coffer_template::{Engine, Limit, Meter, yaml};
 use coffer_types::SecretBytes;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use serde::Deserialize as _;
 use serde_json::{Value as Json, json};
 
+use super::failed;
 use super::path::{self, Step};
-use crate::external_secret::sources::TemplateSources;
-use crate::external_secret::spec::{ExternalSecret, Spec};
-use crate::external_secret::target;
-use crate::external_secret::template::{self, Origin, Part, text};
+use super::sources::TemplateSources;
+use super::template::{self, Origin, Part, text};
+use crate::Error;
+use crate::spec::{ExternalSecret, Spec};
 
 const LABELS: &[Step<'_>] = &[Step::Key("metadata"), Step::Key("labels")];
 const ANNOTATIONS: &[Step<'_>] = &[Step::Key("metadata"), Step::Key("annotations")];
@@ -22,40 +21,30 @@ const DATA: &[Step<'_>] = &[Step::Key("data")];
 const SPEC: &[Step<'_>] = &[Step::Key("spec")];
 const SPEC_DATA: &[Step<'_>] = &[Step::Key("spec"), Step::Key("data")];
 
+/// Applies the data or the template of `spec` to `base`, or to a new object of `kind`.
+pub fn render_generic(
+    owner: &ExternalSecret,
+    (spec, kind): (&Spec, &Manifest),
+    data: &SecretMap,
+    sources: &TemplateSources,
+    engine: &Engine,
+    base: Option<&Json>,
+) -> Result<Json, Error> {
+    Inputs { owner, spec, kind, data, sources, engine }.render(base).map_err(|why| failed(engine, why))
+}
+
 /// Everything that a generic target is made of.
-pub(crate) struct Inputs<'a> {
-    pub(crate) owner: &'a ExternalSecret,
-    pub(crate) spec: &'a Spec,
-    pub(crate) kind: &'a Manifest,
-    pub(crate) data: &'a SecretMap,
-    pub(crate) sources: &'a TemplateSources,
-    pub(crate) engine: &'a Engine,
+struct Inputs<'a> {
+    owner: &'a ExternalSecret,
+    spec: &'a Spec,
+    kind: &'a Manifest,
+    data: &'a SecretMap,
+    sources: &'a TemplateSources,
+    engine: &'a Engine,
 }
 
 impl Inputs<'_> {
-    /// The object to write in place of `existing`, with the operator's labels, hash and owner reference.
-    pub(crate) fn build(&self, existing: Option<&Json>) -> Result<Json, String> {
-        existing.map_or(Ok(()), tree::check).map_err(|why| format!("cannot update the target: {why}"))?;
-        let creation = self.spec.target.creation;
-        let mut object = self.render(existing.filter(|_| creation.keeps_foreign_keys()))?;
-        for field in ["uid", "resourceVersion", "ownerReferences", "finalizers"] {
-            if let Some(value) = existing.and_then(|existing| existing["metadata"].get(field)) {
-                object["metadata"][field] = value.clone();
-            }
-        }
-        let hash = content_hash(&object)
-            .ok_or("generic target content does not have a spec or data field for content hashing")?;
-        let mut metadata = ObjectMeta::deserialize(&object["metadata"])
-            .map_err(|_| "the template renders invalid metadata")?;
-        target::mark(&mut metadata, self.owner, creation, hash).map_err(target::Refusal::into_text)?;
-        object["metadata"] = json!(metadata);
-        // A target that could not be read back could never be updated.
-        tree::measure(&object).map_err(|why| format!("cannot write the target: {why}"))?;
-        Ok(object)
-    }
-
-    /// Applies the data or the template to `base`, or to a new object.
-    pub(crate) fn render(&self, base: Option<&Json>) -> Result<Json, String> {
+    fn render(&self, base: Option<&Json>) -> Result<Json, String> {
         let has_data = matches!(self.kind.kind.as_str(), "ConfigMap" | "Secret");
         let empty = || if has_data { json!({"data": {}}) } else { json!({"spec": {}}) };
         let mut object = base.cloned().unwrap_or_else(empty);
@@ -141,15 +130,6 @@ fn document(meter: &Meter, text: &SecretBytes) -> Result<Result<Json, String>, L
     // Every map has one of these characters, and is far larger in memory than in the text.
     meter.fits(tree::MAP * text.expose().iter().filter(|byte| b":{?".contains(byte)).count())?;
     Ok(yaml::to_json(text.expose()))
-}
-
-/// The part of a generic target that its hash annotation covers.
-pub(crate) fn content(object: &Json) -> Option<&Json> {
-    [&object["spec"], &object["data"]].into_iter().find(|content| !content.is_null())
-}
-
-pub(crate) fn content_hash(object: &Json) -> Option<String> {
-    content(object).map(hash::json_hash)
 }
 
 fn texts(data: &SecretMap) -> impl Iterator<Item = (String, String)> {

@@ -1,0 +1,96 @@
+//! What the operator keeps of the cluster's objects.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use coffer_model::annotations::{MANAGED_LABEL, OWNER_LABEL};
+use coffer_model::eso::store::StoreKey;
+use coffer_model::{Labels, Object};
+use coffer_resolver::Lookup;
+use coffer_resolver::spec::ExternalSecret;
+use coffer_resolver::stores::Store;
+use coffer_runtime::api::ObjectKey;
+use coffer_runtime::informer::{Informer, Kept};
+use coffer_template::Engine;
+
+use crate::generator_state::State;
+use crate::wire;
+
+/// The caches.
+#[derive(Default)]
+pub(crate) struct Caches {
+    pub(crate) external_secrets: Arc<Informer<ExternalSecret>>,
+    pub(crate) secret_stores: Arc<Informer<Store>>,
+    pub(crate) cluster_stores: Arc<Informer<Store>>,
+    /// Metadata of every Secret, never a value.
+    pub(crate) secrets: Arc<Informer<SecretMeta>>,
+    /// Stays empty while the CRD is not installed.
+    pub(crate) generator_states: Arc<Informer<State>>,
+    /// Labels of every namespace.
+    pub(crate) namespaces: Arc<Informer<BTreeMap<String, String>>>,
+}
+
+/// What the operator keeps of each Secret in the cluster: never a value.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct SecretMeta {
+    pub(crate) uid: String,
+    pub(crate) managed: bool,
+    /// The owner label.
+    pub(crate) created_by: String,
+    /// The UID of the controller owner, or "".
+    pub(crate) controller: String,
+}
+
+impl Lookup for Caches {
+    fn store(&self, key: &StoreKey) -> Option<Arc<Store>> {
+        let stores = if key.cluster { &self.cluster_stores } else { &self.secret_stores };
+        stores.get(&ObjectKey::new(key.namespace.clone(), key.name.clone()))
+    }
+
+    fn namespace_labels(&self, name: &str) -> Option<Arc<Labels>> {
+        self.namespaces.get(&ObjectKey::new("", name))
+    }
+
+    fn secret_version(&self, key: &ObjectKey) -> Option<String> {
+        self.secrets.get_versioned(key).map(|(version, _)| version)
+    }
+}
+
+impl Caches {
+    /// Shares the parsed spec with the cached copy, if that has the same generation.
+    pub(crate) fn keep_external_secret(
+        &self,
+        object: Object,
+        engine: &Engine,
+    ) -> Option<Kept<ExternalSecret>> {
+        let metadata = &object.metadata;
+        let key =
+            ObjectKey::new(metadata.namespace.as_deref().unwrap_or_default(), metadata.name.as_deref()?);
+        let object = ExternalSecret::new(object, self.external_secrets.get(&key).as_deref(), Some(engine))?;
+        Some(Kept { key, resource_version: object.resource_version.clone(), object })
+    }
+}
+
+pub(crate) fn keep_store(object: Object) -> Option<Kept<Store>> {
+    let store = Store::of(&object, object.metadata.namespace.as_deref().is_none_or(str::is_empty))?;
+    wire::keep(object, store)
+}
+
+pub(crate) fn keep_secret(mut object: Object) -> Option<Kept<SecretMeta>> {
+    let mut owners = object.metadata.owner_references.take().into_iter().flatten();
+    let meta = SecretMeta {
+        uid: object.metadata.uid.take().unwrap_or_default(),
+        managed: object.label(MANAGED_LABEL) == "true",
+        created_by: object.label(OWNER_LABEL).to_owned(),
+        controller: owners
+            .find(|owner| owner.controller == Some(true))
+            .map(|owner| owner.uid)
+            .unwrap_or_default(),
+    };
+    wire::keep(object, meta)
+}
+
+pub(crate) fn keep_namespace(mut object: Object) -> Option<Kept<BTreeMap<String, String>>> {
+    let labels = object.metadata.labels.take().unwrap_or_default();
+    wire::keep(object, labels)
+}

@@ -1,0 +1,66 @@
+//! What is needed to decide about an object. The controllers and `plan` both have it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_model::eso::store::StoreKey;
+use coffer_providers::contract::{Ambient, Generator};
+use coffer_resolver::spec::ExternalSecret;
+use coffer_resolver::stores::Store;
+use coffer_resolver::{Lookup as _, Resolver};
+use coffer_runtime::api::Api;
+use coffer_types::time::Clock;
+
+use crate::caches::Caches;
+use crate::kinds::Kinds;
+
+/// The cluster, the stores and the settings.
+pub(crate) struct View {
+    pub(crate) api: Api,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) caches: Arc<Caches>,
+    pub(crate) resolver: Resolver,
+    pub(crate) settings: Settings,
+    pub(crate) kinds: Kinds,
+}
+
+/// What the flags set. The public configuration describes each field.
+pub(crate) struct Settings {
+    pub(crate) concurrent: usize,
+    pub(crate) concurrent_total: usize,
+    pub(crate) store_requeue_interval: Duration,
+    pub(crate) cluster_stores: bool,
+    pub(crate) secret_stores: bool,
+    pub(crate) push_secrets: bool,
+    pub(crate) cluster_push_secrets: bool,
+    pub(crate) cluster_external_secrets: bool,
+    pub(crate) generic_targets: bool,
+    pub(crate) refuse_foreign_keys: bool,
+    pub(crate) record_source_versions: bool,
+    pub(crate) record_key_changes: bool,
+    pub(crate) ambient: Option<Ambient>,
+    pub(crate) generators: Vec<Arc<dyn Generator>>,
+    pub(crate) generator_state: bool,
+    pub(crate) generator_gc_grace_period: Duration,
+}
+
+impl View {
+    /// A store by its key.
+    pub(crate) fn store(&self, key: &StoreKey) -> Option<Arc<Store>> {
+        self.caches.store(key)
+    }
+
+    /// Whether every store that `object` names leaves it to this operator. A missing store does not count.
+    pub(crate) fn manages(&self, object: &ExternalSecret) -> bool {
+        let top = object.spec.as_ref().ok().and_then(|spec| spec.store.as_ref());
+        if top.is_some_and(|store| store.kind == "ClusterSecretStore") && !self.settings.cluster_stores {
+            return false;
+        }
+        object.stores().iter().all(|key| self.store(key).is_none_or(|store| self.is_ours(&store)))
+    }
+
+    /// Whether a store's class lets this controller act.
+    pub(crate) fn is_ours(&self, store: &Store) -> bool {
+        self.resolver.accepts_class(&store.class)
+    }
+}

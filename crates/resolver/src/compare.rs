@@ -1,0 +1,172 @@
+//! Compares a Secret with what its ExternalSecret would produce now, whichever operator wrote it.
+//!
+//! The stores' credentials are read with the caller's permissions. No value or digest leaves this module, no
+//! object is written and no generator runs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_model::annotations::HASH_ANNOTATION;
+use coffer_model::hash;
+use coffer_model::secret::Secret;
+use coffer_providers::budget::Budget;
+use coffer_providers::contract::SecretMap;
+use coffer_template::Engine;
+use coffer_types::time::{Clock, Sleep, Timestamp};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+
+use crate::fetch::EntryPath;
+use crate::lookup::Snapshot;
+use crate::spec::{ExternalSecret, Spec};
+use crate::stores::reads::WINDOW;
+use crate::{Config, Error, ErrorKind, Resolver, managed, render};
+
+/// The time for all reads of one ExternalSecret.
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// The time for logging out of the stores.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A sync may be late by one more interval, within these bounds.
+const GRACE: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(300));
+
+/// How a Secret differs from its source.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Comparison {
+    /// The Secret's keys that a sync would change or remove.
+    pub differing: BTreeSet<String>,
+    /// The number of keys that a sync would add. A template can render their names from values.
+    pub added: usize,
+    /// The keys whose template uses randomness, the time or a generator.
+    pub incomparable: BTreeSet<String>,
+    /// The entries that their store does not have.
+    pub absent_entries: Vec<EntryPath>,
+    /// The same as strings. Each starts with its path, such as `spec.data[0]`.
+    #[deprecated(note = "use `absent_entries`")]
+    pub absent: Vec<String>,
+    /// Whether the absent entries make a sync fail. Nothing was compared then.
+    pub blocked: bool,
+    /// The current version of each remote key, where the store has versions.
+    pub versions: BTreeMap<String, String>,
+}
+
+/// Reads the stores of `owner` and compares the result with a Secret.
+///
+/// # Errors
+/// If the spec is invalid, or a store or template cannot be read.
+pub fn run<'a>(
+    config: Config,
+    owner: &'a ExternalSecret,
+    (metadata, data): (&ObjectMeta, &SecretMap),
+) -> BoxFuture<'a, Result<Comparison, Error>> {
+    let mut secret = Secret::new("", "");
+    (secret.metadata, secret.data) = (metadata.clone(), data.clone());
+    async move {
+        let spec = owner.spec.as_deref().map_err(Error::clone)?;
+        let clock = config.clock.clone();
+        let other = Engine::new(Arc::new(OtherTime(clock.clone())), config.random.clone());
+        let mut timeout = clock.sleep(TIMEOUT);
+        let timed_out =
+            || Error::new(ErrorKind::Timeout, format!("no response within {} s", TIMEOUT.as_secs()));
+        let snapshot = tokio::select! {
+            snapshot = Snapshot::read(&config.api, owner) => snapshot?,
+            () = &mut timeout => return Err(timed_out()),
+        };
+        let resolver = Resolver::new(config, Arc::new(snapshot));
+        let budget = resolver.pool.budget(&owner.key.namespace);
+        let result = tokio::select! {
+            result = budget.scope(compare(&resolver, &other, owner, spec, &secret)) => result,
+            () = timeout => Err(timed_out()),
+        };
+        tokio::select! {
+            () = resolver.connections.close() => {}
+            () = clock.sleep(CLOSE_TIMEOUT) => {}
+        }
+        result
+    }
+    .boxed()
+}
+
+/// Whether the periodic refresh of `owner` should have happened well before `now`.
+pub fn is_overdue(owner: &ExternalSecret, now: Timestamp) -> bool {
+    let Ok(spec) = &owner.spec else { return false };
+    let Ok(earlier) = now.checked_sub(spec.interval.clamp(GRACE.0, GRACE.1)) else { return false };
+    let due = owner.status.refresh_time.and_then(|last| last.checked_add(spec.interval).ok());
+    let blocked = |time| spec.windows.as_ref().is_some_and(|windows| windows.blocked_for(time).is_some());
+    spec.is_periodic() && due.is_some_and(|due| due < earlier) && !blocked(now) && !blocked(earlier)
+}
+
+/// Whether a Secret's data differs from what an operator last wrote. `None` if no operator marked it.
+pub fn is_edited(metadata: &ObjectMeta, data: &SecretMap) -> Option<bool> {
+    let written = metadata.annotations.as_ref()?.get(HASH_ANNOTATION)?;
+    let actual = hash::data_hash(data);
+    // A hash of another length was made with another algorithm.
+    Some(written.len() == actual.len() && *written != actual)
+}
+
+impl Comparison {
+    fn with_absent(spec: &Spec, entries: Vec<EntryPath>) -> Self {
+        let absent = entries.iter().map(|entry| entry.describe(spec)).collect();
+        #[expect(deprecated, reason = "released callers read it")]
+        Self { absent, absent_entries: entries, ..Self::default() }
+    }
+}
+
+async fn compare(
+    resolver: &Resolver,
+    other: &Engine,
+    object: &ExternalSecret,
+    spec: &Spec,
+    secret: &Secret,
+) -> Result<Comparison, Error> {
+    let fetched = match resolver.fetch(object, spec, WINDOW, None).await {
+        Ok(fetched) => fetched,
+        Err(error) if error.absent.is_empty() => return Err(error.into()),
+        Err(error) => return Ok(Comparison { blocked: true, ..Comparison::with_absent(spec, error.absent) }),
+    };
+    let versions = fetched.versions.known().into_iter().map(|(key, version)| (key.into(), version.into()));
+    let mut found =
+        Comparison { versions: versions.collect(), ..Comparison::with_absent(spec, fetched.absent) };
+    let template = spec.target.template.as_deref();
+    if template.is_some() && spec.has_generators() {
+        found.incomparable.extend(secret.data.keys().filter(|_| !fetched.data.is_empty()).cloned());
+        return Ok(found);
+    }
+    let sources = resolver.template_sources(&object.key.namespace, template).await?;
+    let wanted = resolver.render(object, spec, fetched.data.clone(), &sources).await?.data;
+    // A sync renders once, so the second time has a budget of its own.
+    let again = render::budgeted(object, spec, fetched.data, &sources, other);
+    let again = Budget::current().for_rehearsal().scope(again).await?.data;
+    for (key, value) in &wanted {
+        match secret.data.get(key) {
+            None => found.added += 1,
+            Some(held) if held == value => {}
+            Some(_) if again.get(key) == Some(value) => found.differing.extend([key.clone()]),
+            Some(_) => found.incomparable.extend([key.clone()]),
+        }
+    }
+    if !spec.has_generators() {
+        let own = managed::own_keys(object, spec, secret);
+        found.differing.extend(own.into_iter().filter(|key| !wanted.contains_key(key)));
+    }
+    Ok(found)
+}
+
+/// A clock in which every field of the date differs, to detect templates that use the time.
+struct OtherTime(Arc<dyn Clock>);
+
+impl Clock for OtherTime {
+    fn now(&self) -> Timestamp {
+        self.0.now().checked_sub(Duration::from_secs(400 * 86_400 + 3661)).unwrap_or_default()
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.0.monotonic()
+    }
+
+    fn sleep(&self, duration: Duration) -> Sleep {
+        self.0.sleep(duration)
+    }
+}

@@ -1,0 +1,113 @@
+//! Why a Secret could not be computed.
+
+use std::fmt;
+use std::sync::Arc;
+
+use coffer_model::eso::DecodeError;
+use coffer_providers::contract::ProviderError;
+use coffer_runtime::api::ApiError;
+use coffer_template::Limit;
+
+/// What failed. Callers decide by this, and never by a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// The object cannot be decoded, or its spec is invalid.
+    InvalidSpec,
+    /// The store does not exist, is not ready, has another controller class, or does not admit the namespace.
+    StoreUnusable,
+    /// The login to the store failed. This says nothing about the value.
+    Login,
+    /// The store reported that it does not have the value.
+    Absent,
+    /// A read from the store failed.
+    Read,
+    /// A generator is missing or failed.
+    Generator,
+    /// A key or value cannot be converted, rewritten or decoded.
+    Conversion,
+    /// A template is invalid, lacks a source, or failed.
+    Template,
+    /// The work exceeded its budget.
+    Limit,
+    /// A request to the API server failed.
+    Api,
+    /// The stores did not respond in time.
+    Timeout,
+}
+
+/// An error with ESO's message. The message already includes that of its source, and contains no secret value.
+#[derive(Debug, Clone)]
+pub struct Error(Arc<Details>);
+
+#[derive(Debug)]
+struct Details {
+    kind: ErrorKind,
+    message: String,
+    source: Option<Box<dyn std::error::Error + Send + Sync>>,
+}
+
+impl Error {
+    /// An error without a source.
+    pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+        Self(Arc::new(Details { kind, message: message.into(), source: None }))
+    }
+
+    /// An error whose message is `prefix` and then that of `source`.
+    pub fn caused_by(
+        kind: ErrorKind,
+        prefix: &str,
+        source: impl std::error::Error + Send + Sync + 'static,
+    ) -> Self {
+        Self(Arc::new(Details { kind, message: format!("{prefix}{source}"), source: Some(Box::new(source)) }))
+    }
+
+    /// What failed.
+    pub fn kind(&self) -> ErrorKind {
+        self.0.kind
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.0.message)
+    }
+}
+
+impl std::error::Error for Error {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        self.0.source.as_deref().map(|source| source as _)
+    }
+}
+
+/// The error of a read. Only there does "not found" mean that the value is absent.
+impl From<ProviderError> for Error {
+    fn from(error: ProviderError) -> Self {
+        let kind = if error == ProviderError::NotFound { ErrorKind::Absent } else { ErrorKind::Read };
+        Self::caused_by(kind, "", error)
+    }
+}
+
+impl From<Limit> for Error {
+    fn from(limit: Limit) -> Self {
+        Self::caused_by(ErrorKind::Limit, "", limit)
+    }
+}
+
+impl From<ApiError> for Error {
+    fn from(error: ApiError) -> Self {
+        Self::caused_by(ErrorKind::Api, "", error)
+    }
+}
+
+impl From<DecodeError> for Error {
+    fn from(error: DecodeError) -> Self {
+        Self::caused_by(ErrorKind::InvalidSpec, "", error)
+    }
+}
+
+impl From<Error> for String {
+    fn from(error: Error) -> Self {
+        error.to_string()
+    }
+}

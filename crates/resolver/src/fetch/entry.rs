@@ -1,0 +1,94 @@
+//! The position of an entry in a spec, and the error of an entry. The messages are ESO's.
+
+use std::fmt;
+
+use crate::spec::{Source, Spec};
+use crate::{Error, ErrorKind};
+
+/// An entry of a spec. It is displayed as a field path, such as `spec.data[0]`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum EntryPath {
+    /// An index into `spec.data`.
+    Data(usize),
+    /// An index into `spec.dataFrom`.
+    DataFrom(usize),
+}
+
+impl EntryPath {
+    /// The path, with the remote key of an entry of `data`.
+    pub fn describe(self, spec: &Spec) -> String {
+        self.remote_key(spec).map_or_else(|| self.to_string(), |key| format!("{self} (key: {key})"))
+    }
+
+    /// The event for an entry that was left out.
+    pub fn describe_absence(self, spec: &Spec) -> String {
+        let (Self::Data(index) | Self::DataFrom(index)) = self;
+        let key = self.remote_key(spec).map(|key| format!(" (key={key})")).unwrap_or_default();
+        // ESO says dataFrom for both lists.
+        format!("secret does not exist at provider using spec.dataFrom[{index}]{key}")
+    }
+
+    fn remote_key(self, spec: &Spec) -> Option<&str> {
+        let Self::Data(index) = self else { return None };
+        Some(&spec.data.get(index)?.remote.remote.key)
+    }
+
+    fn field(self, spec: &Spec) -> &'static str {
+        let Self::DataFrom(index) = self else { return "" };
+        match spec.data_from.get(index).map(|entry| &entry.source) {
+            Some(Source::Find(_)) => ".find",
+            Some(Source::Generator(_)) => ".sourceRef.generatorRef",
+            _ => ".extract",
+        }
+    }
+}
+
+impl fmt::Display for EntryPath {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Data(index) => write!(formatter, "spec.data[{index}]"),
+            Self::DataFrom(index) => write!(formatter, "spec.dataFrom[{index}]"),
+        }
+    }
+}
+
+/// Why an ExternalSecret has no data.
+#[derive(Debug, Clone)]
+pub struct FetchError {
+    /// The entry that failed.
+    pub entry: EntryPath,
+    /// All entries that were found to be absent, not only the first.
+    pub absent: Vec<EntryPath>,
+    subject: String,
+    cause: Error,
+}
+
+impl FetchError {
+    pub(super) fn new(spec: &Spec, entry: EntryPath, cause: Error, absent: Vec<EntryPath>) -> Self {
+        Self { entry, absent, subject: entry.describe(spec) + entry.field(spec), cause }
+    }
+
+    /// What failed.
+    pub fn kind(&self) -> ErrorKind {
+        self.cause.kind()
+    }
+}
+
+impl fmt::Display for FetchError {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "error processing {}, err: {}", self.subject, self.cause)
+    }
+}
+
+impl std::error::Error for FetchError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        Some(&self.cause)
+    }
+}
+
+impl From<FetchError> for Error {
+    fn from(error: FetchError) -> Self {
+        Self::caused_by(error.kind(), "", error)
+    }
+}

@@ -1,0 +1,114 @@
+//! The data of a Secret, from the entries of `data` and `dataFrom`.
+
+mod entry;
+mod reader;
+mod rewrite;
+mod unmatched;
+mod versions;
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use coffer_model::secret::SecretMap;
+use coffer_providers::contract::ProviderError;
+
+pub use self::entry::{EntryPath, FetchError};
+use self::reader::Reader;
+pub use self::unmatched::{PREFIX as UNMATCHED_PREFIX, Unmatched};
+pub use self::versions::SourceVersions;
+use crate::spec::{DeletionPolicy, ExternalSecret, Spec};
+use crate::{Error, ErrorKind, Resolver};
+
+/// What the stores and generators returned.
+#[non_exhaustive]
+pub struct Fetched {
+    /// The values by key.
+    pub data: SecretMap,
+    /// The entries that were left out because their store does not have them.
+    pub absent: Vec<EntryPath>,
+    /// Empty unless the deletion policy is `Retain`.
+    pub unmatched: Unmatched,
+    /// The version of each remote key.
+    pub versions: SourceVersions,
+}
+
+/// Runs the generators of one refresh. What they issue has to be recorded, which only the caller can do.
+#[async_trait]
+pub trait Generate: Send {
+    /// Called in order for every entry of `dataFrom`. Returns `None` if the entry names no generator.
+    async fn generate(&mut self, index: usize) -> Result<Option<SecretMap>, Error>;
+}
+
+impl Resolver {
+    /// Reads everything that `spec` names. A read that another caller began at most `max_age` ago is shared.
+    /// Without `generators`, their entries are left out.
+    ///
+    /// # Errors
+    /// If an entry fails, or is absent under the deletion policy `Retain`.
+    pub async fn fetch(
+        &self,
+        owner: &ExternalSecret,
+        spec: &Spec,
+        max_age: Duration,
+        generators: Option<&mut dyn Generate>,
+    ) -> Result<Fetched, FetchError> {
+        let reader = Reader::new(self, owner, spec, max_age);
+        let mut absent = Absent { spec, entries: Vec::new() };
+        let mut maps = Vec::with_capacity(spec.data_from.len());
+        for (index, entry) in spec.data_from.iter().enumerate() {
+            maps.push(
+                absent.sort(EntryPath::DataFrom(index), reader.from(index, entry).await)?.unwrap_or_default(),
+            );
+        }
+        let mut values = SecretMap::new();
+        for (index, entry) in spec.data.iter().enumerate() {
+            let value = absent.sort(EntryPath::Data(index), reader.value(entry).await)?;
+            values.extend(value.map(|value| (entry.secret_key.clone(), value)));
+        }
+        if let Some(first) = absent.entries.first().filter(|_| spec.target.deletion == DeletionPolicy::Retain)
+        {
+            return Err(absent.error(*first, ProviderError::NotFound.into()));
+        }
+        // Generators run last, so that retries against a failing store issue no credentials.
+        if let Some(generators) = generators {
+            for (index, entry) in spec.data_from.iter().enumerate() {
+                let generated = match generators.generate(index).await {
+                    Ok(None) => continue,
+                    Ok(Some(map)) => reader.refine(entry, map.into()).await,
+                    Err(error) => Err(error),
+                };
+                maps[index] = generated.map_err(|error| absent.error(EntryPath::DataFrom(index), error))?;
+            }
+        }
+        let mut data = SecretMap::new();
+        for mut map in maps.into_iter().chain([values]) {
+            data.append(&mut map);
+        }
+        let (unmatched, versions) = reader.finish();
+        Ok(Fetched { data, absent: absent.entries, unmatched, versions })
+    }
+}
+
+/// The entries that their store does not have.
+struct Absent<'a> {
+    spec: &'a Spec,
+    entries: Vec<EntryPath>,
+}
+
+impl Absent<'_> {
+    /// Separates a value, an absence (which it notes) and a failure.
+    fn sort<T>(&mut self, entry: EntryPath, result: Result<T, Error>) -> Result<Option<T>, FetchError> {
+        match result {
+            Ok(value) => Ok(Some(value)),
+            Err(error) if error.kind() == ErrorKind::Absent => {
+                self.entries.push(entry);
+                Ok(None)
+            }
+            Err(error) => Err(self.error(entry, error)),
+        }
+    }
+
+    fn error(&self, entry: EntryPath, cause: Error) -> FetchError {
+        FetchError::new(self.spec, entry, cause, self.entries.clone())
+    }
+}

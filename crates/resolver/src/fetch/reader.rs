@@ -1,0 +1,194 @@
+//! Reads the entries of one ExternalSecret, and converts their keys and values.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_model::eso::external_secret::StoreRef;
+use coffer_providers::budget::{self, Budget};
+use coffer_providers::contract::{Document, ProviderError, RemoteRef, SecretMap, SecretsClient};
+use coffer_providers::strategies;
+use coffer_template::{Engine, Meter};
+use coffer_types::SecretBytes;
+use parking_lot::Mutex;
+
+use super::rewrite;
+use super::unmatched::Unmatched;
+use super::versions::SourceVersions;
+use crate::spec::{DataEntry, DeletionPolicy, ExternalSecret, FromEntry, Source, Spec};
+use crate::stores::Connection;
+use crate::stores::reads::{ReadKey, ReadResult};
+use crate::{Error, ErrorKind, Resolver};
+
+pub(super) struct Reader<'a> {
+    resolver: &'a Resolver,
+    owner: &'a ExternalSecret,
+    spec: &'a Spec,
+    max_age: Duration,
+    budget: Budget,
+    /// Of what was read so far.
+    versions: Mutex<SourceVersions>,
+    unmatched: Mutex<Unmatched>,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(
+        resolver: &'a Resolver,
+        owner: &'a ExternalSecret,
+        spec: &'a Spec,
+        max_age: Duration,
+    ) -> Self {
+        let (versions, unmatched) = Default::default();
+        Self { resolver, owner, spec, max_age, budget: Budget::current(), versions, unmatched }
+    }
+
+    pub(super) fn finish(self) -> (Unmatched, SourceVersions) {
+        (self.unmatched.into_inner(), self.versions.into_inner())
+    }
+
+    pub(super) async fn value(&self, entry: &DataEntry) -> Result<SecretBytes, Error> {
+        let connection = self.connection(entry.store.as_ref()).await?;
+        let value = if connection.client.shares_reads() {
+            let document = self.document(&connection, &entry.remote).await.map_err(|error| match error {
+                ProviderError::NotFound => connection.client.missing_value(&entry.remote),
+                other => other,
+            })?;
+            self.select(&connection, document, &entry.remote, |client, document, remote| {
+                client.value(document, remote)
+            })
+            .await?
+        } else {
+            connection.client.get_secret(&entry.remote).await?
+        };
+        self.budget.keep(budget::entry_size(&entry.secret_key, &value)).await?;
+        let value = strategies::decode(&entry.decoding, value).map_err(|why| {
+            invalid(format!("error applying decoding strategy {} to data: {why}", entry.decoding))
+        })?;
+        if entry.refuse_null_bytes {
+            refuse_null_bytes(&entry.secret_key, &value)?;
+        }
+        Ok(value)
+    }
+
+    pub(super) async fn from(&self, index: usize, entry: &FromEntry) -> Result<SecretMap, Error> {
+        let map = match &entry.source {
+            Source::Nothing | Source::Generator(_) => return Ok(SecretMap::new()),
+            Source::Extract(remote) => {
+                let connection = self.connection(entry.store.as_ref()).await?;
+                Arc::new(if connection.client.shares_reads() {
+                    let document = self.document(&connection, remote).await?;
+                    self.select(&connection, document, remote, |client, document, remote| {
+                        client.map(document, remote)
+                    })
+                    .await?
+                } else {
+                    connection.client.get_secret_map(remote).await?
+                })
+            }
+            Source::Find(find) => {
+                let connection = self.connection(entry.store.as_ref()).await?;
+                let (client, search) = (connection.client.clone(), find.clone());
+                let read = || async move {
+                    client.get_all_secrets(&search).await.map(|map| ReadResult::Map(Arc::new(map)))
+                };
+                let key = ReadKey::Find(find.clone());
+                let result = self.resolver.reads.get(connection.number, key, self.max_age, read).await;
+                let result = result.map_err(|error| error.context("error getting all secrets"))?;
+                let ReadResult::Map(map) = result else {
+                    return Err(Error::new(ErrorKind::Read, "the search returned a single value"));
+                };
+                if map.is_empty() && self.spec.target.deletion == DeletionPolicy::Retain {
+                    self.unmatched.lock().insert(index, find, entry.store.as_ref());
+                }
+                map
+            }
+        };
+        self.refine(entry, map).await
+    }
+
+    pub(super) async fn refine(&self, entry: &FromEntry, map: Arc<SecretMap>) -> Result<SecretMap, Error> {
+        let (entry, engine) = (entry.clone(), self.resolver.engine.clone());
+        let work = move |meter: &Meter| -> Result<SecretMap, Error> {
+            let size = budget::size(&map);
+            meter.keep(size)?;
+            meter.copy(size)?;
+            refine(&engine.with_meter(meter), &entry, SecretMap::clone(&map))
+        };
+        self.budget.run(work).await?
+    }
+
+    /// Selects a part of a document. A property path pays for its own work.
+    async fn select<T: Send + 'static>(
+        &self,
+        connection: &Connection,
+        document: Document,
+        remote: &RemoteRef,
+        select: fn(&dyn SecretsClient, &Document, &RemoteRef) -> Result<T, ProviderError>,
+    ) -> Result<T, Error> {
+        let (client, remote) = (connection.client.clone(), remote.clone());
+        let work = move |meter: &Meter| -> Result<T, ProviderError> {
+            meter.copy(document.content.len())?;
+            select(client.as_ref(), &document, &remote)
+        };
+        Ok(self.budget.run(work).await??)
+    }
+
+    async fn document(&self, connection: &Connection, remote: &RemoteRef) -> Result<Document, ProviderError> {
+        let (client, key) = (connection.client.clone(), remote.remote.clone());
+        let read = || async move { client.fetch(&key).await.map(ReadResult::Document) };
+        let what = ReadKey::Key(remote.remote.clone());
+        match self.resolver.reads.get(connection.number, what, self.max_age, read).await? {
+            ReadResult::Document(document) => {
+                self.versions.lock().add(connection.number, &remote.remote, &document.version);
+                Ok(document)
+            }
+            ReadResult::Map(_) => Err(ProviderError::Retryable("the read gave a list".to_owned())),
+        }
+    }
+
+    /// A connection to the entry's store, or the ExternalSecret's; checked for class, namespace and readiness.
+    async fn connection(&self, reference: Option<&StoreRef>) -> Result<Connection, Error> {
+        let nothing = StoreRef::default();
+        let reference = reference.or(self.spec.store.as_ref()).unwrap_or(&nothing);
+        let namespace = &self.owner.key.namespace;
+        let key = reference.key(namespace);
+        let store = self.resolver.readable_store(&key, namespace)?;
+        // A "not found" during login says nothing about the secret.
+        let connection = self.resolver.connections.connect(&store, namespace, self.max_age.is_zero()).await;
+        connection.map_err(|error| Error::caused_by(ErrorKind::Login, "", error))
+    }
+}
+
+/// Rewrites or converts the keys, validates them, and decodes the values.
+fn refine(engine: &Engine, entry: &FromEntry, map: SecretMap) -> Result<SecretMap, Error> {
+    let failed = |what: &str, why: String| invalid(format!("error applying {what}: {why}"));
+    let map = if entry.rewrites.is_empty() && !matches!(entry.source, Source::Generator(_)) {
+        let what = format!("conversion strategy {} to keys", entry.conversion);
+        strategies::convert_keys(&entry.conversion, map).map_err(|why| failed(&what, why))?
+    } else {
+        rewrite::apply(engine, &entry.rewrites, map).map_err(|why| failed("rewrite to keys", why))?
+    };
+    let map = strategies::validate_keys(map).map_err(|why| {
+        invalid(format!("invalid secret keys (TIP: use rewrite or conversionStrategy to change keys): {why}"))
+    })?;
+    let what = format!("decoding strategy {} to data", entry.decoding);
+    let map = strategies::decode_map(&entry.decoding, map).map_err(|why| failed(&what, why))?;
+    if entry.refuse_null_bytes {
+        for (key, value) in &map {
+            refuse_null_bytes(key, value)?;
+        }
+    }
+    Ok(map)
+}
+
+fn refuse_null_bytes(key: &str, value: &SecretBytes) -> Result<(), Error> {
+    if value.expose().contains(&0) {
+        return Err(invalid(format!(
+            "fetched secret value for key {key:?} contains null bytes; use a text-safe format such as PEM/base64 or leave nullBytePolicy unset for intentional binary data"
+        )));
+    }
+    Ok(())
+}
+
+fn invalid(message: String) -> Error {
+    Error::new(ErrorKind::Conversion, message)
+}

@@ -1,0 +1,98 @@
+//! Turns fetched values into the content of a target.
+
+mod generic;
+mod offline;
+mod path;
+mod sources;
+pub(crate) mod template;
+
+use coffer_model::secret::SecretMap;
+use coffer_providers::budget::{self, Budget};
+use coffer_template::{Engine, Limit, Meter, limits};
+
+pub use self::generic::render_generic;
+pub use self::offline::render_offline;
+pub use self::sources::{TemplateSources, source_resource};
+pub use self::template::{Rendered, check_syntax, render_template};
+use crate::spec::{ExternalSecret, Spec};
+use crate::{Error, ErrorKind, Resolver};
+
+impl Resolver {
+    /// Like [`content`], within the current budget, and off the async workers if that is expensive.
+    pub async fn render(
+        &self,
+        owner: &ExternalSecret,
+        spec: &Spec,
+        fetched: SecretMap,
+        sources: &TemplateSources,
+    ) -> Result<Rendered, Error> {
+        budgeted(owner, spec, fetched, sources, &self.engine).await
+    }
+}
+
+pub(crate) async fn budgeted(
+    owner: &ExternalSecret,
+    spec: &Spec,
+    fetched: SecretMap,
+    sources: &TemplateSources,
+    engine: &Engine,
+) -> Result<Rendered, Error> {
+    let budget = Budget::current();
+    let content = if spec.target.template.is_none() {
+        content(owner, spec, fetched, sources, engine)?
+    } else {
+        let (owner, spec, sources, engine) = (owner.clone(), spec.clone(), sources.clone(), engine.clone());
+        let render = move |meter: &Meter| -> Result<Rendered, Error> {
+            meter.copy(budget::size(&fetched))?;
+            content(&owner, &spec, fetched.clone(), &sources, &engine.with_meter(meter))
+        };
+        budget.run(render).await??
+    };
+    check_size(&budget, &content.data)?;
+    Ok(content)
+}
+
+/// The data, labels and annotations that an ExternalSecret contributes to its Secret.
+pub fn content(
+    owner: &ExternalSecret,
+    spec: &Spec,
+    mut fetched: SecretMap,
+    sources: &TemplateSources,
+    engine: &Engine,
+) -> Result<Rendered, Error> {
+    let Some(template) = &spec.target.template else {
+        return Ok(Rendered {
+            data: fetched,
+            labels: owner.labels.clone(),
+            annotations: owner.inherited_annotations(),
+        });
+    };
+    template.check(true).map_err(|why| failed(engine, why))?;
+    let mut rendered = render_template(template, engine, &fetched, sources)?;
+    if template.keeps_fetched() {
+        fetched.append(&mut rendered.data);
+        rendered.data = fetched;
+    }
+    Ok(rendered)
+}
+
+/// Writing a target makes several copies of it, so one that the API server must reject is not sent.
+pub fn check_size(budget: &Budget, data: &SecretMap) -> Result<(), Limit> {
+    let size: usize = data.iter().map(|(key, value)| key.len() + value.len()).sum();
+    if limits::TARGET < size { Err(budget.exceed(Limit::Target)) } else { Ok(()) }
+}
+
+/// The error of a template, which may have failed only because its budget ran out.
+fn failed(engine: &Engine, message: String) -> Error {
+    let exceeded = engine.meter().exceeded().is_some();
+    Error::new(if exceeded { ErrorKind::Limit } else { ErrorKind::Template }, message)
+}
+
+#[cfg(test)]
+pub(crate) fn test_engine() -> Engine {
+    use std::sync::Arc;
+
+    use coffer_runtime::{clock::SystemClock, random::SystemRandom};
+
+    Engine::new(Arc::new(SystemClock::new()), Arc::new(SystemRandom::default()))
+}

@@ -1,0 +1,13 @@
+//! Stores: which may be used, the logins to them, and the reads that callers share.
+
+pub(crate) mod access;
+mod connections;
+pub mod reader;
+pub(crate) mod reads;
+mod store;
+mod usage;
+
+pub use self::access::Recording;
+pub use self::connections::{Connection, Connections, NoWriter, Writable};
+pub use self::reads::WINDOW;
+pub use self::store::Store;

@@ -1,0 +1,56 @@
+//! Decides whether a namespace may use a store, for reads and for pushes.
+
+use std::sync::Arc;
+
+use coffer_model::eso::store::StoreKey;
+
+use super::Store;
+use crate::{Error, ErrorKind, Resolver};
+
+impl Resolver {
+    /// Whether a store or generator of this controller class is for this resolver.
+    pub fn accepts_class(&self, class: &str) -> bool {
+        class.is_empty() || self.controller_class.as_deref().is_none_or(|own| own == class)
+    }
+
+    /// The store, or ESO's error that it does not exist.
+    pub fn existing_store(&self, key: &StoreKey) -> Result<Arc<Store>, Error> {
+        let (kind, name) = (key.kind(), &key.name);
+        self.lookup.store(key).ok_or_else(|| {
+            unusable(format!("could not get {kind} {name:?}, {kind}.external-secrets.io {name:?} not found"))
+        })
+    }
+
+    /// The store, if it has this resolver's class and its conditions admit `namespace`.
+    pub fn usable_store(&self, key: &StoreKey, namespace: &str) -> Result<Arc<Store>, Error> {
+        let store = self.existing_store(key)?;
+        if !self.accepts_class(&store.class) {
+            return Err(unusable("can not reference unmanaged store".to_owned()));
+        }
+        if store.restricts_namespaces() {
+            let labels = self.lookup.namespace_labels(namespace);
+            let labels = labels
+                .ok_or_else(|| unusable(format!("failed to get a namespace {namespace:?}: not found")))?;
+            if !store.admits(&labels, namespace).map_err(unusable)? {
+                let name = &key.name;
+                return Err(unusable(format!(
+                    "using cluster store {name:?} is not allowed from namespace {namespace:?}: denied by spec.condition"
+                )));
+            }
+        }
+        Ok(store)
+    }
+
+    /// Like [`Self::usable_store`], for a read, which may also require the store to be ready.
+    pub(crate) fn readable_store(&self, key: &StoreKey, namespace: &str) -> Result<Arc<Store>, Error> {
+        let store = self.usable_store(key, namespace)?;
+        if self.requires_ready_stores && !store.is_ready() {
+            return Err(unusable(format!("{} {:?} is not ready", key.kind(), key.name)));
+        }
+        Ok(store)
+    }
+}
+
+fn unusable(message: String) -> Error {
+    Error::new(ErrorKind::StoreUnusable, message)
+}

@@ -1,9 +1,10 @@
 //! The built-in stores and generators. The operator, the CRDs and the reference pages all use these lists.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema};
+use serde_json::Value as Json;
 
 use crate::contract::{Generator, GeneratorBackend, Provider, StoreBackend};
 
@@ -88,7 +89,16 @@ pub fn generators() -> Vec<GeneratorEntry> {
 
 /// The built-in store with this key in `spec.provider`.
 pub fn store(key: &str) -> Option<Arc<dyn Provider>> {
-    crate::all().into_iter().find(|provider| provider.key() == key)
+    static STORES: LazyLock<Vec<Arc<dyn Provider>>> = LazyLock::new(crate::all);
+    STORES.iter().find(|provider| provider.key() == key).cloned()
+}
+
+/// The address of a store for display, without a user name, password or query. It opens no connection.
+///
+/// `spec` is the value of `key` in `spec.provider`. The result is `None` if the provider is not built in, or if
+/// the spec is invalid or does not determine an address.
+pub fn address(key: &str, spec: &Json) -> Option<String> {
+    store(key)?.address(spec).filter(|address| !address.is_empty())
 }
 
 /// The built-in generator of this kind.

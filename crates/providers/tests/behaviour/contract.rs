@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use coffer_providers::client::{Options, Request};
 use coffer_providers::credentials::TokenCache;
+use coffer_providers::registry;
 use coffer_sim::mocks::{self, Fault, MockServer, Response};
 use coffer_types::time::Clock as _;
+use serde_json::json;
 
 use crate::world::{NAMESPACE, World, scope};
 
@@ -71,4 +73,22 @@ async fn concurrent_callers_share_a_login() {
     assert_eq!(get(3).await, Ok(3));
     cache.invalidate(&1).await;
     assert_eq!(get(4).await, Ok(3), "rejecting an older token keeps the new one");
+}
+
+#[test]
+fn a_stores_address_has_no_user_password_or_query() {
+    let (url, shown) = ("https://ann:hunter2@store.test:8200/a?token=hunter2", "https://store.test:8200/a");
+    for (key, spec, expected) in [
+        ("vault", json!({"server": url}), Some(shown)),
+        ("azurekv", json!({"vaultUrl": url}), Some(shown)),
+        ("kubernetes", json!({"server": {"url": url}}), Some(shown)),
+        ("webhook", json!({"url": url, "result": {}}), Some("https://store.test:8200")),
+        ("gcpsm", json!({}), Some("https://secretmanager.googleapis.com")),
+        ("vault", json!({"server": ""}), None),
+        ("vault", json!({"server": 1}), None),
+        ("fake", json!({"data": []}), None),
+        ("acme", json!({"server": url}), None),
+    ] {
+        assert_eq!(registry::address(key, &spec).as_deref(), expected, "{key}: {spec}");
+    }
 }

@@ -18,11 +18,11 @@ pub mod pod_warnings;
 pub mod process;
 pub mod pull;
 pub mod references;
-pub mod report;
 pub mod server;
 pub mod settings;
 pub mod volume;
 
 pub use agent::{NodeConfig, NodeError, run, run_with};
+pub use coffer_model::annotations::report;
 pub use containers::Runtime;
 pub use machine::default_address;

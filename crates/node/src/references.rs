@@ -1,4 +1,6 @@
-//! Which Secrets a pod refers to: one visitor for everyone who asks.
+//! The Secrets and ConfigMaps that the node reads for a pod.
+//!
+//! `coffer-auth` and `coffer-trace` have their own visitors, for other representations of a pod.
 
 use std::collections::BTreeSet;
 

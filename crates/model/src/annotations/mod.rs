@@ -1,6 +1,7 @@
 //! The labels and annotations that one part of Coffer writes and another reads.
 
 pub mod key_changes;
+pub mod report;
 
 /// The label of every target of an ExternalSecret. Its value is "true".
 pub const MANAGED_LABEL: &str = "reconcile.external-secrets.io/managed";

@@ -9,7 +9,7 @@ mod verify;
 
 use std::collections::BTreeSet;
 
-use coffer_node::report::{self, ConsumerState};
+use coffer_model::annotations::report::{self, ConsumerState};
 use coffer_runtime::api::ObjectKey;
 use futures::StreamExt as _;
 use kube::Client;

@@ -1,6 +1,6 @@
 //! The facts about a pod that decide which values it holds. Times are Unix seconds.
 
-use coffer_node::report::{self, ConsumerKind, Report};
+use coffer_model::annotations::report::{self, ConsumerKind, Report};
 use serde_json::Value as Json;
 
 use super::uses::{self, Kind, Use};

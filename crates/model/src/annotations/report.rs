@@ -1,4 +1,4 @@
-//! What the node says about who holds which Secret: for `coffer trace`, in the pod's annotations.
+//! The pod annotation in which Coffer's node reports the Secret versions that it delivered, for `coffer trace`.
 //!
 //! No value and no digest of one leaves the node: only names, resource versions and states.
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The annotation on a pod, set by its node, that holds a [`Report`] as JSON.
 pub const ANNOTATION: &str = "node.coffer.dev/secrets";
 
-/// The type of the pod condition that says where the volumes are.
+/// The type of the pod condition that reports the location of the volumes.
 pub const CONDITION: &str = "coffer.dev/SecretsMaterialized";
 
 /// What one pod holds.
@@ -46,8 +46,8 @@ pub struct Consumer {
 }
 
 impl Consumer {
-    /// What reports are ordered by.
-    pub(crate) fn order(&self) -> (&str, &str, &str, &str) {
+    /// The key that identifies it in a report, and by which reports are sorted.
+    pub fn order(&self) -> (&str, &str, &str, &str) {
         (&self.secret, &self.place, &self.volume, &self.sub_path)
     }
 }

@@ -16,11 +16,13 @@ pub mod annotations;
 pub mod eso;
 pub mod hash;
 mod object;
+mod object_ref;
 pub mod secret;
 mod selector;
 pub mod tree;
 
 pub use object::Object;
+pub use object_ref::ObjectRef;
 pub use selector::Selector;
 
 /// Labels or annotations.

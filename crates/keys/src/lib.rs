@@ -5,6 +5,7 @@
 pub mod at_rest;
 pub mod audit;
 pub mod backup;
+mod health;
 pub mod inspect;
 pub mod kms_plugin;
 pub mod migrate;
@@ -12,3 +13,5 @@ mod pages;
 mod place;
 pub mod rotation;
 pub mod sync;
+
+pub use health::Health;

@@ -6,6 +6,7 @@ use coffer_store::kv::Revision;
 use serde::{Deserialize, Serialize};
 
 use super::verdict::{Judged, Verdict};
+use crate::Health;
 
 /// What an audit found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +27,11 @@ pub struct Report {
 }
 
 impl Report {
+    /// The verdict on the stored copies.
+    pub fn health(&self) -> Health {
+        if self.clean { Health::Healthy } else { Health::Failed }
+    }
+
     /// Adds the report of another prefix of the same store.
     pub fn merge(&mut self, other: Self) {
         self.revision = self.revision.max(other.revision);

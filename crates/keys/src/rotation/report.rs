@@ -13,6 +13,7 @@ use super::machine::{Approval, Request, Strategy};
 use super::role::{self, Role};
 use super::spec::format_millis;
 use super::status::{Condition, DeployState, HistoryEntry, NodeStatus, STALE_AFTER, is_recent};
+use crate::Health;
 
 /// A JSON array of the check values of the keys that `coffer keys export` has saved.
 pub(super) const EXPORTED: &str = "coffer.dev/exported-keys";
@@ -300,6 +301,17 @@ impl Report {
     /// Whether a manager has written the status in the last five minutes.
     pub fn is_current(&self, now: Timestamp) -> bool {
         is_recent(self.observed_at, now, STALE_AFTER)
+    }
+
+    /// The verdict on the conditions, the phase and the age of the status.
+    pub fn health(&self, now: Timestamp) -> Health {
+        let has = |status: &str| self.conditions.iter().any(|condition| condition.status == status);
+        match self.phase {
+            _ if has("False") => Health::Failed,
+            _ if has("Unknown") || !self.is_current(now) => Health::Unknown,
+            Phase::Pending => Health::Pending,
+            _ => Health::Healthy,
+        }
     }
 
     /// Previews the next rotation, or a rollback to a revision.

@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+use coffer_keys::Health;
+use coffer_trace::Verdict;
+
 /// Exit codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
@@ -18,6 +21,26 @@ pub(crate) enum Exit {
     Undetermined = 4,
     /// Out of time.
     TimedOut = 124,
+}
+
+impl From<Verdict> for Exit {
+    fn from(verdict: Verdict) -> Self {
+        match verdict {
+            Verdict::Current => Self::Done,
+            Verdict::Stale => Self::Problem,
+            Verdict::Unknown => Self::Undetermined,
+        }
+    }
+}
+
+impl From<Health> for Exit {
+    fn from(health: Health) -> Self {
+        match health {
+            Health::Healthy => Self::Done,
+            Health::Failed => Self::Problem,
+            _ => Self::Undetermined,
+        }
+    }
 }
 
 impl From<Exit> for std::process::ExitCode {

@@ -4,6 +4,7 @@ use std::io::Read as _;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use coffer_model::ObjectRef;
 use coffer_operator::Pattern;
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{ObjectKey, SECRETS};
@@ -16,28 +17,85 @@ use serde_json::Value as Json;
 use crate::cluster::object::{filled, items, members, string};
 use crate::cluster::{Inventory, list};
 use crate::secret::Secret;
-use crate::source::store_key;
 use crate::{Entry, Options, Search, ValueCopy, Verdict, text};
 
-pub(crate) const SAME_REMOTE_KEY: &str = "sameRemoteKey";
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// The largest decompressed Helm release. A stored one has at most 1 MiB.
 const MAX_RELEASE: u64 = 64 << 20;
+
+/// Another location of the value, or of an earlier value.
+pub(crate) struct OtherCopy {
+    pub(crate) kind: CopyKind,
+    /// The Secret that contains it.
+    pub(crate) location: ObjectKey,
+    /// The keys that differ.
+    pub(crate) keys: Vec<String>,
+    pub(crate) verdict: Verdict,
+    pub(crate) message: String,
+    /// The command that removes or examines it.
+    pub(crate) fix: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CopyKind {
+    SameRemoteKey,
+    LastApplied,
+    HelmRelease,
+}
+
+impl OtherCopy {
+    /// A copy with an unknown verdict.
+    pub(crate) fn new(kind: CopyKind, location: ObjectKey) -> Self {
+        Self {
+            kind,
+            location,
+            keys: Vec::new(),
+            verdict: Verdict::Unknown,
+            message: String::new(),
+            fix: None,
+        }
+    }
+
+    pub(crate) fn object(&self) -> ObjectRef {
+        ObjectRef::new(SECRETS.kind, &self.location.namespace, &self.location.name)
+    }
+}
+
+impl From<OtherCopy> for ValueCopy {
+    fn from(copy: OtherCopy) -> Self {
+        Self {
+            object: copy.object().to_string(),
+            namespace: copy.location.namespace,
+            kind: match copy.kind {
+                CopyKind::SameRemoteKey => "sameRemoteKey",
+                CopyKind::LastApplied => "lastApplied",
+                CopyKind::HelmRelease => "helmRelease",
+            },
+            keys: copy.keys,
+            verdict: copy.verdict,
+            message: copy.message,
+            fix: copy.fix.unwrap_or_default(),
+        }
+    }
+}
 
 /// The other Secrets that receive one of this Secret's remote values, each with that value's name.
 pub(crate) fn siblings(inventory: &Inventory, key: &ObjectKey) -> Vec<(ObjectKey, String)> {
     let entries = |key: &ObjectKey| -> Vec<&Entry> {
         inventory.writers(key).iter().flat_map(|it| &it.source.entries).collect()
     };
-    let backend = |store: &ObjectKey| inventory.stores.get(store).map(|store| store.backend);
+    let backend = |store: &ObjectRef| inventory.stores.get(store).map(|store| store.backend);
     let own = entries(key);
     let shared = |other: &ObjectKey| {
         let mut pairs =
             entries(other).into_iter().flat_map(|theirs| own.iter().map(move |ours| (*ours, theirs)));
         let name = pairs.find_map(|(ours, theirs)| {
-            let stores = (store_key(&key.namespace, &ours.store), store_key(&other.namespace, &theirs.store));
-            let same =
-                stores.0 == stores.1 || backend(&stores.0).is_some_and(|it| Some(it) == backend(&stores.1));
+            let same = match (&ours.origin, &theirs.origin) {
+                (Some(one), Some(two)) => {
+                    one == two || backend(one).is_some_and(|it| Some(it) == backend(two))
+                }
+                (one, two) => one == two && key.namespace == other.namespace,
+            };
             if same { common_value(ours, theirs) } else { None }
         })?;
         Some((other.clone(), name.to_owned()))
@@ -69,12 +127,12 @@ fn finds((path, pattern): &(String, String), key: &str) -> bool {
 }
 
 /// The values that `kubectl apply` left in the Secret's own annotation.
-pub(crate) fn last_applied(secret: &Secret, options: &Options) -> Option<ValueCopy> {
+pub(crate) fn last_applied(secret: &Secret, options: &Options) -> Option<OtherCopy> {
     let manifest: Json = serde_json::from_str(secret.annotation(LAST_APPLIED)?).ok()?;
     let key = secret.key();
     let fix =
         options.command("kubectl annotate secret", &key.namespace, &[&key.name, &format!("{LAST_APPLIED}-")]);
-    let copy = ValueCopy { fix, ..located("lastApplied", &key) };
+    let copy = OtherCopy { fix: Some(fix), ..OtherCopy::new(CopyKind::LastApplied, key) };
     compare(copy, "the last-applied annotation", &manifest, Some(secret))
 }
 
@@ -84,7 +142,7 @@ pub(crate) async fn helm(
     options: &Options,
     key: &ObjectKey,
     secret: Option<&Secret>,
-) -> (Vec<ValueCopy>, Search) {
+) -> (Vec<OtherCopy>, Search) {
     let namespace =
         secret.and_then(|it| it.annotation("meta.helm.sh/release-namespace")).unwrap_or(&key.namespace);
     let path = SECRETS.path(namespace, "", "") + "?labelSelector=owner%3Dhelm&limit=20";
@@ -107,18 +165,18 @@ fn in_release(
     options: &Options,
     key: &ObjectKey,
     secret: Option<&Secret>,
-) -> Option<ValueCopy> {
+) -> Option<OtherCopy> {
     let location = stored.key();
-    let mut copy = located("helmRelease", &location);
+    let mut copy = OtherCopy::new(CopyKind::HelmRelease, location.clone());
     let Some(release) = decode_release(stored.data.get("release")?) else {
-        return Some(ValueCopy {
+        return Some(OtherCopy {
             message: "this Helm revision is damaged or too large to search".to_owned(),
             ..copy
         });
     };
     // Helm needs the deployed revision for the next upgrade.
     if release.info["status"] == "superseded" {
-        copy.fix = options.command("kubectl delete secret", &location.namespace, &[&location.name]);
+        copy.fix = Some(options.command("kubectl delete secret", &location.namespace, &[&location.name]));
     }
     let hooks = items(&release.hooks).iter().map(|hook| string(&hook["manifest"]));
     let documents = release.manifest.split("\n---").chain(hooks);
@@ -149,18 +207,8 @@ fn parse_yaml(document: &str) -> Option<Json> {
     serde_json::from_slice(SecretBytes::new(encoded).expose()).ok()
 }
 
-/// A copy in the Secret `key`, with an unknown verdict.
-pub(crate) fn located(kind: &'static str, key: &ObjectKey) -> ValueCopy {
-    ValueCopy {
-        object: format!("Secret/{}", key.name),
-        namespace: key.namespace.clone(),
-        kind,
-        ..ValueCopy::default()
-    }
-}
-
 /// Completes `copy` from the manifest of a Secret. `None` if that has no values.
-fn compare(copy: ValueCopy, subject: &str, manifest: &Json, secret: Option<&Secret>) -> Option<ValueCopy> {
+fn compare(copy: OtherCopy, subject: &str, manifest: &Json, secret: Option<&Secret>) -> Option<OtherCopy> {
     let encoded = members(&manifest["data"]).filter_map(|(key, value)| {
         Some((key, STANDARD.decode(string(value).replace(['\r', '\n'], "")).ok()?))
     });
@@ -175,10 +223,10 @@ fn compare(copy: ValueCopy, subject: &str, manifest: &Json, secret: Option<&Secr
     let keys: Vec<String> = values.into_keys().collect();
     Some(if keys.is_empty() {
         let message = format!("{subject} has current values");
-        ValueCopy { verdict: Verdict::Current, message, fix: String::new(), ..copy }
+        OtherCopy { verdict: Verdict::Current, message, fix: None, ..copy }
     } else {
         let message = format!("{subject} has an old value of {}", text::keys(&keys));
-        ValueCopy { verdict: Verdict::Stale, message, keys, ..copy }
+        OtherCopy { verdict: Verdict::Stale, message, keys, ..copy }
     })
 }
 

@@ -11,12 +11,13 @@ use kube::{Client, Error};
 use serde::Deserialize;
 
 use crate::cluster::{Inventory, kinds, list};
-use crate::consumers::Evaluator;
+use crate::consumers::{Evaluator, Holder};
+use crate::copies::{self, CopyKind, OtherCopy};
+use crate::facts::Facts;
 use crate::judge::Judge;
+use crate::restart::Planner;
 use crate::secret::{Secret, Timeline, is_unreadable};
-use crate::{
-    AtRest, Consumer, Evidence, Life, Options, RecentReads, ValueCopy, Verdict, copies, restart, source,
-};
+use crate::{AtRest, Evidence, Life, Options, RecentReads, Trace, Traces, Verdict, source};
 
 /// The number of other Secrets with the same remote key that are compared, unless copies are followed.
 const MAX_SIBLINGS: usize = 20;
@@ -33,6 +34,7 @@ pub enum Ask {
 }
 
 /// [`trace`] with the default options and the system clock.
+#[deprecated(note = "use `report` with `Options`")]
 pub async fn life(client: &Client, namespace: &str, name: &str, ask: Ask) -> Result<Life, Error> {
     let mut options = Options::new(Arc::new(SystemClock::new()));
     if let Ask::Source(proxies) = ask {
@@ -46,16 +48,32 @@ pub async fn life(client: &Client, namespace: &str, name: &str, ask: Ask) -> Res
 /// # Errors
 /// If the request for the Secret fails. All other failures are part of the report.
 pub async fn trace(client: &Client, namespace: &str, name: &str, options: &Options) -> Result<Life, Error> {
-    Ok(trace_each(client, namespace, &[name.to_owned()], options).await?.remove(0))
+    Ok(report(client, namespace, &[name.to_owned()], options).await?.items.remove(0).life)
 }
 
-/// Like [`trace`] for several Secrets, which share the lists of other objects.
+/// Like [`trace`] for several Secrets.
+#[deprecated(note = "use `report`, whose result has the overall verdict")]
 pub fn trace_each<'a>(
     client: &'a Client,
     namespace: &'a str,
     names: &'a [String],
     options: &'a Options,
 ) -> BoxFuture<'a, Result<Vec<Life>, Error>> {
+    Box::pin(async move {
+        Ok(report(client, namespace, names, options).await?.items.into_iter().map(|it| it.life).collect())
+    })
+}
+
+/// Traces the named Secrets, which need not exist. They share the lists of other objects.
+///
+/// # Errors
+/// If the request for a Secret fails. All other failures are part of the report.
+pub fn report<'a>(
+    client: &'a Client,
+    namespace: &'a str,
+    names: &'a [String],
+    options: &'a Options,
+) -> BoxFuture<'a, Result<Traces, Error>> {
     // Boxed, so that it is compiled here and not again in every caller.
     Box::pin(async move {
         let mut subjects = Vec::new();
@@ -64,12 +82,12 @@ pub fn trace_each<'a>(
             subjects.push(Subject::read_again(client, key, options.recent_reads.as_deref()).await?);
         }
         let mut inventory = Inventory::read(client, &*options.clock, namespace, &kinds::all()).await;
-        let mut lives = Vec::new();
+        let mut traces = Vec::new();
         for subject in &subjects {
             subject.add_owner(client, &mut inventory).await;
-            lives.push(Tracer { client, options, inventory: &inventory }.trace(subject).boxed().await);
+            traces.push(Tracer { client, options, inventory: &inventory }.trace(subject).boxed().await);
         }
-        Ok(lives)
+        Ok(Traces::new(traces))
     })
 }
 
@@ -105,12 +123,13 @@ impl Subject {
 
     /// Reads the owning ExternalSecret for a caller who may get it but not list it.
     async fn add_owner(&self, client: &Client, inventory: &mut Inventory) {
-        let (owner, _) = self.secret.as_ref().and_then(Secret::owner).unwrap_or_default();
         if inventory.writers(&self.key).is_empty()
             && inventory.failure(&kinds::EXTERNAL_SECRETS).is_some()
-            && let Some(name) = owner.strip_prefix("ExternalSecret/")
+            && let Some(owner) = self.secret.as_ref().and_then(Secret::owner)
+            && owner.object.kind == kinds::EXTERNAL_SECRETS.kind
             && let Ok(object) =
-                list::get(client, &kinds::EXTERNAL_SECRETS.path(&self.key.namespace, name, "")).await
+                list::get(client, &kinds::EXTERNAL_SECRETS.path(&self.key.namespace, &owner.object.name, ""))
+                    .await
         {
             inventory.add(&kinds::EXTERNAL_SECRETS, &object);
         }
@@ -124,12 +143,12 @@ struct Tracer<'a> {
 }
 
 impl Tracer<'_> {
-    async fn trace(&self, subject: &Subject) -> Life {
+    async fn trace(&self, subject: &Subject) -> Trace {
         let Self { client, options, inventory } = *self;
         let (key, secret) = (&subject.key, subject.secret.as_ref());
-        let mut life = self.delivery(subject, inventory).await;
+        let mut facts = self.delivery(subject, inventory).await;
         if secret.is_some() || subject.unreadable {
-            life.at_rest = match options.at_rest.get(&key.name) {
+            facts.at_rest = match options.at_rest.get(&key.name) {
                 Some(Some((revision, known))) => match &subject.timeline {
                     Some(Timeline { version, .. }) if *version != revision.to_string() => AtRest::Unknown {
                         why: format!(
@@ -147,54 +166,54 @@ impl Tracer<'_> {
         let siblings = copies::siblings(inventory, key);
         let checked =
             futures::stream::iter(0..siblings.len()).map(|index| self.sibling(&siblings[index], index));
-        life.copies = checked.buffered(CONCURRENT).collect().await;
-        life.copies.extend(secret.and_then(|secret| copies::last_applied(secret, options)));
+        facts.copies = checked.buffered(CONCURRENT).collect().await;
+        facts.copies.extend(secret.and_then(|secret| copies::last_applied(secret, options)));
         let (releases, search) = copies::helm(client, options, key, secret).await;
-        life.copies.extend(releases);
-        life.searched.push(search);
-        Judge { subject, inventory, options }.conclude(life)
+        facts.copies.extend(releases);
+        facts.searched.push(search);
+        let conclusion = Judge { subject, inventory, options }.conclude(&facts);
+        Trace::new(key, facts, conclusion)
     }
 
     /// The source, and the consumers and references that `local` has.
-    async fn delivery(&self, subject: &Subject, local: &Inventory) -> Life {
+    async fn delivery<'a>(&'a self, subject: &Subject, local: &'a Inventory) -> Facts<'a> {
         let (key, secret, timeline) = (&subject.key, subject.secret.as_ref(), subject.timeline.as_ref());
-        let mut sources = source::check(self.client, self.options, self.inventory, subject).await.into_iter();
-        let mut life = Life {
-            namespace: key.namespace.clone(),
-            name: key.name.clone(),
+        let mut facts = Facts {
             secret: secret.zip(timeline).map(|(secret, timeline)| secret.facts(timeline)),
-            owner: secret.and_then(Secret::owner).unwrap_or_default().0,
-            source: sources.next(),
-            other_sources: sources.collect(),
-            references: local.references(key, timeline),
+            owner: secret.and_then(Secret::owner),
+            sources: source::check(self.client, self.options, self.inventory, subject).await,
+            referrers: local.references(key, timeline),
             searched: local.searched.clone(),
-            ..Life::default()
+            ..Facts::default()
         };
         let mut evaluator = Evaluator::new(local, self.options, key, timeline);
         if subject.unreadable {
             evaluator.unreadable = true;
-            life.references.iter_mut().for_each(|reference| reference.missing.clear());
+            facts.referrers.iter_mut().for_each(|referrer| referrer.missing = None);
         }
-        life.consumers = evaluator.all(self.client, secret).await;
-        let mut uses = evaluator.uses.iter().zip(&life.consumers);
+        facts.holders = evaluator.all(self.client, secret).await;
+        let mut uses = evaluator.uses.iter().zip(&facts.holders);
         if uses.any(|((_, usage), it)| {
-            usage.imports_all_keys() && !matches!(it.evidence, Evidence::NodeReport | Evidence::Pod)
+            usage.imports_all_keys() && !matches!(it.consumer.evidence, Evidence::NodeReport | Evidence::Pod)
         }) {
-            life.not_checked.push("envFrom variables of keys removed earlier".to_owned());
+            facts.not_checked.push("envFrom variables of keys removed earlier".to_owned());
         }
         // A kubelet serves an immutable Secret from its cache for as long as any of its pods names it.
-        let inferred =
-            |it: &Consumer| !matches!(it.evidence, Evidence::Exec | Evidence::NodeReport | Evidence::Pod);
-        if timeline.is_some_and(|secret| secret.immutable) && life.consumers.iter().any(inferred) {
-            life.not_checked.push("kubelets' caches of an immutable predecessor".to_owned());
+        let inferred = |it: &Holder<'_>| {
+            !matches!(it.consumer.evidence, Evidence::Exec | Evidence::NodeReport | Evidence::Pod)
+        };
+        if timeline.is_some_and(|secret| secret.immutable) && facts.holders.iter().any(inferred) {
+            facts.not_checked.push("kubelets' caches of an immutable predecessor".to_owned());
         }
-        life.workloads = restart::workloads(local, self.options, &life);
-        life
+        let planner = Planner { inventory: local, options: self.options, referrers: &facts.referrers };
+        facts.decisions = planner.decide(&facts.holders);
+        facts
     }
 
-    async fn sibling(&self, (key, remote): &(ObjectKey, String), index: usize) -> ValueCopy {
-        let mut copy = copies::located(copies::SAME_REMOTE_KEY, key);
-        copy.fix = self.options.command("coffer trace", &key.namespace, &[&format!("secret/{}", key.name)]);
+    async fn sibling(&self, (key, remote): &(ObjectKey, String), index: usize) -> OtherCopy {
+        let mut copy = OtherCopy::new(CopyKind::SameRemoteKey, key.clone());
+        copy.fix =
+            Some(self.options.command("coffer trace", &key.namespace, &[&format!("secret/{}", key.name)]));
         let detail = if MAX_SIBLINGS <= index && !self.options.follow_copies {
             format!("only the first {MAX_SIBLINGS} copies are compared")
         } else {
@@ -204,12 +223,12 @@ impl Tracer<'_> {
                     let compared = self.options.source.is_some() || self.options.follow_copies;
                     copy.verdict = if compared { life.verdict } else { life.verdict.max(Verdict::Unknown) };
                     copy.keys = life.sources().flat_map(|source| source.differing_keys.clone()).collect();
-                    let findings = life.broken.into_iter().chain(life.undetermined);
-                    findings.chain(life.source.map(|source| source.evidence)).next().unwrap_or_default()
+                    let obstacle = life.obstacle().map(ToString::to_string);
+                    obstacle.or(life.source.map(|source| source.evidence)).unwrap_or_default()
                 }
             }
         };
-        ValueCopy { message: format!("also reads {remote}: {detail}"), ..copy }
+        OtherCopy { message: format!("also reads {remote}: {detail}"), ..copy }
     }
 
     async fn trace_sibling(&self, key: &ObjectKey) -> Result<Life, Error> {
@@ -220,8 +239,9 @@ impl Tracer<'_> {
             let resources = [kinds::WORKLOADS, kinds::HEALTH].concat();
             local = Inventory::read(client, &*options.clock, &key.namespace, &resources).await;
         }
-        let life = self.delivery(&subject, &local).await;
-        Ok(Judge { subject: &subject, inventory: &local, options }.conclude(life))
+        let facts = self.delivery(&subject, &local).await;
+        let conclusion = Judge { subject: &subject, inventory: &local, options }.conclude(&facts);
+        Ok(Trace::new(key, facts, conclusion).life)
     }
 }
 

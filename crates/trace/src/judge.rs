@@ -2,15 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use coffer_model::ObjectRef;
+
 use crate::Severity::{Problem, Undetermined, Warning};
+use crate::cluster::references::{Referrer, Usage};
 use crate::cluster::{Inventory, kinds};
-use crate::copies::SAME_REMOTE_KEY;
+use crate::copies::CopyKind;
+use crate::facts::Facts;
 use crate::gather::Subject;
+use crate::restart::Action;
 use crate::secret::Secret;
 use crate::text::{self, count};
 use crate::{
     AtRest, Consumer, Evidence, Finding, Life, Options, Part, Search, SearchResult, Severity, Source, State,
-    Verdict,
+    Traces, Verdict,
 };
 
 pub(crate) const SOURCE_VALUE: &str = "the source's value";
@@ -22,12 +27,19 @@ pub(crate) struct Judge<'a> {
     pub(crate) options: &'a Options,
 }
 
+/// The result of evaluating the [`Facts`].
+pub(crate) struct Conclusion {
+    pub(crate) findings: Vec<Finding>,
+    pub(crate) not_checked: Vec<String>,
+    pub(crate) verdict: Verdict,
+    pub(crate) summary: String,
+}
+
 #[derive(Default)]
 struct Findings {
     /// The part that is being judged.
     part: Part,
-    /// Each finding, and its line of text.
-    all: Vec<(Finding, String)>,
+    all: Vec<Finding>,
     not_checked: Vec<String>,
 }
 
@@ -41,14 +53,9 @@ impl Findings {
         self.with_fix(severity, message, "", "");
     }
 
-    /// `lead` joins the message and the command in the line of text, such as `; see: `.
-    fn with_fix(&mut self, severity: Severity, message: String, lead: &'static str, fix: &str) {
-        let (line, action) = (format!("{message}{lead}{fix}"), lead.trim_matches([';', ':', ' ']));
-        self.all.push((Finding { severity, part: self.part, message, action, fix: fix.to_owned() }, line));
-    }
-
-    fn lines(&self, severity: Severity) -> Vec<String> {
-        self.all.iter().filter(|(it, _)| it.severity == severity).map(|(_, line)| line.clone()).collect()
+    /// `action` is the purpose of the command `fix`.
+    fn with_fix(&mut self, severity: Severity, message: String, action: &'static str, fix: &str) {
+        self.all.push(Finding { severity, part: self.part, message, action, fix: fix.to_owned() });
     }
 
     fn skipped(&mut self, part: &str) {
@@ -59,49 +66,42 @@ impl Findings {
 }
 
 impl Judge<'_> {
-    pub(crate) fn conclude(&self, life: Life) -> Life {
+    pub(crate) fn conclude(&self, facts: &Facts<'_>) -> Conclusion {
         let mut found = Findings::default();
-        life.sources().for_each(|source| self.source(source, found.of(Part::Sync)));
-        if life.source.is_none() {
-            self.other_owner(&life, found.of(Part::Sync));
+        for (external, source) in &facts.sources {
+            self.source(&external.object, source, found.of(Part::Sync));
         }
-        self.secret(&life, found.of(Part::Secret));
-        self.at_rest(&life.at_rest, found.of(Part::AtRest));
-        self.consumers(&life, found.of(Part::Workload));
-        self.elsewhere(&life, found.of(Part::Elsewhere));
-        let [broken, undetermined, warnings] = [Problem, Undetermined, Warning].map(|it| found.lines(it));
-        let Findings { all, mut not_checked, .. } = found;
-        not_checked.extend(life.not_checked.iter().cloned().chain(unsearched(&life.searched)));
-        let (verdict, result) = match (broken.len(), undetermined.len()) {
-            (0, 0) if not_checked.is_empty() && warnings.is_empty() => {
+        if facts.sources.is_empty() {
+            self.other_owner(facts, found.of(Part::Sync));
+        }
+        self.secret(facts, found.of(Part::Secret));
+        self.at_rest(&facts.at_rest, found.of(Part::AtRest));
+        self.consumers(facts, found.of(Part::Workload));
+        self.elsewhere(facts, found.of(Part::Elsewhere));
+        let Findings { all: findings, mut not_checked, .. } = found;
+        not_checked.extend(facts.not_checked.iter().cloned().chain(unsearched(&facts.searched)));
+        let number = |severity| findings.iter().filter(|it| it.severity == severity).count();
+        let (verdict, result) = match (number(Problem), number(Undetermined)) {
+            _ if findings.is_empty() && not_checked.is_empty() => {
                 (Verdict::Current, "Everything that was traced is current".to_owned())
             }
             (0, 0) => (Verdict::Current, "No problem was found".to_owned()),
             (0, open) => (Verdict::Unknown, format!("Unknown: {} gave no result", count(open, "check"))),
             (problems, _) => (Verdict::Stale, format!("Found {}", count(problems, "problem"))),
         };
-        Life {
-            verdict,
-            summary: summary(&result, &not_checked),
-            broken,
-            undetermined,
-            warnings,
-            findings: all.into_iter().map(|(finding, _)| finding).collect(),
-            not_checked,
-            ..life
-        }
+        Conclusion { summary: summary(&result, &not_checked), findings, not_checked, verdict }
     }
 
     fn command(&self, program: &'static str, arguments: &[&str]) -> String {
         self.options.command(program, &self.subject.key.namespace, arguments)
     }
 
-    fn source(&self, source: &Source, found: &mut Findings) {
-        let Source { external_secret: external, evidence, .. } = source;
+    fn source(&self, external: &ObjectRef, source: &Source, found: &mut Findings) {
+        let evidence = &source.evidence;
         if !source.ready {
             let why = if source.message.is_empty() { &source.reason } else { &source.message };
-            let describe = self.command("kubectl describe", &[external]);
-            found.with_fix(Problem, format!("{external} is not ready: {why}"), "; see: ", &describe);
+            let describe = self.command("kubectl describe", &[&external.to_string()]);
+            found.with_fix(Problem, format!("{external} is not ready: {why}"), "see", &describe);
         } else if source.overdue {
             let last = &source.last_sync;
             found.add(
@@ -113,14 +113,12 @@ impl Judge<'_> {
         } else if source.outdated {
             found.add(Problem, format!("{external} was changed after its last sync"));
         }
-        let annotate = self
-            .command("kubectl annotate externalsecret", &[external.trim_start_matches("ExternalSecret/")]);
-        let (lead, refresh) =
-            ("; to refresh now: ", format!("{annotate} force-sync=$(date +%s) --overwrite"));
+        let annotate = self.command("kubectl annotate externalsecret", &[&external.name]);
+        let (action, refresh) = ("to refresh now", format!("{annotate} force-sync=$(date +%s) --overwrite"));
         match source.verdict {
             Verdict::Stale | Verdict::Unknown if source.edited => {
                 let message = format!("the Secret was edited after {external} wrote it: {evidence}");
-                found.with_fix(Problem, message, lead, &refresh);
+                found.with_fix(Problem, message, action, &refresh);
             }
             Verdict::Stale if source.entries.iter().any(|entry| entry.gone) => {
                 found.add(Problem, format!("{external}: {evidence}"));
@@ -129,7 +127,7 @@ impl Judge<'_> {
                 found.with_fix(
                     Problem,
                     format!("{external} is not refreshed yet: {evidence}"),
-                    lead,
+                    action,
                     &refresh,
                 );
             }
@@ -150,28 +148,16 @@ impl Judge<'_> {
     }
 
     /// A Secret without a visible ExternalSecret can still have a source.
-    fn other_owner(&self, life: &Life, found: &mut Findings) {
+    fn other_owner(&self, facts: &Facts<'_>, found: &mut Findings) {
         let Some(secret) = &self.subject.secret else { return };
-        let csi = life
-            .references
-            .iter()
-            .map(|it| it.object.clone())
-            .find(|it| it.starts_with("SecretProviderClass/"));
-        let owner = secret.owner().filter(|(_, has_source)| *has_source).map(|(owner, _)| owner).or(csi);
-        let synced = secret.is_edited().is_some() || life.owner.starts_with("ExternalSecret/");
+        let csi = facts.referrers.iter().find(|it| *it.usage == Usage::CsiTarget).map(|it| it.object);
+        let owner = facts.owner.as_ref().filter(|it| it.has_source).map(|it| &it.object).or(csi);
+        let synced = secret.is_edited().is_some()
+            || facts.owner.as_ref().is_some_and(|it| it.object.kind == kinds::EXTERNAL_SECRETS.kind);
+        let writer = owner.map_or("an ExternalSecret".to_owned(), ToString::to_string);
         let finding = match (owner, self.inventory.failure(&kinds::EXTERNAL_SECRETS)) {
-            (owner, Some(error)) if synced => {
-                format!(
-                    "{} writes the Secret and cannot be read: {error}",
-                    owner.as_deref().unwrap_or("an ExternalSecret")
-                )
-            }
-            (owner, None) if synced => {
-                format!(
-                    "{} wrote the Secret and no longer does",
-                    owner.as_deref().unwrap_or("an ExternalSecret")
-                )
-            }
+            (_, Some(error)) if synced => format!("{writer} writes the Secret and cannot be read: {error}"),
+            (_, None) if synced => format!("{writer} wrote the Secret and no longer does"),
             (Some(owner), _) => format!("{owner} manages the Secret, and trace cannot read its source"),
             (None, _) => return,
         };
@@ -181,13 +167,13 @@ impl Judge<'_> {
         }
     }
 
-    fn secret(&self, life: &Life, found: &mut Findings) {
+    fn secret(&self, facts: &Facts<'_>, found: &mut Findings) {
         let key = &self.subject.key;
-        let problem = match &life.secret {
+        let problem = match &facts.secret {
             None if self.subject.unreadable => Some(format!(
                 "secret {key} is stored, but the API server cannot decrypt or decode it; coffer audit --etcd-servers URL --config FILE names a key to restore"
             )),
-            None if life.source.is_none() && life.consumers.is_empty() && life.references.is_empty() => {
+            None if facts.sources.is_empty() && facts.holders.is_empty() && facts.referrers.is_empty() => {
                 Some(format!("secret {key} does not exist; use -n to select another namespace"))
             }
             None => Some(format!("secret {key} does not exist")),
@@ -225,13 +211,13 @@ impl Judge<'_> {
                     "the stored copy is under {key}, which is only in the server's memory: do not restart the server"
                 );
                 let audit = format!("coffer audit --api-server{}", self.options.quoted_connection_flags());
-                found.with_fix(Problem, message, "; see: ", &audit);
+                found.with_fix(Problem, message, "see", &audit);
             }
             AtRest::Encrypted { key, stale: true, .. } => {
                 let message = format!("the stored copy is under {key}, which is not the write key");
                 let get = self.command("kubectl get secret", &[&self.subject.key.name, "-o", "yaml"]);
                 let replace = self.command("kubectl replace", &["-f", "-"]);
-                found.with_fix(Problem, message, "; rewrite it: ", &format!("{get} | {replace}"));
+                found.with_fix(Problem, message, "rewrite it", &format!("{get} | {replace}"));
             }
             AtRest::Encrypted { .. } => {}
             AtRest::Unverified { .. } => found.skipped("whether the stored copy decrypts"),
@@ -239,7 +225,7 @@ impl Judge<'_> {
         }
     }
 
-    fn consumers(&self, life: &Life, found: &mut Findings) {
+    fn consumers(&self, facts: &Facts<'_>, found: &mut Findings) {
         if let Some(error) = self.inventory.failure(&kinds::PODS) {
             found.add(Undetermined, format!("the consumers are unknown: {error}"));
         }
@@ -247,16 +233,16 @@ impl Judge<'_> {
         for Search { resource, message, .. } in failed {
             found.add(Undetermined, format!("the list of {resource} failed: {message}"));
         }
-        let workloads: BTreeMap<_, _> = life.workloads.iter().map(|it| (&it.name, it)).collect();
-        for group in life.consumer_groups() {
-            let Consumer { workload, kind, place, message, pod, .. } = group[0];
-            let usage = format!("{kind} {place}");
-            let who = match workload.starts_with("Pod/") {
-                true => format!("pod {pod} ({})", usage.trim_end()),
-                false => format!("{workload} ({}, {})", count(group.len(), "pod"), usage.trim_end()),
+        let decisions: BTreeMap<_, _> = facts.decisions.iter().map(|it| (it.workload, it)).collect();
+        for group in groups(&facts.holders, |holder| &holder.consumer) {
+            let (workload, first) = (&group[0].pod.workload, &group[0].consumer);
+            let (usage, message) = (group[0].kind.at(&first.place), &first.message);
+            let who = match workload.kind == kinds::PODS.kind {
+                true => format!("pod {} ({usage})", first.pod),
+                false => format!("{workload} ({}, {usage})", count(group.len(), "pod")),
             };
-            match group[0].state {
-                State::Current if group[0].evidence == Evidence::SyncPeriod => {
+            match first.state {
+                State::Current if first.evidence == Evidence::SyncPeriod => {
                     found.skipped("the content of mounted files")
                 }
                 State::Current => {}
@@ -266,16 +252,15 @@ impl Judge<'_> {
                 }
                 State::Silent | State::Missing => found.add(Problem, format!("{who}: {message}")),
                 State::Stale => {
-                    let holds = if group[0].certain { "holds" } else { "may hold" };
+                    let holds = if first.certain { "holds" } else { "may hold" };
                     let stale = format!("{who} {holds} an older value");
-                    match workloads.get(workload).filter(|_| group[0].needs_restart) {
-                        Some(it) if !it.fix.is_empty() => {
-                            found.with_fix(Problem, stale, ": restart it: ", &it.fix)
-                        }
-                        Some(it) if it.restarting => {
+                    let decision = decisions.get(workload).filter(|_| first.needs_restart);
+                    match decision.map(|it| (it.action, &it.fix)) {
+                        Some((_, Some(fix))) => found.with_fix(Problem, stale, "restart it", fix),
+                        Some((Action::InProgress, _)) => {
                             found.add(Problem, format!("{stale}: {message}; a rollout is replacing it"));
                         }
-                        None if !group[0].needs_restart && group[0].evidence == Evidence::Exec => {
+                        None if !first.needs_restart && first.evidence == Evidence::Exec => {
                             found.add(
                                 Problem,
                                 format!("{stale}: {message}; wait for the kubelet's next sync"),
@@ -288,31 +273,32 @@ impl Judge<'_> {
         }
     }
 
-    fn elsewhere(&self, life: &Life, found: &mut Findings) {
-        for reference in life.references.iter().filter(|reference| !reference.missing.is_empty()) {
-            if !life.consumers.iter().any(|it| it.workload == reference.object && it.state == State::Missing)
+    fn elsewhere(&self, facts: &Facts<'_>, found: &mut Findings) {
+        for Referrer { object, usage, missing } in &facts.referrers {
+            let mut pods = facts.holders.iter().filter(|it| it.pod.workload == **object);
+            if let Some(missing) = missing
+                && !pods.any(|it| it.consumer.state == State::Missing)
             {
-                found.add(
-                    Problem,
-                    format!("{} ({}): missing {}", reference.object, reference.usage, reference.missing),
-                );
+                found.add(Problem, format!("{object} ({usage}): missing {missing}"));
             }
         }
-        if life.references.iter().any(|reference| reference.object.starts_with("PushSecret/")) {
+        if facts.referrers.iter().any(|it| it.object.kind == kinds::PUSH_SECRETS.kind) {
             found.skipped("pushed copies");
         }
-        if life.references.iter().any(|reference| reference.usage == "TLS certificate") {
+        if facts.referrers.iter().any(|it| *it.usage == Usage::Certificate) {
             found.skipped("the certificate that is served");
         }
-        for copy in &life.copies {
-            let is_sibling = copy.kind == SAME_REMOTE_KEY;
-            let line = format!("{} in {}: {}", copy.object, copy.namespace, copy.message);
+        for copy in &facts.copies {
+            let is_sibling = copy.kind == CopyKind::SameRemoteKey;
+            let line = format!("{} in {}: {}", copy.object(), copy.location.namespace, copy.message);
             match (copy.verdict, is_sibling && self.options.follow_copies) {
                 (Verdict::Current, _) => {}
                 (Verdict::Stale, true) => found.add(Problem, line),
                 (Verdict::Unknown, true) => found.add(Undetermined, line),
-                (Verdict::Stale, false) if is_sibling || copy.fix.is_empty() => found.add(Warning, line),
-                (Verdict::Stale, false) => found.with_fix(Warning, line, "; to remove it: ", &copy.fix),
+                (Verdict::Stale, false) => match &copy.fix {
+                    Some(fix) if !is_sibling => found.with_fix(Warning, line, "to remove it", fix),
+                    _ => found.add(Warning, line),
+                },
                 (Verdict::Unknown, false) => found.skipped("some copies"),
             }
             if is_sibling && !self.options.follow_copies {
@@ -325,15 +311,17 @@ impl Judge<'_> {
 impl Life {
     /// The consumers, grouped where pods of one workload have the same use and result. No group is empty.
     pub fn consumer_groups(&self) -> Vec<Vec<&Consumer>> {
-        let mut groups = BTreeMap::<_, Vec<_>>::new();
-        for it in &self.consumers {
-            groups
-                .entry((&it.workload, &it.kind, &it.place, it.state as u8, it.certain))
-                .or_default()
-                .push(it);
-        }
-        groups.into_values().collect()
+        groups(&self.consumers, |consumer| consumer)
     }
+}
+
+fn groups<'a, T>(items: &'a [T], consumer: impl Fn(&'a T) -> &'a Consumer) -> Vec<Vec<&'a T>> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for item in items {
+        let it = consumer(item);
+        groups.entry((&it.workload, &it.kind, &it.place, it.state as u8, it.certain)).or_default().push(item);
+    }
+    groups.into_values().collect()
 }
 
 /// The finding on a certificate that has expired or expires soon.
@@ -365,11 +353,22 @@ pub(crate) fn unsearched(searched: &[Search]) -> Vec<String> {
     incomplete.collect()
 }
 
+impl Traces {
+    /// The result of all reports in one line.
+    pub fn summary(&self) -> String {
+        summarize_all(self.items.iter().map(|trace| &trace.life))
+    }
+}
+
 /// The result of several reports in one line.
 pub fn summarize(lives: &[Life]) -> String {
+    summarize_all(lives.iter())
+}
+
+fn summarize_all<'a>(lives: impl Iterator<Item = &'a Life> + Clone) -> String {
     let mut all = Findings::default();
-    lives.iter().flat_map(|life| &life.not_checked).for_each(|part| all.skipped(part));
-    tally(&lives.iter().map(|life| life.verdict).collect::<Vec<_>>(), &all.not_checked)
+    lives.clone().flat_map(|life| &life.not_checked).for_each(|part| all.skipped(part));
+    tally(&lives.map(|life| life.verdict).collect::<Vec<_>>(), &all.not_checked)
 }
 
 pub(crate) fn tally(verdicts: &[Verdict], not_checked: &[String]) -> String {

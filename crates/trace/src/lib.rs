@@ -1,12 +1,32 @@
 //! Traces Secrets from their external source to their consumers, and restarts the stale consumers.
 //!
-//! [`gather::trace`] reports on one Secret and [`overview`] on all. `cluster` lists the objects, `secret` dates
-//! each key, `consumers` and `source` give their verdicts, and `judge` concludes. Values are compared in memory:
-//! no report has a value or a digest. This crate prints nothing.
+//! [`gather::report`] reports on named Secrets and [`overview`] on all. `cluster` lists the objects, `secret` dates
+//! each key, `consumers` and `source` give their verdicts, `judge` concludes, and `facts` builds the report. Values
+//! are compared in memory: no report has a value or a digest. This crate prints nothing.
+//!
+//! ```
+//! use std::sync::Arc;
+//!
+//! use coffer_runtime::clock::SystemClock;
+//! use coffer_trace::{Options, Verdict, gather, target};
+//!
+//! /// Whether everything that was traced for `targets` has the current values.
+//! async fn is_current(client: &kube::Client, targets: &[target::Target]) -> Result<bool, kube::Error> {
+//!     let names = target::secrets(client, "default", targets).await?;
+//!     let options = Options::new(Arc::new(SystemClock::new()));
+//!     Ok(gather::report(client, "default", &names, &options).await?.verdict == Verdict::Current)
+//! }
+//!
+//! // Targets have kubectl's spellings. A Deployment stands for all the Secrets that it uses.
+//! let targets = target::parse(&["secret/db".to_owned(), "deploy/web".to_owned()])?;
+//! assert!(targets[0].is_one_secret() && !targets[1].is_one_secret());
+//! # Ok::<(), String>(())
+//! ```
 
 mod cluster;
 mod consumers;
 mod copies;
+mod facts;
 pub mod gather;
 mod judge;
 mod links;
@@ -18,6 +38,7 @@ mod secret;
 mod source;
 pub mod target;
 pub mod text;
+pub mod wait;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,6 +48,8 @@ use coffer_http::{Proxies, SystemNetwork};
 use coffer_providers::contract::{Ambient, StaticEnvironment};
 use coffer_types::time::Clock;
 
+pub use consumers::uses::UseKind;
+pub use facts::{Trace, Traces};
 pub use judge::summarize;
 pub use links::Link;
 pub use overview::overview;

@@ -77,7 +77,7 @@ impl Life {
     }
 
     fn has(&self, part: Part, severity: Severity) -> bool {
-        self.findings.iter().any(|finding| (finding.part, finding.severity) == (part, severity))
+        self.findings_of(severity).any(|finding| finding.part == part)
     }
 
     fn secret_status(&self) -> Status {

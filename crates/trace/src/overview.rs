@@ -83,21 +83,19 @@ fn row(inventory: &Inventory, options: &Options, key: &ObjectKey, secret: Option
         references: references.len(),
         ..Row::default()
     };
-    row.check_sync(inventory, key, secret);
+    let sync = row.check_sync(inventory, key, secret);
+    row.sync = sync.map_or("", SyncState::name);
     let evaluator = Evaluator::new(inventory, options, key, timeline.as_ref());
-    let mut missing: BTreeSet<_> = references
-        .into_iter()
-        .filter(|it| !it.missing.is_empty())
-        .map(|it| (it.object, it.missing))
-        .collect();
+    let mut missing: BTreeSet<_> =
+        references.into_iter().filter_map(|it| Some((it.object, it.missing?))).collect();
     missing.extend(evaluator.uses.iter().filter(|(pod, _)| !pod.finished).filter_map(|(pod, usage)| {
-        Some((pod.workload.clone(), secret::missing(timeline.as_ref(), &usage.required()?)?))
+        Some((&pod.workload, secret::missing(timeline.as_ref(), &usage.required()?)?))
     }));
     if let Some((object, what)) = missing.pop_first() {
         let more = if missing.is_empty() { String::new() } else { format!(" (and {} more)", missing.len()) };
         row.note(Verdict::Stale, format!("{object} is missing {what}{more}"));
     } else if secret.is_none() {
-        row.note(if row.sync.is_empty() { Verdict::Current } else { Verdict::Stale }, "does not exist");
+        row.note(if sync.is_none() { Verdict::Current } else { Verdict::Stale }, "does not exist");
     }
     row.check_pods(&evaluator);
     if let Some(expiry) = secret.and_then(Secret::certificate_expiry) {
@@ -120,6 +118,28 @@ fn row(inventory: &Inventory, options: &Options, key: &ObjectKey, secret: Option
     row
 }
 
+/// The state of the ExternalSecrets that write a Secret.
+#[derive(Clone, Copy)]
+enum SyncState {
+    Synced,
+    Failed,
+    Overdue,
+    Outdated,
+    Edited,
+}
+
+impl SyncState {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Synced => "synced",
+            Self::Failed => "failed",
+            Self::Overdue => "overdue",
+            Self::Outdated => "outdated",
+            Self::Edited => "edited",
+        }
+    }
+}
+
 impl Row {
     fn note(&mut self, verdict: Verdict, finding: impl Into<String>) {
         self.note_as(verdict, verdict != Verdict::Unknown, finding);
@@ -130,33 +150,40 @@ impl Row {
         self.findings.push(finding.into());
     }
 
-    fn check_sync(&mut self, inventory: &Inventory, key: &ObjectKey, secret: Option<&Secret>) {
+    /// Returns `None` without an ExternalSecret.
+    fn check_sync(
+        &mut self,
+        inventory: &Inventory,
+        key: &ObjectKey,
+        secret: Option<&Secret>,
+    ) -> Option<SyncState> {
+        let mut sync = None;
         for external in inventory.writers(key) {
             let source = &external.source;
             let problems = [
-                (!source.ready, "failed", "failed to sync"),
-                (source.overdue, "overdue", "is overdue"),
-                (source.outdated, "outdated", "was changed after its last sync"),
-                (external.was_edited(secret), "edited", "wrote other data"),
+                (!source.ready, SyncState::Failed, "failed to sync"),
+                (source.overdue, SyncState::Overdue, "is overdue"),
+                (source.outdated, SyncState::Outdated, "was changed after its last sync"),
+                (external.was_edited(secret), SyncState::Edited, "wrote other data"),
             ];
             match problems.into_iter().find(|(applies, ..)| *applies) {
                 Some((_, state, problem)) => {
-                    self.sync = state;
-                    self.note(Verdict::Stale, format!("{} {problem}", source.external_secret));
+                    sync = Some(state);
+                    self.note(Verdict::Stale, format!("{} {problem}", external.object));
                 }
-                None if self.sync.is_empty() => self.sync = "synced",
-                None => {}
+                None => sync = sync.or(Some(SyncState::Synced)),
             }
         }
-        if self.sync.is_empty() && secret.and_then(Secret::is_edited).is_some() {
+        if sync.is_none() && secret.and_then(Secret::is_edited).is_some() {
             self.note(Verdict::Unknown, "its ExternalSecret is gone or cannot be listed");
         }
+        sync
     }
 
-    fn check_pods(&mut self, evaluator: &Evaluator<'_>) {
+    fn check_pods(&mut self, evaluator: &Evaluator<'_, '_>) {
         let (mut outdated, mut certain) = (0, true);
         for uses in evaluator.uses.chunk_by(|one, other| one.0.name == other.0.name) {
-            let consumers = uses.iter().map(|(pod, usage)| evaluator.infer(pod, usage));
+            let consumers = uses.iter().map(|(pod, usage)| evaluator.infer(pod, usage).consumer);
             let Some(worst) = consumers.max_by_key(|it| (it.verdict, it.certain)) else { continue };
             self.pods += 1;
             self.stale_pods += usize::from(worst.verdict == Verdict::Stale);
@@ -188,8 +215,9 @@ mod tests {
     use coffer_runtime::clock::SystemClock;
 
     use super::*;
+    use crate::SearchResult;
+    use crate::facts::Facts;
     use crate::gather::Subject;
-    use crate::{Life, SearchResult};
 
     #[test]
     fn a_failed_list_is_undetermined_and_a_forbidden_one_is_not_checked() {
@@ -202,9 +230,9 @@ mod tests {
             inventory.searched.clone_from(&searched);
             let subject =
                 Subject { key: ObjectKey::new("ns", "db"), secret: None, timeline: None, unreadable: false };
-            let life = Life { secret: Some(Default::default()), searched, ..Life::default() };
+            let facts = Facts { secret: Some(Default::default()), searched, ..Facts::default() };
             let life =
-                judge::Judge { subject: &subject, inventory: &inventory, options: &options }.conclude(life);
+                judge::Judge { subject: &subject, inventory: &inventory, options: &options }.conclude(&facts);
             let overview = conclude(Vec::new(), inventory, "");
             assert_eq!((life.verdict, overview.verdict), (expected, expected));
             assert!([life.summary, overview.summary].iter().all(|line| line.ends_with("externalsecrets.")));

@@ -1,7 +1,11 @@
 //! The reports. `docs/reference/trace.md` documents their JSON form.
+//!
+//! These types cannot gain fields, and their strings are for display. `facts` has the typed evidence.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
+use coffer_model::ObjectRef;
 use serde::Serialize;
 
 /// Everything that is known of one Secret. No value, and no digest of one.
@@ -25,12 +29,15 @@ pub struct Life {
     /// Each use by a pod.
     pub consumers: Vec<Consumer>,
     /// What is broken, first link first.
+    #[deprecated(note = "use `findings_of(Severity::Problem)`")]
     pub broken: Vec<String>,
     /// The sources and consumers whose state could not be determined.
+    #[deprecated(note = "use `findings_of(Severity::Undetermined)`")]
     pub undetermined: Vec<String>,
     /// Findings that do not affect the verdict.
+    #[deprecated(note = "use `findings_of(Severity::Warning)`")]
     pub warnings: Vec<String>,
-    /// The items of the last three lists, each with its command in a separate field.
+    /// Everything that needs attention, from source to consumer.
     pub findings: Vec<Finding>,
     /// The parts that were not checked.
     pub not_checked: Vec<String>,
@@ -42,7 +49,7 @@ pub struct Life {
     pub copies: Vec<ValueCopy>,
     /// The list requests.
     pub searched: Vec<Search>,
-    /// Stale if anything is `broken`, otherwise unknown if anything is `undetermined`.
+    /// Stale if a finding is a problem, otherwise unknown if one is undetermined.
     pub verdict: Verdict,
     /// The result in one line.
     pub summary: String,
@@ -52,6 +59,16 @@ impl Life {
     /// Every ExternalSecret that writes the Secret.
     pub fn sources(&self) -> impl Iterator<Item = &Source> {
         self.source.iter().chain(&self.other_sources)
+    }
+
+    /// The findings of one severity, from source to consumer.
+    pub fn findings_of(&self, severity: Severity) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(move |finding| finding.severity == severity)
+    }
+
+    /// The first problem, or else the first undetermined check.
+    pub(crate) fn obstacle(&self) -> Option<&Finding> {
+        self.findings_of(Severity::Problem).chain(self.findings_of(Severity::Undetermined)).next()
     }
 }
 
@@ -68,6 +85,18 @@ pub struct Finding {
     pub action: &'static str,
     /// The command that fixes or examines it, or "".
     pub fix: String,
+}
+
+/// One line, with the command if there is one.
+impl fmt::Display for Finding {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { message, action, fix, .. } = self;
+        match self.part {
+            _ if fix.is_empty() => formatter.write_str(message),
+            Part::Workload => write!(formatter, "{message}: {action}: {fix}"),
+            _ => write!(formatter, "{message}; {action}: {fix}"),
+        }
+    }
 }
 
 /// The effect of a [`Finding`] on the verdict.
@@ -128,7 +157,7 @@ pub struct SecretFacts {
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Source {
-    /// The ExternalSecret's name.
+    /// `ExternalSecret/NAME`.
     pub external_secret: String,
     /// `SecretStore/NAME` or `ClusterSecretStore/NAME`.
     pub store: String,
@@ -182,6 +211,9 @@ pub struct Entry {
     pub store: String,
     /// Whether `store` is a generator.
     pub generated: bool,
+    /// The object that `store` describes.
+    #[serde(skip)]
+    pub(crate) origin: Option<ObjectRef>,
     /// The remote key, or "" for a search or a generator.
     #[serde(skip)]
     pub(crate) path: String,

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coffer_model::ObjectRef;
 use coffer_operator::{compare, key_changes};
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS, percent_encode};
@@ -25,6 +26,13 @@ pub(crate) struct Secret {
     #[serde(default, rename = "type")]
     pub(crate) secret_type: String,
     immutable: Option<bool>,
+}
+
+/// The object that manages a Secret.
+pub(crate) struct Owner {
+    pub(crate) object: ObjectRef,
+    /// Whether it may take the value from elsewhere.
+    pub(crate) has_source: bool,
 }
 
 fn values<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SecretMap, D::Error> {
@@ -92,17 +100,20 @@ impl Secret {
         compare::is_edited(&self.metadata, &self.data)
     }
 
-    /// `KIND/NAME` of the object that manages it, and whether that object may take the value from elsewhere.
-    pub(crate) fn owner(&self) -> Option<(String, bool)> {
+    pub(crate) fn owner(&self) -> Option<Owner> {
+        let namespace = self.metadata.namespace.as_deref().unwrap_or_default();
         let owners = self.metadata.owner_references.iter().flatten();
         if let Some(owner) = owners.min_by_key(|owner| owner.controller != Some(true)) {
             let has_source =
                 owner.api_version.contains('.') && !owner.api_version.starts_with("cert-manager.io/");
-            return Some((format!("{}/{}", owner.kind, owner.name), has_source));
+            return Some(Owner { object: ObjectRef::new(&owner.kind, namespace, &owner.name), has_source });
         }
         [("cert-manager.io/certificate-name", "Certificate"), ("meta.helm.sh/release-name", "Helm release")]
             .into_iter()
-            .find_map(|(annotation, kind)| Some((format!("{kind}/{}", self.annotation(annotation)?), false)))
+            .find_map(|(annotation, kind)| {
+                Some(ObjectRef::new(kind, namespace, self.annotation(annotation)?))
+            })
+            .map(|object| Owner { object, has_source: false })
     }
 
     /// The expiry of the first certificate in `tls.crt`, in Unix seconds.

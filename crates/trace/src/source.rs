@@ -4,6 +4,7 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use coffer_http::redact_url;
+use coffer_model::ObjectRef;
 use coffer_operator::OperatorConfig;
 use coffer_operator::compare::{self, Comparison};
 use coffer_runtime::api::ObjectKey;
@@ -12,8 +13,8 @@ use coffer_types::time::Timestamp;
 use kube::Client;
 use serde_json::{Value as Json, json};
 
-use crate::cluster::Inventory;
 use crate::cluster::object::{Object, filled, items, members, string};
+use crate::cluster::{Inventory, kinds};
 use crate::gather::Subject;
 use crate::recent::Outcome;
 use crate::secret::Secret;
@@ -24,6 +25,9 @@ const SOURCE_VERSIONS: &str = "coffer.dev/source-versions";
 
 /// An ExternalSecret.
 pub(crate) struct External {
+    pub(crate) object: ObjectRef,
+    /// Its `secretStoreRef`.
+    store: Option<ObjectRef>,
     /// The report before any comparison.
     pub(crate) source: Source,
     /// Whether others may write keys of the same Secret.
@@ -61,11 +65,6 @@ impl Store {
     }
 }
 
-/// The inventory's key for the store `KIND/NAME` as seen from `namespace`.
-pub(crate) fn store_key(namespace: &str, store: &str) -> ObjectKey {
-    ObjectKey::new(if store.starts_with("ClusterSecretStore/") { "" } else { namespace }, store)
-}
-
 pub(crate) fn target_name(external: &Object) -> &str {
     filled(&external.spec["target"]["name"]).unwrap_or(&external.metadata.name)
 }
@@ -83,13 +82,14 @@ impl External {
         let versions =
             serde_json::from_str(string(&metadata.annotations[SOURCE_VERSIONS])).unwrap_or_default();
         let (ready, store) =
-            (object.condition("Ready"), store_name(&spec["secretStoreRef"]).unwrap_or_default());
+            (object.condition("Ready"), store_ref(&metadata.namespace, &spec["secretStoreRef"]));
         // It has the form GENERATION-HASH.
         let synced = filled(&status["syncedResourceVersion"]).and_then(|text| text.split('-').next());
+        let object_ref = object.reference(kinds::EXTERNAL_SECRETS.kind);
         let source = Source {
-            external_secret: format!("ExternalSecret/{}", metadata.name),
-            entries: entries(spec, &versions, &store),
-            store,
+            external_secret: object_ref.to_string(),
+            entries: entries(&metadata.namespace, spec, &versions, store.as_ref()),
+            store: store.as_ref().map(ToString::to_string).unwrap_or_default(),
             ready: ready["status"] == "True",
             reason: filled(&ready["reason"]).unwrap_or("never synced").to_owned(),
             message: string(&ready["message"]).to_owned(),
@@ -100,8 +100,14 @@ impl External {
             ..Source::default()
         };
         let revision = format!("{}/{}", metadata.uid, metadata.generation);
-        let external =
-            Self { source, revision, merges: policy.ends_with("Merge"), manifest: manifest.to_string() };
+        let external = Self {
+            object: object_ref,
+            store,
+            source,
+            revision,
+            merges: policy.ends_with("Merge"),
+            manifest: manifest.to_string(),
+        };
         Some((ObjectKey::new(&metadata.namespace, target_name(object)), external))
     }
 
@@ -111,20 +117,20 @@ impl External {
 }
 
 /// Reports on each ExternalSecret that writes the Secret, its owner first.
-pub(crate) async fn check(
+pub(crate) async fn check<'a>(
     client: &Client,
     options: &Options,
-    inventory: &Inventory,
+    inventory: &'a Inventory,
     subject: &Subject,
-) -> Vec<Source> {
+) -> Vec<(&'a External, Source)> {
     let (key, secret) = (&subject.key, subject.secret.as_ref());
     let hides_stores = |search: &Search| search.resource.ends_with("secretstores") && search.is_incomplete();
     let mut sources = Vec::new();
     for external in inventory.writers(key) {
         let mut source = Source { edited: external.was_edited(secret), ..external.source.clone() };
-        source.provider = match inventory.stores.get(&store_key(&key.namespace, &source.store)) {
+        source.provider = match external.store.as_ref().and_then(|store| inventory.stores.get(store)) {
             Some(store) => store.description.clone(),
-            None if source.store.is_empty() => String::new(),
+            None if external.store.is_none() => String::new(),
             None if inventory.searched.iter().any(hides_stores) => "not visible".to_owned(),
             None => "not found".to_owned(),
         };
@@ -142,10 +148,10 @@ pub(crate) async fn check(
                 source.evidence = format!("the store was not read: {}", source.not_asked);
             }
         }
-        sources.push(source);
+        sources.push((external, source));
     }
-    let owner = secret.and_then(Secret::owner).unwrap_or_default().0;
-    sources.sort_by_key(|source| source.external_secret != owner);
+    let owner = secret.and_then(Secret::owner).map(|owner| owner.object);
+    sources.sort_by_key(|(external, _)| Some(&external.object) != owner.as_ref());
     sources
 }
 
@@ -199,10 +205,12 @@ fn apply(source: &mut Source, comparison: &Comparison) {
     };
 }
 
-fn entries(spec: &Json, versions: &Json, default_store: &str) -> Vec<Entry> {
+fn entries(namespace: &str, spec: &Json, versions: &Json, default_store: Option<&ObjectRef>) -> Vec<Entry> {
     let entry = |field: String, item: &Json, remote: &Json| {
         let (path, pinned) = (string(&remote["key"]), filled(&remote["version"]));
-        let generator = store_name(&item["sourceRef"]["generatorRef"]);
+        let generator = store_ref(namespace, &item["sourceRef"]["generatorRef"]);
+        let store = store_ref(namespace, &item["sourceRef"]["storeRef"]);
+        let origin = generator.clone().or(store).or_else(|| default_store.cloned());
         let find = (string(&item["find"]["path"]), string(&item["find"]["name"]["regexp"]));
         Entry {
             find: (find != ("", "")).then(|| (find.0.to_owned(), find.1.to_owned())),
@@ -215,9 +223,8 @@ fn entries(spec: &Json, versions: &Json, default_store: &str) -> Vec<Entry> {
             },
             version: pinned.unwrap_or(string(&versions[path])).to_owned(),
             generated: generator.is_some(),
-            store: generator
-                .or(store_name(&item["sourceRef"]["storeRef"]))
-                .unwrap_or_else(|| default_store.to_owned()),
+            store: origin.as_ref().map(ToString::to_string).unwrap_or_default(),
+            origin,
             path: path.to_owned(),
             pinned: pinned.is_some(),
             field,
@@ -233,9 +240,11 @@ fn entries(spec: &Json, versions: &Json, default_store: &str) -> Vec<Entry> {
     entries
 }
 
-/// `KIND/NAME` of a reference to a store or generator.
-fn store_name(reference: &Json) -> Option<String> {
-    Some(format!("{}/{}", filled(&reference["kind"]).unwrap_or("SecretStore"), filled(&reference["name"])?))
+/// The store or generator that a reference in `namespace` names.
+fn store_ref(namespace: &str, reference: &Json) -> Option<ObjectRef> {
+    let kind = filled(&reference["kind"]).unwrap_or("SecretStore");
+    let namespace = if kind == "ClusterSecretStore" { "" } else { namespace };
+    Some(ObjectRef::new(kind, namespace, filled(&reference["name"])?))
 }
 
 #[cfg(test)]
@@ -254,7 +263,8 @@ mod tests {
                 {"extract": {"key": "db"}},
                 {"find": {"name": {"regexp": "^app"}}},
                 {"sourceRef": {"generatorRef": {"kind": "Password", "name": "g"}}}]});
-        let found = entries(&spec, &json!({"db": "7"}), "SecretStore/s");
+        let found =
+            entries("ns", &spec, &json!({"db": "7"}), Some(&ObjectRef::new("SecretStore", "ns", "s")));
         let found: Vec<_> =
             found.iter().map(|it| format!("{}={}@{} {}", it.key, it.remote, it.version, it.store)).collect();
         let expected = [
@@ -266,6 +276,6 @@ mod tests {
             "*=generated by Password/g@ Password/g",
         ];
         assert_eq!(found, expected);
-        assert_eq!(entries(&json!({"data": "no list"}), &Json::Null, ""), []);
+        assert_eq!(entries("ns", &json!({"data": "no list"}), &Json::Null, None), []);
     }
 }

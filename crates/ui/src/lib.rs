@@ -3,6 +3,16 @@
 //! The binary supplies the [`Reports`], with their verdicts. `guard` admits requests, `routes` dispatches them,
 //! `cache` limits how often the cluster is read, and `page` selects the overview's rows.
 //! Nothing here computes a verdict, sees a Secret's value or writes to a cluster.
+//!
+//! ```
+//! use coffer_keys::Health;
+//! use coffer_trace::Verdict;
+//! use coffer_ui::Assessment;
+//!
+//! // An implementation of `Reports::keys` returns a report with its verdict. Pending is not shown as success.
+//! let assessment = Assessment::new(serde_json::json!({"phase": "Pending"}), Health::Pending);
+//! assert_eq!(assessment.verdict, Verdict::Unknown);
+//! ```
 
 mod assets;
 mod cache;

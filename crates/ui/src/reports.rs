@@ -1,6 +1,7 @@
 //! The reports that the console displays, and the reasons why one can be unavailable.
 
 use async_trait::async_trait;
+use coffer_keys::Health;
 use coffer_trace::{Life, Overview, Verdict};
 use serde::Serialize;
 
@@ -29,12 +30,12 @@ pub enum Site {
     Peer,
 }
 
-/// A command's `-o json` output, with the conclusions that its exit code and text add.
+/// A command's `-o json` output, with its verdict and the conclusions of its text output.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Assessment {
     /// The JSON output.
     pub report: serde_json::Value,
-    /// The meaning of the exit code.
+    /// The report's verdict, in the terms of a trace.
     pub verdict: Verdict,
     /// The closing lines of the text output.
     pub notes: Vec<String>,
@@ -42,6 +43,18 @@ pub struct Assessment {
     pub fix: String,
     /// For an audit, the state of each item of `report.copies`.
     pub states: Vec<String>,
+}
+
+impl Assessment {
+    /// A report on keys or stored data, without notes.
+    pub fn new(report: serde_json::Value, health: Health) -> Self {
+        let verdict = match health {
+            Health::Healthy => Verdict::Current,
+            Health::Failed => Verdict::Stale,
+            _ => Verdict::Unknown,
+        };
+        Self { report, verdict, ..Self::default() }
+    }
 }
 
 /// The reason why there is no report.
@@ -53,6 +66,13 @@ pub struct Unavailable {
     pub message: String,
     /// The suggested action, or "".
     pub hint: String,
+}
+
+impl Unavailable {
+    /// The cluster or the command line lacks what the report describes.
+    pub fn absent(message: &str) -> Self {
+        Self { cause: Cause::Absent, message: message.to_owned(), hint: String::new() }
+    }
 }
 
 /// The kind of an [`Unavailable`].

@@ -4,12 +4,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Parser;
+use clap::Args;
 
 use super::{EtcdFlags, InferenceFlags, SourceFlags, go_duration};
 
-/// `coffer ui`. It is a parser of its own so that the demo can obtain the defaults.
-#[derive(Debug, Clone, Parser)]
+/// `coffer ui`.
+#[derive(Debug, Clone, Args)]
 #[command(after_help = "Prints a link with a random token, and serves until Ctrl-C.")]
 pub(crate) struct Ui {
     /// Loopback address to serve on; port 0 selects a free port

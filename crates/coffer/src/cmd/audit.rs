@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use coffer_keys::Health;
 use coffer_keys::audit::snapshot::HashCheck;
 use coffer_keys::audit::{Auditor, Report, live};
 use coffer_runtime::random::SystemRandom;
@@ -25,32 +26,31 @@ pub(crate) async fn run(global: &Global, flags: &Audit) -> Result<Exit, Failure>
     if let Some(warning) = outcome.warning {
         say(&format!("coffer: warning: {warning}"));
     }
-    let (report, exit) = (&outcome.report, outcome.exit());
+    let report = &outcome.report;
     let text = match global.output {
-        Output::Table => audit::render(
-            report,
-            outcome.failure.as_ref().map(|failure| failure.exit),
-            Paint::new(global.color),
-        ),
+        Output::Table => audit::render(report, outcome.configuration(), Paint::new(global.color)),
         Output::Json | Output::Yaml => print::document(&outcome.document(), global.output)?,
         Output::Name => report.findings.iter().map(|found| escaped(&found.etcd_key) + "\n").collect(),
     };
     put(&text)?;
-    outcome.failure.map_or(Ok(exit), Err)
+    let exit = outcome.health.into();
+    outcome.failure.map_or(Ok(exit), |failure| Err(Failure { exit, ..failure }))
 }
 
 /// A finished audit.
 pub(super) struct Outcome {
     pub(super) report: Report,
+    /// The worse of the verdicts on the stored copies and on the server's configuration file.
+    pub(super) health: Health,
     /// What is wrong with the server's configuration file, or why that is unknown.
     pub(super) failure: Option<Failure>,
     pub(super) warning: Option<&'static str>,
 }
 
 impl Outcome {
-    pub(super) fn exit(&self) -> Exit {
-        let of_report = if self.report.clean { Exit::Done } else { Exit::Problem };
-        self.failure.as_ref().map_or(of_report, |failure| failure.exit)
+    /// The verdict, if the check of the server's configuration file did not pass.
+    pub(super) fn configuration(&self) -> Option<Health> {
+        self.failure.as_ref().map(|_| self.health)
     }
 
     /// The output of `-o json`.
@@ -61,16 +61,17 @@ impl Outcome {
 
 pub(super) async fn evaluate(global: &Global, flags: &Audit) -> Result<Outcome, Failure> {
     let (place, mut report) = gather(global, flags).await.map_err(stored::sanitized)?;
-    let failure = match &place {
-        Place::Server(server) => check_configuration(server, &report).await.err().map(stored::sanitized),
-        _ => None,
+    let (configuration, failure) = match &place {
+        Place::Server(server) => check_configuration(server, &report).await.err().unzip(),
+        _ => (None, None),
     };
+    let health = report.health().max(configuration.unwrap_or(Health::Healthy));
     let one_etcd = flags.store.snapshot.is_some() || matches!(place, Place::Store(_));
     let warning = (one_etcd && report.copies.iter().all(|copies| copies.resource != "secrets")).then_some(
         "this etcd contains no Secrets under the audited prefix\n  if the server has --etcd-servers-overrides, audit each of its etcds",
     );
     report.clean &= failure.is_none();
-    Ok(Outcome { report, failure, warning })
+    Ok(Outcome { report, health, failure: failure.map(stored::sanitized), warning })
 }
 
 #[derive(serde::Serialize)]
@@ -133,15 +134,14 @@ async fn of_place(place: &Place, auditor: &Auditor, flags: &Audit) -> Result<Rep
 }
 
 /// A server audits with its loaded keys, which proves nothing about a restart unless the file has them too.
-async fn check_configuration(server: &Server, report: &Report) -> Result<(), Failure> {
-    let drift = stored::drift(server).await.map_err(|failure| Failure {
-        exit: if report.clean { Exit::Undetermined } else { Exit::Problem },
-        message: format!("the encryption configuration file was not checked: {}", failure.message),
-        ..failure
+async fn check_configuration(server: &Server, report: &Report) -> Result<(), (Health, Failure)> {
+    let drift = stored::drift(server).await.map_err(|failure| {
+        let message = format!("the encryption configuration file was not checked: {}", failure.message);
+        (Health::Unknown, Failure { message, ..failure })
     })?;
     let live = report.copies.iter().filter(|copies| 0 < copies.live);
     let used: Vec<_> = live.map(|copies| (&*copies.resource, &*copies.provider, &*copies.key)).collect();
-    stored::require_loaded(drift.as_ref(), &used)
+    stored::require_loaded(drift.as_ref(), &used).map_err(|failure| (Health::Failed, failure))
 }
 
 async fn of_store(kv: &dyn Kv, auditor: &Auditor) -> Result<Report, Failure> {

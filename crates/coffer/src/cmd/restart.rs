@@ -41,7 +41,7 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
         }
         format => print::document(&report, format)?,
     })?;
-    Ok(trace::exit(report.verdict))
+    Ok(report.verdict.into())
 }
 
 fn require_active(site: Site) -> Result<(), Failure> {

@@ -2,24 +2,20 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use coffer_keys::inspect::{Explained, Opened};
 use coffer_providers::contract::Ambient;
 use coffer_runtime::clock::SystemClock;
 use coffer_trace::target::{self, Target};
 use coffer_trace::text::printable;
-use coffer_trace::{AtRest, Life, Options, Verdict, gather};
-use serde::Serialize;
+use coffer_trace::wait::{self, Progress};
+use coffer_trace::{AtRest, Options, Verdict, gather};
 
 use crate::cli::{ConsumerFlags, Global, InferenceFlags, Output, SourceFlags, StoreFlags, Trace};
 use crate::client::{self, Server};
 use crate::exit::{Exit, Failure};
 use crate::print::{Paint, document, trace as print};
 use crate::{environment, put, say};
-
-/// `--wait` pauses a second longer after each attempt, up to this time.
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure> {
     let targets = target::parse(&flags.targets)
@@ -38,9 +34,9 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
         }
         return request.wait().await;
     }
-    let outcome = request.attempt().await?;
-    put(&outcome.text)?;
-    Ok(exit(outcome.verdict))
+    let (text, progress) = request.attempt().await?;
+    put(&text)?;
+    Ok(progress.verdict.into())
 }
 
 pub(super) fn options(global: &Global, flags: &ConsumerFlags) -> Options {
@@ -61,9 +57,15 @@ pub(super) fn with_source(mut options: Options, flags: &SourceFlags) -> Options 
 
 /// The options of a trace that reads no container and no external store.
 pub(super) fn inferring(global: &Global, flags: &InferenceFlags) -> Options {
-    let mut options = Options::new(Arc::new(SystemClock::new()));
+    let mut options = defaults(global);
     options.files_read_once = flags.files_read_once;
     options.kubelet_sync_period = flags.kubelet_sync_period;
+    options
+}
+
+/// The default options, with the connection flags for suggested commands.
+pub(super) fn defaults(global: &Global) -> Options {
+    let mut options = Options::new(Arc::new(SystemClock::new()));
     let kubeconfig = global.kubeconfig.as_ref().map(|path| path.display().to_string());
     for (flag, value) in [("--kubeconfig", kubeconfig), ("--context", global.context.clone())] {
         options.connection_flags.extend(value.into_iter().flat_map(|value| [flag.to_owned(), value]));
@@ -81,14 +83,6 @@ pub(super) fn failed(server: &Server, error: &kube::Error) -> Failure {
     Failure { message: printable(&failure.message), ..failure }
 }
 
-pub(super) fn exit(verdict: Verdict) -> Exit {
-    match verdict {
-        Verdict::Current => Exit::Done,
-        Verdict::Stale => Exit::Problem,
-        Verdict::Unknown => Exit::Undetermined,
-    }
-}
-
 struct Request<'a> {
     global: &'a Global,
     flags: &'a Trace,
@@ -99,47 +93,20 @@ struct Request<'a> {
     options: Options,
 }
 
-struct Outcome {
-    verdict: Verdict,
-    text: String,
-    /// The first thing that is not current.
-    obstacle: String,
-}
-
-#[derive(Serialize)]
-struct List<'a> {
-    verdict: Verdict,
-    items: &'a [Life],
-}
-
 impl Request<'_> {
     /// Only a failure of the first attempt ends the wait. The last report is printed in any case.
     async fn wait(&self) -> Result<Exit, Failure> {
         let (clock, mut report) = (&self.options.clock, String::new());
-        let attempts = async {
-            let (mut pause, mut said) = (Duration::ZERO, String::new());
-            loop {
-                let obstacle = match self.attempt().await {
-                    Ok(outcome) => {
-                        report = outcome.text;
-                        if outcome.verdict == Verdict::Current {
-                            return Ok(Exit::Done);
-                        }
-                        outcome.obstacle
-                    }
-                    Err(failure) if pause.is_zero() => return Err(failure),
-                    Err(failure) => failure.message,
-                };
-                if obstacle != said {
-                    say(&format!("coffer: waiting: {}", printable(&obstacle)));
-                    said = obstacle;
-                }
-                pause = LONGEST_PAUSE.min(pause + Duration::from_secs(1));
-                clock.sleep(pause).await;
-            }
+        let attempt = async || {
+            let progress;
+            (report, progress) = self.attempt().await?;
+            Ok(progress)
         };
+        let notify = |obstacle: &str| say(&format!("coffer: waiting: {}", printable(obstacle)));
         let result = tokio::select! {
-            result = attempts => result,
+            result = wait::until_current(&**clock, attempt, |failure: Failure| failure.message, notify) => {
+                result.map(|()| Exit::Done)
+            }
             () = clock.sleep(self.flags.timeout) => {
                 Err(Failure::timed_out(format!("not everything is current after {:?}", self.flags.timeout))
                     .next("do not revoke the old value yet"))
@@ -149,25 +116,26 @@ impl Request<'_> {
         result
     }
 
-    async fn attempt(&self) -> Result<Outcome, Failure> {
+    /// The printed form of one report, and its result.
+    async fn attempt(&self) -> Result<(String, Progress), Failure> {
         if self.flags.targets.is_empty() {
             return self.overview().await;
         }
         let (client, options) = (&self.server.client, self.with_stored_copies().await?);
-        let lives = gather::trace_each(client, client.default_namespace(), &self.names, &options).await;
-        let lives = lives.map_err(|error| failed(&self.server, &error))?;
-        let verdict = lives.iter().map(|life| life.verdict).max().unwrap_or(Verdict::Current);
+        let traces = gather::report(client, client.default_namespace(), &self.names, &options).await;
+        let traces = traces.map_err(|error| failed(&self.server, &error))?;
         let text = match self.global.output {
-            Output::Table => print::render_each(&lives, options.clock.now(), Paint::new(self.global.color)),
-            Output::Name => lives.iter().map(|life| format!("secret/{}\n", printable(&life.name))).collect(),
-            format if self.single => document(&lives[0], format)?,
-            format => document(&List { verdict, items: &lives }, format)?,
+            Output::Table => print::render_each(&traces, options.clock.now(), Paint::new(self.global.color)),
+            Output::Name => {
+                traces.items.iter().map(|it| format!("secret/{}\n", printable(&it.life.name))).collect()
+            }
+            format if self.single => document(&traces.items[0], format)?,
+            format => document(&traces, format)?,
         };
-        let mut findings = lives.iter().flat_map(|life| life.broken.iter().chain(&life.undetermined));
-        Ok(Outcome { verdict, text, obstacle: findings.next().cloned().unwrap_or_default() })
+        Ok((text, Progress::from(&traces)))
     }
 
-    async fn overview(&self) -> Result<Outcome, Failure> {
+    async fn overview(&self) -> Result<(String, Progress), Failure> {
         let client = &self.server.client;
         let namespace = if self.flags.all_namespaces { "" } else { client.default_namespace() };
         let overview = coffer_trace::overview(client, namespace, &self.options).await;
@@ -180,7 +148,7 @@ impl Request<'_> {
             }
             format => document(&overview, format)?,
         };
-        Ok(Outcome { verdict: overview.verdict, text, obstacle: overview.summary })
+        Ok((text, Progress::from(&overview)))
     }
 
     /// The options, with the stored copies from the store that the flags name.

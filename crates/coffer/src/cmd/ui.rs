@@ -1,28 +1,30 @@
 //! `coffer ui`: serves the console, and runs the commands whose reports it displays.
 
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
-use clap::Parser as _;
 use coffer_runtime::random::SystemRandom;
+use coffer_store::key::DEFAULT_PREFIX;
 use coffer_trace::text::quote;
-use coffer_trace::{Life, Options, Overview, RecentReads, Verdict, gather};
+use coffer_trace::{Life, Options, Overview, RecentReads, gather};
 use coffer_types::random::Random;
 use coffer_ui::{Assessment, Cause, Console, Reports, Session, Settings, Site, Unavailable};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
-use super::keys::cluster::{Cluster, exit_code};
+use super::keys::cluster::Cluster;
 use super::{audit, trace};
 use crate::cli::ui::Ui;
-use crate::cli::{Audit, Global, StoreFlags};
+use crate::cli::{Audit, EtcdFlags, Global, StoreFlags};
 use crate::client::{self, Server};
 use crate::control_plane::encryption;
 use crate::control_plane::listen::bind;
 use crate::exit::{Exit, Failure};
 use crate::signals::{self, Signals};
-use crate::{print, put, say};
+use crate::{environment, print, put, say};
 
 pub(crate) async fn run(global: &Global, flags: &Ui) -> Result<Exit, Failure> {
     let console = open(global, flags).await?;
@@ -42,10 +44,20 @@ pub(crate) async fn run(global: &Global, flags: &Ui) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-/// A console with the default flags for the server of a demo.
+/// A console for the server of a demo, on a free port.
 pub(super) async fn of_demo(global: &Global, kubeconfig: &Path) -> Result<Console, Failure> {
-    let flags = Ui::try_parse_from(["ui", "--refresh=1s"]).map_err(Failure::problem)?;
-    open(&Global { kubeconfig: Some(kubeconfig.to_owned()), ..global.clone() }, &flags).await
+    let global = Global { kubeconfig: Some(kubeconfig.to_owned()), ..global.clone() };
+    let commands = Commands {
+        server: client::connect(&global).await?,
+        peer: None,
+        options: trace::defaults(&global).with_source(environment::proxies()),
+        audit: audit_flags(
+            EtcdFlags { etcd_prefix: DEFAULT_PREFIX.to_owned(), ..EtcdFlags::default() },
+            None,
+        ),
+        global,
+    };
+    commands.console((Ipv4Addr::LOCALHOST, 0).into(), Duration::from_secs(1), Duration::from_secs(10)).await
 }
 
 /// Serves until Ctrl-C.
@@ -69,27 +81,20 @@ async fn open(global: &Global, flags: &Ui) -> Result<Console, Failure> {
         let site = Global { kubeconfig, context: flags.peer_context.clone(), ..global.clone() };
         peer = Some(client::connect(&site).await?);
     }
-    let mut options = trace::with_source(trace::inferring(global, &flags.inference), &flags.source);
-    options.recent_reads = Some(Arc::new(RecentReads::new(flags.source_refresh)));
-    let session = Session {
-        server: server.url.clone(),
-        peer: peer.as_ref().map(|peer| peer.url.clone()),
-        namespace: server.client.default_namespace().to_owned(),
-        connection_flags: options.quoted_connection_flags(),
-        store_flags: store_flags(flags),
-        source_seconds: options.source.as_ref().map(|_| flags.source_refresh.as_secs()),
-    };
-    let api_server = flags.etcd.etcd_servers.is_empty();
-    let store = StoreFlags { etcd: flags.etcd.clone(), snapshot: None, data_dir: None, api_server };
-    let audit = Audit { store, config: Vec::from_iter(flags.config.clone()), skip_hash_check: false };
-    let clock = options.clock.clone();
-    let reports = Arc::new(Commands { global: global.clone(), server, peer, options, audit });
-    let settings = Settings { reports, session, refresh: flags.refresh, clock };
-    let listener = bind(flags.listen, "--listen").await?;
-    Console::new(listener, settings, &*random).map_err(Failure::problem)
+    let options = trace::with_source(trace::inferring(global, &flags.inference), &flags.source);
+    let audit = audit_flags(flags.etcd.clone(), flags.config.clone());
+    let commands = Commands { global: global.clone(), server, peer, options, audit };
+    commands.console(flags.listen, flags.refresh, flags.source_refresh).await
 }
 
-fn store_flags(Ui { etcd, config, .. }: &Ui) -> String {
+/// An audit of etcd if `etcd` names its servers, and otherwise through the API server.
+fn audit_flags(etcd: EtcdFlags, config: Option<PathBuf>) -> Audit {
+    let api_server = etcd.etcd_servers.is_empty();
+    let store = StoreFlags { etcd, snapshot: None, data_dir: None, api_server };
+    Audit { store, config: Vec::from_iter(config), skip_hash_check: false }
+}
+
+fn store_flags(Audit { store: StoreFlags { etcd, .. }, config, .. }: &Audit) -> String {
     if etcd.etcd_servers.is_empty() {
         return String::new();
     }
@@ -99,11 +104,11 @@ fn store_flags(Ui { etcd, config, .. }: &Ui) -> String {
             "etcd-servers",
             Some(Vec::from_iter(etcd.etcd_servers.iter().map(|url| without_user(url))).join(",")),
         ),
-        ("etcd-prefix", Some(etcd.etcd_prefix.clone()).filter(|prefix| prefix != "/registry")),
+        ("etcd-prefix", Some(etcd.etcd_prefix.clone()).filter(|prefix| prefix != DEFAULT_PREFIX)),
         ("etcd-cafile", path(&etcd.etcd_cafile)),
         ("etcd-certfile", path(&etcd.etcd_certfile)),
         ("etcd-keyfile", path(&etcd.etcd_keyfile)),
-        ("config", path(config)),
+        ("config", path(&config.first().cloned())),
     ];
     flags.into_iter().filter_map(|(flag, value)| Some(format!(" --{flag} {}", quote(&value?)))).collect()
 }
@@ -120,6 +125,30 @@ struct Commands {
     peer: Option<Server>,
     options: Options,
     audit: Audit,
+}
+
+impl Commands {
+    /// `refresh` and `source_refresh` are the pauses that the flags of the same names describe.
+    async fn console(
+        mut self,
+        listen: SocketAddr,
+        refresh: Duration,
+        source_refresh: Duration,
+    ) -> Result<Console, Failure> {
+        self.options.recent_reads = Some(Arc::new(RecentReads::new(source_refresh)));
+        let session = Session {
+            server: self.server.url.clone(),
+            peer: self.peer.as_ref().map(|peer| peer.url.clone()),
+            namespace: self.server.client.default_namespace().to_owned(),
+            connection_flags: self.options.quoted_connection_flags(),
+            store_flags: store_flags(&self.audit),
+            source_seconds: self.options.source.as_ref().map(|_| source_refresh.as_secs()),
+        };
+        let clock = self.options.clock.clone();
+        let settings = Settings { reports: Arc::new(self), session, refresh, clock };
+        Console::new(bind(listen, "--listen").await?, settings, &SystemRandom::new())
+            .map_err(Failure::problem)
+    }
 }
 
 #[async_trait]
@@ -144,21 +173,18 @@ impl Reports for Commands {
     }
 
     async fn keys(&self, site: Site) -> Result<Assessment, Unavailable> {
-        let absent = |message: &str| Unavailable {
-            cause: Cause::Absent,
-            message: message.to_owned(),
-            hint: String::new(),
-        };
         let server = match site {
             Site::Local => &self.server,
-            Site::Peer => self.peer.as_ref().ok_or_else(|| absent("no other site was specified"))?,
+            Site::Peer => {
+                self.peer.as_ref().ok_or_else(|| Unavailable::absent("no other site was specified"))?
+            }
         };
         let report = Cluster::new(&self.global, server.clone()).report_if_set_up().await?;
-        let report = report.ok_or_else(|| absent("key rotation is not set up on this cluster"))?;
+        let report =
+            report.ok_or_else(|| Unavailable::absent("key rotation is not set up on this cluster"))?;
         let now = self.options.clock.now();
         let notes = Vec::from_iter((!report.is_current(now)).then(|| print::keys::NO_MANAGER.to_owned()));
-        let verdict = verdict(exit_code(&report, now));
-        Ok(Assessment { verdict, notes, report: json!(report), ..Assessment::default() })
+        Ok(Assessment { notes, ..Assessment::new(json!(report), report.health(now)) })
     }
 
     async fn audit(&self) -> Result<Assessment, Unavailable> {
@@ -168,14 +194,14 @@ impl Reports for Commands {
         let mut outcome =
             on_own_thread(move || async move { audit::evaluate(&global, &flags).await }).await?;
         let (report, failure) = (&outcome.report, outcome.failure.as_ref());
-        let mut notes = print::audit::conclusion(report, failure.map(|failure| failure.exit));
+        let mut notes = print::audit::conclusion(report, outcome.configuration());
         notes.extend(failure.map(|failure| format!("{}; {}", failure.message, failure.next)));
         notes.extend(outcome.warning.map(str::to_owned));
         let states = print::audit::states(report);
         let fix = print::audit::migration(report).map(|it| it + &self.options.quoted_connection_flags());
         outcome.report.findings.truncate(print::audit::SHOWN);
-        let (verdict, report) = (verdict(outcome.exit()), json!(outcome.document()));
-        Ok(Assessment { report, verdict, notes, fix: fix.unwrap_or_default(), states })
+        let assessment = Assessment::new(json!(outcome.document()), outcome.health);
+        Ok(Assessment { notes, fix: fix.unwrap_or_default(), states, ..assessment })
     }
 }
 
@@ -196,14 +222,6 @@ where
         });
     });
     receiver.await.map_err(|_| Failure::problem("reading the store was interrupted"))?
-}
-
-fn verdict(exit: Exit) -> Verdict {
-    match exit {
-        Exit::Done => Verdict::Current,
-        Exit::Problem => Verdict::Stale,
-        _ => Verdict::Unknown,
-    }
 }
 
 impl From<Failure> for Unavailable {

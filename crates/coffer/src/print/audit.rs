@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
+use coffer_keys::Health;
 use coffer_keys::audit::{Copies, Problem, Report};
 
 use super::{Paint, columns, escaped};
-use crate::exit::Exit;
 
 /// How many findings are shown; `-o json` has them all.
 pub(crate) const SHOWN: usize = 50;
@@ -15,7 +15,7 @@ const MIGRATE: &str = "When every server encrypts them with the key that you wan
 
 /// The text: totals, what is not as it should be, and what to do next. `configuration` is the result of
 /// checking the server's configuration file, unless that succeeded.
-pub(crate) fn render(report: &Report, configuration: Option<Exit>, paint: Paint) -> String {
+pub(crate) fn render(report: &Report, configuration: Option<Health>, paint: Paint) -> String {
     let mut out = String::new();
     let mut rows =
         vec![["RESOURCE", "PROVIDER", "KEY", "LIVE", "OLD REVISIONS", "STATE"].map(str::to_owned).to_vec()];
@@ -55,7 +55,7 @@ pub(crate) fn states(report: &Report) -> Vec<String> {
 }
 
 /// The closing lines, without colours and without the [`migration`].
-pub(crate) fn conclusion(report: &Report, configuration: Option<Exit>) -> Vec<String> {
+pub(crate) fn conclusion(report: &Report, configuration: Option<Health>) -> Vec<String> {
     let text = verdict(report, configuration, Paint(false));
     text.lines().filter(|line| !line.starts_with(MIGRATE)).map(str::to_owned).collect()
 }
@@ -129,13 +129,13 @@ fn tally(wrong: u64, old: u64, live: u64) -> String {
     }
 }
 
-fn verdict(report: &Report, configuration: Option<Exit>, paint: Paint) -> String {
+fn verdict(report: &Report, configuration: Option<Health>, paint: Paint) -> String {
     let mut out = String::new();
     let live: u64 = report.copies.iter().map(|copies| copies.live).sum();
     let old: u64 = report.copies.iter().map(|copies| copies.old_key).sum();
     let wrong = report.findings.len() as u64;
     let _ = match (report.clean, report.opened) {
-        _ if configuration == Some(Exit::Undetermined) => {
+        _ if configuration == Some(Health::Unknown) => {
             writeln!(out, "Unknown: the loaded keys decrypt all {live} copies, but the file was not checked.")
         }
         _ if configuration.is_some() && wrong + old == 0 => {

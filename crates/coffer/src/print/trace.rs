@@ -2,14 +2,16 @@
 
 use coffer_trace::restart::{Action, Report};
 use coffer_trace::text::{count, printable, span};
-use coffer_trace::{AtRest, Entry, Evidence, Life, Overview, SearchResult, Source, Verdict};
+use coffer_trace::{
+    AtRest, Entry, Life, Overview, SearchResult, Severity, Source, Trace, Traces, UseKind, Verdict,
+};
 use jiff::Timestamp;
 
 use crate::print::{Paint, columns};
 
 /// The report on one Secret.
-pub(crate) fn render(life: &Life, now: Timestamp, paint: Paint) -> String {
-    let mut page = Page::new(paint);
+pub(crate) fn render(trace: &Trace, now: Timestamp, paint: Paint) -> String {
+    let (life, mut page) = (&trace.life, Page::new(paint));
     page.secret(life);
     page.heading("Source");
     life.sources().for_each(|source| page.source(source, now));
@@ -19,20 +21,16 @@ pub(crate) fn render(life: &Life, now: Timestamp, paint: Paint) -> String {
         (None, owner) => page.line(&format!("  managed by {owner}")),
     }
     page.at_rest(&life.at_rest);
-    page.consumers(life);
+    page.consumers(trace);
     page.elsewhere(life);
     page.searched(life);
     page.line("");
-    life.broken.iter().for_each(|line| page.marked(&paint.red("✗"), line));
-    life.undetermined.iter().for_each(|line| page.marked("?", line));
-    life.warnings.iter().for_each(|line| page.marked("!", line));
-    let inferred = life.consumers.iter().any(|it| !it.certain && it.verdict != Verdict::Current);
-    if inferred
-        && !life
-            .consumers
-            .iter()
-            .any(|it| it.evidence == Evidence::Exec || it.message.starts_with("not verified"))
+    for (severity, mark) in
+        [(Severity::Problem, &*paint.red("✗")), (Severity::Undetermined, "?"), (Severity::Warning, "!")]
     {
+        life.findings_of(severity).for_each(|finding| page.marked(mark, &finding.to_string()));
+    }
+    if trace.needs_verification() {
         page.line("Add --verify to read the values in the containers.");
     }
     page.painted(life.verdict, &life.summary);
@@ -40,15 +38,15 @@ pub(crate) fn render(life: &Life, now: Timestamp, paint: Paint) -> String {
 }
 
 /// The reports on several Secrets. The last line covers all of them.
-pub(crate) fn render_each(lives: &[Life], now: Timestamp, paint: Paint) -> String {
+pub(crate) fn render_each(traces: &Traces, now: Timestamp, paint: Paint) -> String {
     let mut page = Page::new(paint);
-    page.text = lives.iter().map(|life| render(life, now, paint)).collect::<Vec<_>>().join("\n");
-    match lives {
+    page.text = traces.items.iter().map(|trace| render(trace, now, paint)).collect::<Vec<_>>().join("\n");
+    match traces.items.as_slice() {
         [] => page.line("No Secret is used."),
         [_] => {}
         _ => {
             page.line("");
-            page.line(&coffer_trace::summarize(lives));
+            page.line(&traces.summary());
         }
     }
     page.text
@@ -204,7 +202,8 @@ impl Page {
         self.painted(verdict, &format!("  {text}"));
     }
 
-    fn consumers(&mut self, life: &Life) {
+    fn consumers(&mut self, trace: &Trace) {
+        let life = &trace.life;
         self.heading("Consumers");
         let rows = life.consumer_groups().into_iter().map(|group| {
             let first = group[0];
@@ -215,7 +214,7 @@ impl Page {
             cells(&[&first.workload, &group.len().to_string(), &usage, &keys, verdict, &first.message])
         });
         self.table("  ", &["WORKLOAD", "PODS", "USE", "KEYS", "VERDICT", "EVIDENCE"], rows.collect());
-        for it in life.consumers.iter().filter(|it| it.kind == "file" && !it.path.is_empty()) {
+        for it in trace.consumers_of(UseKind::File).filter(|it| !it.path.is_empty()) {
             self.line(&format!("  pod {} has volume {} at {}", it.pod, it.place, it.path));
         }
         if life.consumers.is_empty() {

@@ -14,12 +14,14 @@ pub(crate) const JOBS: Resource = Resource::namespaced("batch", "v1", "jobs", "J
 pub(crate) const CRON_JOBS: Resource = Resource::namespaced("batch", "v1", "cronjobs", "CronJob");
 pub(crate) const EXTERNAL_SECRETS: Resource =
     Resource::namespaced(ESO, "v1", "externalsecrets", "ExternalSecret");
+pub(crate) const PUSH_SECRETS: Resource = Resource::namespaced(ESO, "v1alpha1", "pushsecrets", "PushSecret");
+pub(super) const NODES: Resource = Resource::cluster("", "v1", "nodes", "Node");
 
 /// Pods and the controllers that can roll them.
 pub(crate) const WORKLOADS: &[Resource] = &[PODS, DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, REPLICA_SETS];
 
 /// The kinds that show whether a kubelet still updates files.
-pub(crate) const HEALTH: &[Resource] = &[Resource::cluster("", "v1", "nodes", "Node"), EVENTS];
+pub(crate) const HEALTH: &[Resource] = &[NODES, EVENTS];
 
 /// The other kinds that name Secrets.
 const REFERRERS: &[Resource] = &[
@@ -35,7 +37,7 @@ const REFERRERS: &[Resource] = &[
     EXTERNAL_SECRETS,
     Resource::namespaced(ESO, "v1", "secretstores", "SecretStore"),
     Resource::cluster(ESO, "v1", "clustersecretstores", "ClusterSecretStore"),
-    Resource::namespaced(ESO, "v1alpha1", "pushsecrets", "PushSecret"),
+    PUSH_SECRETS,
     Resource::cluster(GENERATORS, "v1alpha1", "clustergenerators", "ClusterGenerator"),
     generator("acraccesstokens", "ACRAccessToken"),
     generator("beyondtrustworkloadcredentialsdynamicsecrets", "BeyondtrustWorkloadCredentialsDynamicSecret"),

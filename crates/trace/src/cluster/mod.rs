@@ -3,10 +3,11 @@
 pub(crate) mod kinds;
 pub(crate) mod list;
 pub(crate) mod object;
-mod references;
+pub(crate) mod references;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use coffer_model::ObjectRef;
 use coffer_runtime::api::{EVENTS, ObjectKey, Resource};
 use coffer_types::time::{Clock, Timestamp};
 use futures::StreamExt as _;
@@ -15,7 +16,7 @@ use parking_lot::Mutex;
 
 use self::list::Discovery;
 use self::object::{Object, filled, second, string};
-use self::references::Mention;
+use self::references::{Mention, Referrer};
 use crate::consumers::pod::Pod;
 use crate::restart::Controller;
 use crate::secret::Timeline;
@@ -25,7 +26,7 @@ use crate::{Reference, Search, SearchResult};
 /// Lists that run at once.
 const CONCURRENT: usize = 6;
 
-/// Objects are reduced as they arrive. The keys of stores and controllers have `KIND/NAME` as their name.
+/// Objects are reduced as they arrive.
 #[derive(Default)]
 pub(crate) struct Inventory {
     /// The API server's time before the lists.
@@ -36,9 +37,9 @@ pub(crate) struct Inventory {
     mentions: HashMap<ObjectKey, Vec<Mention>>,
     /// By target Secret.
     pub(crate) externals: BTreeMap<ObjectKey, Vec<External>>,
-    pub(crate) stores: HashMap<ObjectKey, Store>,
-    pub(crate) controllers: HashMap<ObjectKey, Controller>,
-    replica_set_owners: HashMap<ObjectKey, Option<String>>,
+    pub(crate) stores: HashMap<ObjectRef, Store>,
+    pub(crate) controllers: HashMap<ObjectRef, Controller>,
+    replica_set_owners: HashMap<ObjectRef, Option<ObjectRef>>,
     /// Each node, with the reason if it is not ready.
     nodes: HashMap<String, Option<String>>,
     /// The time of the last FailedMount event, by pod UID and volume.
@@ -68,7 +69,7 @@ impl Inventory {
 
     pub(crate) fn add(&mut self, resource: &Resource, object: &Object) {
         let metadata = &object.metadata;
-        let key = || ObjectKey::new(&metadata.namespace, format!("{}/{}", resource.kind, metadata.name));
+        let key = || object.reference(resource.kind);
         match resource.kind {
             "Pod" => self.add_pod(Pod::new(object)),
             "Node" => self.nodes.extend([(metadata.name.clone(), silence(object))]),
@@ -113,10 +114,12 @@ impl Inventory {
 
     /// Completes each pod with its ReplicaSet's owner and its node's state.
     fn link_pods(&mut self) {
-        let has_nodes =
-            self.searched.iter().any(|it| it.resource == "nodes" && it.result == SearchResult::Searched);
+        let has_nodes = self
+            .searched
+            .iter()
+            .any(|it| it.resource == kinds::NODES.plural && it.result == SearchResult::Searched);
         for pod in &mut self.pods {
-            let listed = self.replica_set_owners.get(&ObjectKey::new(&pod.namespace, &pod.workload));
+            let listed = self.replica_set_owners.get(&pod.workload);
             if let Some(owner) = listed.cloned().unwrap_or_else(|| pod.deployment.take()) {
                 pod.workload = owner;
             }
@@ -138,14 +141,15 @@ impl Inventory {
     }
 
     /// The sorted references to a Secret.
-    pub(crate) fn references(&self, key: &ObjectKey, secret: Option<&Timeline>) -> Vec<Reference> {
+    pub(crate) fn references(&self, key: &ObjectKey, secret: Option<&Timeline>) -> Vec<Referrer<'_>> {
         let at = |namespace: &str, name: &str| {
             self.mentions.get(&ObjectKey::new(namespace, name)).into_iter().flatten()
         };
         let selected =
             at(&key.namespace, "").filter(|it| secret.is_some_and(|secret| it.selects(&secret.labels)));
         let all = at(&key.namespace, &key.name).chain(at("", &key.name)).chain(selected);
-        all.map(|mention| mention.reference(secret)).collect::<BTreeSet<_>>().into_iter().collect()
+        let referrers = all.map(|mention| mention.referrer(secret));
+        referrers.map(|it| (Reference::from(&it), it)).collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
     /// The Secrets that something requires or should write.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use coffer_model::ObjectRef;
 use coffer_types::time::Timestamp;
 use serde::Deserialize;
 use serde_json::Value as Json;
@@ -39,16 +40,21 @@ pub(crate) struct Metadata {
 }
 
 impl Object {
-    /// `KIND/NAME` of its controller.
-    pub(crate) fn controller(&self) -> Option<String> {
+    /// A reference to this object, which is of `kind`. The items of a list do not state their kind.
+    pub(crate) fn reference(&self, kind: &str) -> ObjectRef {
+        ObjectRef::new(kind, &self.metadata.namespace, &self.metadata.name)
+    }
+
+    pub(crate) fn controller(&self) -> Option<ObjectRef> {
         let owner =
             items(&self.metadata.owner_references).iter().find(|owner| owner["controller"] == true)?;
         let (kind, name) = (string(&owner["kind"]), string(&owner["name"]));
         // Some operators reuse the names of built-in kinds.
-        Some(match string(&owner["apiVersion"]).split_once('/') {
-            Some((group, _)) if group.contains('.') => format!("{kind}.{group}/{name}"),
-            _ => format!("{kind}/{name}"),
-        })
+        let kind = match string(&owner["apiVersion"]).split_once('/') {
+            Some((group, _)) if group.contains('.') => format!("{kind}.{group}"),
+            _ => kind.to_owned(),
+        };
+        Some(ObjectRef::new(kind, &self.metadata.namespace, name))
     }
 
     /// The condition of this type, or null.

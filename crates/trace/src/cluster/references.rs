@@ -1,28 +1,91 @@
 //! The Secrets that an object other than a pod names. Pure.
 
+use std::fmt;
+
+use coffer_model::ObjectRef;
 use coffer_runtime::api::{ObjectKey, Resource};
 use serde_json::Value as Json;
 
-use super::kinds::GENERATORS;
+use super::kinds::{CRON_JOBS, DEPLOYMENTS, GENERATORS};
 use super::object::{Object, filled, items, members, string};
-use crate::Reference;
 use crate::consumers::uses;
 use crate::secret::{self, Timeline};
+use crate::{Reference, UseKind};
+
+/// An object other than a pod that names the traced Secret.
+pub(crate) struct Referrer<'a> {
+    pub(crate) object: &'a ObjectRef,
+    pub(crate) usage: &'a Usage,
+    /// Names the required Secret or keys that do not exist.
+    pub(crate) missing: Option<String>,
+}
+
+impl From<&Referrer<'_>> for Reference {
+    fn from(referrer: &Referrer<'_>) -> Self {
+        Self {
+            object: referrer.object.to_string(),
+            namespace: referrer.object.namespace.clone().unwrap_or_default(),
+            usage: referrer.usage.to_string(),
+            missing: referrer.missing.clone().unwrap_or_default(),
+        }
+    }
+}
+
+/// What an object uses a Secret for.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) enum Usage {
+    /// With the container or volume, which a pull credential lacks.
+    PodTemplate(UseKind, String),
+    /// A ServiceAccount's `imagePullSecrets`.
+    PullCredential,
+    /// A ServiceAccount's `secrets`.
+    Mountable,
+    /// An Ingress or a Gateway presents it.
+    Certificate,
+    /// The Secrets Store CSI driver writes it.
+    CsiTarget,
+    /// A store or generator authenticates with it, through this field.
+    Credential(String),
+    /// The `templateFrom` of an ExternalSecret or PushSecret.
+    Template,
+    /// The source of a PushSecret.
+    Pushed { ready: bool },
+    /// Only the field, annotation or parameter that names it is known.
+    Field(String),
+}
+
+impl fmt::Display for Usage {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::PodTemplate(kind, place) => write!(formatter, "pod template: {}", kind.at(place)),
+            Self::PullCredential => formatter.write_str(UseKind::PullCredential.name()),
+            Self::Mountable => formatter.write_str("mountable Secret"),
+            Self::Certificate => formatter.write_str("TLS certificate"),
+            Self::CsiTarget => formatter.write_str("written by the Secrets Store CSI driver"),
+            Self::Credential(field) => write!(formatter, "credential: {field}"),
+            Self::Template => formatter.write_str("template"),
+            Self::Pushed { ready: true } => formatter.write_str("pushed to a store"),
+            Self::Pushed { ready: false } => formatter.write_str("pushed to a store (not ready)"),
+            Self::Field(field) => formatter.write_str(field),
+        }
+    }
+}
 
 /// One mention of a Secret.
 pub(crate) struct Mention {
     /// An empty namespace matches every namespace. An empty name matches by `selector`.
     pub(super) secret: ObjectKey,
     pub(super) selector: Json,
-    reference: Reference,
+    object: ObjectRef,
+    usage: Usage,
     /// The keys that must exist. `None` if the Secret itself is optional.
     pub(crate) required: Option<Vec<String>>,
 }
 
 impl Mention {
-    pub(super) fn reference(&self, secret: Option<&Timeline>) -> Reference {
+    pub(super) fn referrer(&self, secret: Option<&Timeline>) -> Referrer<'_> {
         let missing = self.required.as_ref().and_then(|keys| secret::missing(secret, keys));
-        Reference { missing: missing.unwrap_or_default(), ..self.reference.clone() }
+        Referrer { object: &self.object, usage: &self.usage, missing }
     }
 
     pub(super) fn selects(&self, labels: &std::collections::BTreeMap<String, String>) -> bool {
@@ -47,10 +110,8 @@ pub(super) fn of(resource: &Resource, object: &Object) -> Vec<Mention> {
     let spec = &object.spec;
     match resource.kind {
         "ServiceAccount" => {
-            items(&object.image_pull_secrets).iter().for_each(|it| found.named(it, "pull credential"));
-            items(&object.secrets)
-                .iter()
-                .for_each(|it| found.add(None, &it["name"], "mountable Secret", None));
+            items(&object.image_pull_secrets).iter().for_each(|it| found.named(it, Usage::PullCredential));
+            items(&object.secrets).iter().for_each(|it| found.add(None, &it["name"], Usage::Mountable, None));
         }
         "Ingress" => found.ingress(),
         "Gateway" => found.gateway(),
@@ -58,7 +119,7 @@ pub(super) fn of(resource: &Resource, object: &Object) -> Vec<Mention> {
         "StorageClass" => found.storage_class(),
         "SecretProviderClass" => {
             for target in items(&spec["secretObjects"]) {
-                found.add(None, &target["secretName"], "written by the Secrets Store CSI driver", None);
+                found.add(None, &target["secretName"], Usage::CsiTarget, None);
             }
         }
         "SecretStore" | "ClusterSecretStore" => found.credentials("", &spec["provider"]),
@@ -77,19 +138,18 @@ struct Finder<'a> {
 }
 
 impl Finder<'_> {
-    fn mention(&self, namespace: Option<&str>, name: &str, usage: &str) -> Mention {
-        let metadata = &self.object.metadata;
-        let reference = Reference {
-            object: format!("{}/{}", self.kind, metadata.name),
-            namespace: metadata.namespace.clone(),
-            usage: usage.to_owned(),
-            missing: String::new(),
-        };
-        let secret = ObjectKey::new(namespace.unwrap_or(&metadata.namespace), name);
-        Mention { secret, selector: Json::Null, reference, required: None }
+    fn mention(&self, namespace: Option<&str>, name: &str, usage: Usage) -> Mention {
+        let secret = ObjectKey::new(namespace.unwrap_or(&self.object.metadata.namespace), name);
+        Mention {
+            secret,
+            selector: Json::Null,
+            object: self.object.reference(self.kind),
+            usage,
+            required: None,
+        }
     }
 
-    fn add(&mut self, namespace: Option<&str>, name: &Json, usage: &str, required: Option<Vec<String>>) {
+    fn add(&mut self, namespace: Option<&str>, name: &Json, usage: Usage, required: Option<Vec<String>>) {
         let Some(name) = filled(name) else { return };
         let mention = self.mention(namespace, name, usage);
         let required = required.filter(|_| !mention.secret.namespace.is_empty());
@@ -97,7 +157,7 @@ impl Finder<'_> {
     }
 
     /// Adds a required reference of the form `{name, namespace, key}`.
-    fn named(&mut self, reference: &Json, usage: &str) {
+    fn named(&mut self, reference: &Json, usage: Usage) {
         let may_cross = self.object.metadata.namespace.is_empty() || self.kind == "Gateway";
         let keys = filled(&reference["key"]).map(str::to_owned).into_iter().collect();
         self.add(
@@ -111,9 +171,10 @@ impl Finder<'_> {
     fn workload(&mut self) {
         let object = self.object;
         // Old revisions and finished Jobs start no more pods, and the others are listed as their owner.
-        let owner = object.controller().unwrap_or_default();
-        let covered = owner.starts_with("Deployment/") || owner.starts_with("CronJob/");
-        let retired = self.kind == "ReplicaSet" && !owner.is_empty() && object.spec["replicas"] == 0;
+        let owner = object.controller();
+        let covered =
+            owner.as_ref().is_some_and(|it| it.kind == DEPLOYMENTS.kind || it.kind == CRON_JOBS.kind);
+        let retired = self.kind == "ReplicaSet" && owner.is_some() && object.spec["replicas"] == 0;
         if covered
             || retired
             || ["Complete", "Failed"].iter().any(|end| object.condition(end)["status"] == "True")
@@ -122,8 +183,7 @@ impl Finder<'_> {
         }
         let all = uses::of(&object.template()["spec"]);
         for usage in all.iter().filter(|usage| !usage.is_only_in_sub_paths(&all)) {
-            let text = format!("pod template: {} {}", usage.kind.name(), usage.place());
-            let mention = self.mention(None, &usage.secret, text.trim_end());
+            let mention = self.mention(None, &usage.secret, Usage::PodTemplate(usage.kind, usage.place()));
             self.mentions.push(Mention { required: usage.required(), ..mention });
         }
     }
@@ -131,12 +191,17 @@ impl Finder<'_> {
     fn ingress(&mut self) {
         let object = self.object;
         for tls in items(&object.spec["tls"]) {
-            self.add(None, &tls["secretName"], "TLS certificate", Some(Vec::new()));
+            self.add(None, &tls["secretName"], Usage::Certificate, Some(Vec::new()));
         }
-        for usage in ["auth-secret", "auth-tls-secret", "proxy-ssl-secret"] {
-            let value = string(&object.metadata.annotations[format!("nginx.ingress.kubernetes.io/{usage}")]);
+        for field in ["auth-secret", "auth-tls-secret", "proxy-ssl-secret"] {
+            let value = string(&object.metadata.annotations[format!("nginx.ingress.kubernetes.io/{field}")]);
             let (namespace, name) = value.split_once('/').unzip();
-            self.add(namespace, &name.unwrap_or(value).into(), usage, Some(Vec::new()));
+            self.add(
+                namespace,
+                &name.unwrap_or(value).into(),
+                Usage::Field(field.to_owned()),
+                Some(Vec::new()),
+            );
         }
     }
 
@@ -148,17 +213,22 @@ impl Finder<'_> {
                 (string(&reference["group"]), string(&reference["kind"])),
                 ("" | "core", "" | "Secret")
             ) {
-                self.named(reference, "TLS certificate");
+                self.named(reference, Usage::Certificate);
             }
         }
     }
 
     fn volume(&mut self) {
         for (driver, source) in members(&self.object.spec) {
-            self.add(filled(&source["secretNamespace"]), &source["secretName"], driver, Some(Vec::new()));
+            self.add(
+                filled(&source["secretNamespace"]),
+                &source["secretName"],
+                Usage::Field(driver.clone()),
+                Some(Vec::new()),
+            );
             for (field, reference) in members(source) {
                 if field == "secretRef" || field.ends_with("SecretRef") {
-                    self.named(reference, &format!("{driver}.{field}"));
+                    self.named(reference, Usage::Field(format!("{driver}.{field}")));
                 }
             }
         }
@@ -171,7 +241,7 @@ impl Finder<'_> {
             if key.ends_with("secret-name") && !string(name).contains("${") {
                 let namespace =
                     filled(&parameters[format!("{key}space")]).filter(|text| !text.contains("${"));
-                self.add(namespace, name, key, Some(Vec::new()));
+                self.add(namespace, name, Usage::Field(key.clone()), Some(Vec::new()));
             }
         }
     }
@@ -180,22 +250,23 @@ impl Finder<'_> {
     fn credentials(&mut self, field: &str, json: &Json) {
         let is_selector = json["key"].is_string() || field.to_ascii_lowercase().ends_with("secretref");
         if is_selector && json["type"] != "ConfigMap" && field != "credConfig" {
-            self.named(json, &format!("credential: {field}"));
+            self.named(json, Usage::Credential(field.to_owned()));
         }
         items(json).iter().for_each(|item| self.credentials(field, item));
         members(json).for_each(|(field, member)| self.credentials(field, member));
     }
 
     fn templates(&mut self, template: &Json) {
-        items(&template["templateFrom"]).iter().for_each(|source| self.named(&source["secret"], "template"));
+        items(&template["templateFrom"])
+            .iter()
+            .for_each(|source| self.named(&source["secret"], Usage::Template));
     }
 
     fn push(&mut self) {
         let object = self.object;
-        let ready = object.condition("Ready")["status"] == "True";
-        let usage = if ready { "pushed to a store" } else { "pushed to a store (not ready)" };
+        let usage = Usage::Pushed { ready: object.condition("Ready")["status"] == "True" };
         let source = &object.spec["selector"]["secret"];
-        self.named(source, usage);
+        self.named(source, usage.clone());
         if filled(&source["name"]).is_none() && source["selector"].is_object() {
             self.mentions
                 .push(Mention { selector: source["selector"].clone(), ..self.mention(None, "", usage) });

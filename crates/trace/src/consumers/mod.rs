@@ -16,7 +16,7 @@ use kube::Client;
 
 use self::pod::{Pod, Run};
 use self::timing::Read;
-use self::uses::{Kind, OtherKeys, Use};
+use self::uses::{OtherKeys, Use, UseKind};
 use crate::cluster::Inventory;
 use crate::secret::{self, Secret, Timeline};
 use crate::{Consumer, Evidence, Options, State, Verdict};
@@ -25,6 +25,15 @@ use crate::{Consumer, Evidence, Options, State, Verdict};
 const CONCURRENT: usize = 8;
 /// Seconds for which a FailedMount event counts. The kubelet repeats it at least every five minutes.
 const MOUNT_FAILURE_AGE: i64 = 600;
+
+/// One use by a pod: its entry in the report, and the typed values that the entry's strings come from.
+pub(crate) struct Holder<'a> {
+    pub(crate) pod: &'a Pod,
+    pub(crate) kind: UseKind,
+    /// Whether verification applied to it, whatever the outcome.
+    pub(crate) exec_attempted: bool,
+    pub(crate) consumer: Consumer,
+}
 
 /// A state with its evidence.
 struct Finding {
@@ -65,26 +74,26 @@ impl Finding {
     }
 }
 
-/// Evaluates the consumers of one Secret.
-pub(crate) struct Evaluator<'a> {
+/// Evaluates the consumers of one Secret. Its results borrow only from the inventory.
+pub(crate) struct Evaluator<'a, 's> {
     inventory: &'a Inventory,
-    options: &'a Options,
-    secret: Option<&'a Timeline>,
+    options: &'s Options,
+    secret: Option<&'s Timeline>,
     /// Whether `secret` is `None` although the Secret exists.
     pub(crate) unreadable: bool,
     /// The keys that the Secret has or had.
-    keys: Vec<&'a str>,
+    keys: Vec<&'s str>,
     pub(crate) uses: Vec<(&'a Pod, &'a Use)>,
     /// The nodes that may cache a predecessor of an immutable Secret: a kubelet stops watching those.
     frozen: BTreeSet<&'a str>,
 }
 
-impl<'a> Evaluator<'a> {
+impl<'a, 's> Evaluator<'a, 's> {
     pub(crate) fn new(
         inventory: &'a Inventory,
-        options: &'a Options,
+        options: &'s Options,
         key: &ObjectKey,
-        secret: Option<&'a Timeline>,
+        secret: Option<&'s Timeline>,
     ) -> Self {
         let pods = inventory.users(key);
         let predates =
@@ -108,25 +117,25 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// One consumer for each of `self.uses`, verified through exec if the options say so.
-    pub(crate) async fn all(&self, client: &Client, secret: Option<&Secret>) -> Vec<Consumer> {
-        let consumers =
+    /// One holder for each of `self.uses`, verified through exec if the options say so.
+    pub(crate) async fn all(&self, client: &Client, secret: Option<&Secret>) -> Vec<Holder<'a>> {
+        let holders =
             futures::stream::iter(0..self.uses.len()).map(|index| self.verified(client, secret, index));
-        consumers.buffered(CONCURRENT).collect().await
+        holders.buffered(CONCURRENT).collect().await
     }
 
-    /// One consumer, from the API's evidence alone.
-    pub(crate) fn infer(&self, pod: &Pod, usage: &Use) -> Consumer {
-        self.consumer(pod, usage, self.find(pod, usage))
+    /// One holder, from the API's evidence alone.
+    pub(crate) fn infer(&self, pod: &'a Pod, usage: &Use) -> Holder<'a> {
+        self.holder(pod, usage, self.find(pod, usage))
     }
 
-    async fn verified(&self, client: &Client, secret: Option<&Secret>, index: usize) -> Consumer {
+    async fn verified(&self, client: &Client, secret: Option<&Secret>, index: usize) -> Holder<'a> {
         let (pod, usage) = self.uses[index];
         let inferred = self.find(pod, usage);
         let applies = self.options.verify && !pod.finished && inferred.state != State::Missing;
         let read = match (secret.filter(|_| applies), pod.run(&usage.container)) {
             // A file does not show what a process read from it earlier.
-            _ if usage.kind == Kind::File && self.options.files_read_once => None,
+            _ if usage.kind == UseKind::File && self.options.files_read_once => None,
             (Some(secret), Some(Run::Running(_))) => {
                 let container = verify::Container { client, clock: &*self.options.clock, pod, usage };
                 Some(container.compare(secret, &self.keys).await)
@@ -136,6 +145,7 @@ impl<'a> Evaluator<'a> {
             }
             _ => None,
         };
+        let exec_attempted = read.is_some();
         let finding = match read {
             Some(Ok(finding)) => finding,
             Some(Err(why)) => {
@@ -146,21 +156,21 @@ impl<'a> Evaluator<'a> {
             }
             None => inferred,
         };
-        self.consumer(pod, usage, finding)
+        Holder { exec_attempted, ..self.holder(pod, usage, finding) }
     }
 
-    fn consumer(&self, pod: &Pod, usage: &Use, finding: Finding) -> Consumer {
+    fn holder(&self, pod: &'a Pod, usage: &Use, finding: Finding) -> Holder<'a> {
         let reported = pod.reported(usage);
         let fixed = self.is_fixed(pod, usage)
-            || (usage.kind == Kind::File && self.frozen.contains(pod.node.as_str()));
-        Consumer {
+            || (usage.kind == UseKind::File && self.frozen.contains(pod.node.as_str()));
+        let consumer = Consumer {
             pod: pod.name.clone(),
             node: pod.node.clone(),
             kind: usage.kind.name().to_owned(),
             place: usage.place(),
             path: reported.map(|it| it.path.clone()).unwrap_or_default(),
             resource_version: reported.map(|it| it.resource_version.clone()).unwrap_or_default(),
-            workload: pod.workload.clone(),
+            workload: pod.workload.to_string(),
             container: usage.container.clone(),
             keys: self.used_keys(usage).into_iter().collect(),
             needs_restart: finding.state == State::Stale && fixed,
@@ -169,7 +179,8 @@ impl<'a> Evaluator<'a> {
             certain: finding.certain,
             evidence: finding.evidence,
             message: finding.message,
-        }
+        };
+        Holder { pod, kind: usage.kind, exec_attempted: false, consumer }
     }
 
     fn used_keys(&self, usage: &Use) -> BTreeSet<String> {
@@ -179,8 +190,8 @@ impl<'a> Evaluator<'a> {
     /// Whether the use keeps the value that it had when it started.
     fn is_fixed(&self, pod: &Pod, usage: &Use) -> bool {
         match (usage.kind, pod.run(&usage.container)) {
-            (Kind::Environment | Kind::SubPath, _) | (Kind::File, Some(Run::Initialized(_))) => true,
-            (Kind::File, Some(Run::Running(_))) => self.options.files_read_once,
+            (UseKind::Environment | UseKind::SubPath, _) | (UseKind::File, Some(Run::Initialized(_))) => true,
+            (UseKind::File, Some(Run::Running(_))) => self.options.files_read_once,
             _ => false,
         }
     }
@@ -199,8 +210,8 @@ impl<'a> Evaluator<'a> {
         };
         if let Some(fault) = fault {
             let effect = match usage.kind {
-                Kind::PullCredential => "pulling a private image would fail",
-                Kind::SubPath => "a restart would fail or lose the file",
+                UseKind::PullCredential => "pulling a private image would fail",
+                UseKind::SubPath => "a restart would fail or lose the file",
                 _ => "a start or restart would fail",
             };
             return Finding::certain(State::Missing, Evidence::Pod, format!("{fault}: {effect}"));
@@ -219,7 +230,8 @@ impl<'a> Evaluator<'a> {
                 }
             };
         };
-        let reported = pod.reported(usage).filter(|_| usage.kind != Kind::File || !self.is_fixed(pod, usage));
+        let reported =
+            pod.reported(usage).filter(|_| usage.kind != UseKind::File || !self.is_fixed(pod, usage));
         let finding = match reported {
             Some(reported) => self.by_report(reported, usage, secret),
             None => self.by_time(pod, usage, secret),
@@ -274,14 +286,15 @@ impl<'a> Evaluator<'a> {
             i64::try_from(self.options.kubelet_sync_period.as_secs().saturating_mul(2)).unwrap_or(i64::MAX);
         let (now, required) = (self.inventory.now.as_second(), usage.required().is_some());
         let present = Read { pod_created: pod.created, at: now, volume_lag: Some(lag), required };
-        let start = |at| Read { at, volume_lag: (usage.kind != Kind::Environment).then_some(lag), ..present };
+        let start =
+            |at| Read { at, volume_lag: (usage.kind != UseKind::Environment).then_some(lag), ..present };
         let worst = |verdict: &dyn Fn(&str) -> Finding| {
             let worst = self.used_keys(usage).iter().map(|key| verdict(key)).max_by_key(Finding::severity);
             worst.unwrap_or_else(|| Finding::holds_nothing("it receives none of the keys"))
         };
         match (usage.kind, pod.run(&usage.container)) {
-            (Kind::PullCredential, _) => Finding::holds_nothing("the kubelet reads it for each pull"),
-            (Kind::VolumeCredential, _) => match worst(&|key| present.following(key, secret)) {
+            (UseKind::PullCredential, _) => Finding::holds_nothing("the kubelet reads it for each pull"),
+            (UseKind::VolumeCredential, _) => match worst(&|key| present.following(key, secret)) {
                 finding if finding.certain => finding,
                 _ => Finding::unknown(
                     "the storage driver may keep the credential that it mounted the volume with",
@@ -309,7 +322,7 @@ impl<'a> Evaluator<'a> {
             // A container that is reported as waiting may have started a moment ago.
             (kind, Some(_)) => match worst(&|key| present.following(key, secret)) {
                 finding
-                    if kind == Kind::Environment
+                    if kind == UseKind::Environment
                         && finding.state == State::Current
                         && pod.silence.is_none() =>
                 {

@@ -1,9 +1,11 @@
 //! The facts about a pod that decide which values it holds. Times are Unix seconds.
 
+use coffer_model::ObjectRef;
 use coffer_model::annotations::report::{self, ConsumerKind, Report};
 use serde_json::Value as Json;
 
-use super::uses::{self, Kind, Use};
+use super::uses::{self, Use, UseKind};
+use crate::cluster::kinds::{DEPLOYMENTS, PODS, REPLICA_SETS};
 use crate::cluster::object::{Object, filled, items, second, string};
 use crate::restart::RESTARTED_AT;
 
@@ -12,10 +14,10 @@ pub(crate) struct Pod {
     pub(crate) name: String,
     pub(crate) uid: String,
     pub(crate) node: String,
-    /// `KIND/NAME` of its controller, or of itself.
-    pub(crate) workload: String,
+    /// Its controller, or itself.
+    pub(crate) workload: ObjectRef,
     /// The Deployment that the name of its ReplicaSet implies, for callers who cannot list ReplicaSets.
-    pub(crate) deployment: Option<String>,
+    pub(crate) deployment: Option<ObjectRef>,
     pub(crate) created: i64,
     pub(crate) finished: bool,
     pub(crate) terminating: bool,
@@ -42,9 +44,10 @@ pub(crate) enum Run {
 impl Pod {
     pub(crate) fn new(object: &Object) -> Self {
         let (metadata, status) = (&object.metadata, &object.status);
-        let workload = object.controller().unwrap_or_else(|| format!("Pod/{}", metadata.name));
+        let workload = object.controller().unwrap_or_else(|| object.reference(PODS.kind));
         let deployment = filled(&metadata.labels["pod-template-hash"])
-            .and_then(|hash| workload.strip_prefix("ReplicaSet/")?.strip_suffix(hash)?.strip_suffix('-'));
+            .filter(|_| workload.kind == REPLICA_SETS.kind)
+            .and_then(|hash| workload.name.strip_suffix(hash)?.strip_suffix('-'));
         // The node controller clears Ready, but not ContainersReady, on the pods of a lost node.
         let lost = object.condition("Ready")["status"] == "False"
             && object.condition("ContainersReady")["status"] == "True"
@@ -73,7 +76,7 @@ impl Pod {
             name: metadata.name.clone(),
             uid: metadata.uid.clone(),
             node: string(&object.spec["nodeName"]).to_owned(),
-            deployment: deployment.map(|name| format!("Deployment/{name}")),
+            deployment: deployment.map(|name| ObjectRef::new(DEPLOYMENTS.kind, &metadata.namespace, name)),
             workload,
             created: second(&metadata.creation_timestamp).unwrap_or_default(),
             finished: matches!(string(&status["phase"]), "Succeeded" | "Failed"),
@@ -102,12 +105,12 @@ impl Pod {
     pub(crate) fn reported(&self, usage: &Use) -> Option<&report::Consumer> {
         let mut reported = self.report.as_ref()?.consumers.iter().filter(|it| it.secret == usage.secret);
         reported.find(|it| match (it.kind, usage.kind) {
-            (ConsumerKind::Volume, Kind::File) => it.place == usage.volume,
-            (ConsumerKind::Environment, Kind::Environment) => it.place == usage.container,
-            (ConsumerKind::SubPath, Kind::SubPath) => {
+            (ConsumerKind::Volume, UseKind::File) => it.place == usage.volume,
+            (ConsumerKind::Environment, UseKind::Environment) => it.place == usage.container,
+            (ConsumerKind::SubPath, UseKind::SubPath) => {
                 (&it.place, &it.volume, &it.sub_path) == (&usage.container, &usage.volume, &usage.sub_path)
             }
-            (ConsumerKind::PullCredential, Kind::PullCredential) => true,
+            (ConsumerKind::PullCredential, UseKind::PullCredential) => true,
             _ => false,
         })
     }

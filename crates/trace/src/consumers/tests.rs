@@ -46,7 +46,7 @@ fn verdict_with(options: &Options, mut inventory: Inventory, pod: Json, versions
     inventory.now = Timestamp::from_second(NOW).unwrap();
     inventory.add(&PODS, &serde_json::from_value(pod).unwrap());
     let evaluator = Evaluator::new(&inventory, options, &ObjectKey::new("", "s"), timeline.as_ref());
-    let consumer = evaluator.infer(evaluator.uses[0].0, evaluator.uses[0].1);
+    let consumer = evaluator.infer(evaluator.uses[0].0, evaluator.uses[0].1).consumer;
     if consumer.state == State::Missing { "missing" } else { consumer.verdict.label(consumer.certain) }
 }
 

@@ -7,18 +7,24 @@ use serde_json::Value as Json;
 
 use crate::cluster::object::{filled, items, members, string};
 
+/// How a pod uses a Secret.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Kind {
+#[non_exhaustive]
+pub enum UseKind {
+    /// A container's variables.
     #[default]
     Environment,
+    /// The files of a volume.
     File,
+    /// A part of a volume that is mounted through `subPath`.
     SubPath,
+    /// An image pull credential.
     PullCredential,
     /// A storage driver's credential.
     VolumeCredential,
 }
 
-impl Kind {
+impl UseKind {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Environment => "environment",
@@ -28,13 +34,18 @@ impl Kind {
             Self::VolumeCredential => "volume credential",
         }
     }
+
+    /// The name, followed by the result of [`Use::place`] unless that is empty.
+    pub(crate) fn at(self, place: &str) -> String {
+        format!("{} {place}", self.name()).trim_end().to_owned()
+    }
 }
 
 /// What one environment, volume or subPath mount takes from one Secret.
 #[derive(Clone, Default)]
 pub(crate) struct Use {
     pub(crate) secret: String,
-    pub(crate) kind: Kind,
+    pub(crate) kind: UseKind,
     /// For a volume, the longest-running container that mounts all of it.
     pub(crate) container: String,
     pub(crate) volume: String,
@@ -96,17 +107,17 @@ impl Use {
 
     pub(crate) fn place(&self) -> String {
         match self.kind {
-            Kind::Environment => self.container.clone(),
-            Kind::SubPath => format!("{} {}/{}", self.container, self.volume, self.sub_path),
-            Kind::File | Kind::PullCredential | Kind::VolumeCredential => self.volume.clone(),
+            UseKind::Environment => self.container.clone(),
+            UseKind::SubPath => format!("{} {}/{}", self.container, self.volume, self.sub_path),
+            UseKind::File | UseKind::PullCredential | UseKind::VolumeCredential => self.volume.clone(),
         }
     }
 
     /// Whether it is a volume that containers mount only through the subPaths among `all`.
     pub(crate) fn is_only_in_sub_paths(&self, all: &[Self]) -> bool {
-        self.kind == Kind::File
+        self.kind == UseKind::File
             && self.container.is_empty()
-            && all.iter().any(|other| other.kind == Kind::SubPath && other.volume == self.volume)
+            && all.iter().any(|other| other.kind == UseKind::SubPath && other.volume == self.volume)
     }
 
     fn owns(&self, part: &Part) -> bool {
@@ -124,13 +135,14 @@ impl Use {
     /// The key that a subPath selects from a volume with only this Secret. Without the key, the kubelet mounts
     /// an empty directory.
     fn mounted_key(&self) -> Option<String> {
-        let selects = self.kind == Kind::SubPath && !self.is_expression && self.parts.len() == 1;
+        let selects = self.kind == UseKind::SubPath && !self.is_expression && self.parts.len() == 1;
         selects.then(|| clean(&self.sub_path)).filter(|key| !key.is_empty())
     }
 
     /// Whether it is an environment with `envFrom`.
     pub(crate) fn imports_all_keys(&self) -> bool {
-        self.kind == Kind::Environment && self.parts.iter().any(|part| self.owns(part) && part.key.is_none())
+        self.kind == UseKind::Environment
+            && self.parts.iter().any(|part| self.owns(part) && part.key.is_none())
     }
 
     /// The other objects whose keys can override this Secret's.
@@ -166,7 +178,7 @@ impl Use {
     }
 
     fn locate(&self, target: String) -> Option<String> {
-        if !matches!(self.kind, Kind::File | Kind::SubPath) {
+        if !matches!(self.kind, UseKind::File | UseKind::SubPath) {
             return Some(target);
         }
         let (path, root) =
@@ -201,7 +213,7 @@ pub(crate) fn of_running(spec: &Json, started: impl Fn(&str) -> Option<i64>) -> 
         volume_uses(volume, &containers, &mut uses);
     }
     for reference in items(&spec["imagePullSecrets"]) {
-        let base = Use { kind: Kind::PullCredential, ..Use::default() };
+        let base = Use { kind: UseKind::PullCredential, ..Use::default() };
         split(&base, &[Part::new(&SECRETS, reference, None, &Json::Null)], &mut uses);
     }
     uses.shrink_to_fit();
@@ -214,7 +226,10 @@ fn split(base: &Use, parts: &[Part], uses: &mut Vec<Use>) {
         let mut kept: Vec<Part> = Vec::new();
         for part in parts {
             let overrides = |earlier: &Part| earlier.key.is_none() || earlier.target == part.target;
-            if base.kind != Kind::Environment || part.secret() == Some(secret) || kept.iter().any(overrides) {
+            if base.kind != UseKind::Environment
+                || part.secret() == Some(secret)
+                || kept.iter().any(overrides)
+            {
                 kept.push(part.clone());
             }
         }
@@ -258,11 +273,11 @@ fn files(volume: &Json) -> Vec<Part> {
 }
 
 fn volume_uses(volume: &Json, containers: &[&Json], uses: &mut Vec<Use>) {
-    let base = Use { kind: Kind::File, volume: string(&volume["name"]).to_owned(), ..Use::default() };
+    let base = Use { kind: UseKind::File, volume: string(&volume["name"]).to_owned(), ..Use::default() };
     let drivers =
         members(volume).flat_map(|(_, source)| [&source["secretRef"], &source["nodePublishSecretRef"]]);
     for reference in drivers.chain([&volume["azureFile"]]).filter(|reference| reference.is_object()) {
-        let base = Use { kind: Kind::VolumeCredential, ..base.clone() };
+        let base = Use { kind: UseKind::VolumeCredential, ..base.clone() };
         split(&base, &[Part::new(&SECRETS, reference, None, &Json::Null)], uses);
     }
     let (parts, mut whole) = (files(volume), None);
@@ -280,7 +295,7 @@ fn volume_uses(volume: &Json, containers: &[&Json], uses: &mut Vec<Use>) {
             if mounted.sub_path.is_empty() {
                 whole.get_or_insert(mounted);
             } else {
-                split(&Use { kind: Kind::SubPath, ..mounted }, &parts, uses);
+                split(&Use { kind: UseKind::SubPath, ..mounted }, &parts, uses);
             }
         }
     }

@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use super::Finding;
 use super::pod::Pod;
-use super::uses::{Kind, OtherKeys, Use};
+use super::uses::{OtherKeys, Use, UseKind};
 use crate::cluster::list;
 use crate::secret::Secret;
 use crate::{Evidence, State, text};
@@ -41,7 +41,7 @@ impl Container<'_> {
     pub(super) async fn compare(&self, secret: &Secret, keys: &[&str]) -> Result<Finding, String> {
         let mut usage = self.usage.clone();
         let mut environment = SecretBytes::default();
-        if usage.kind == Kind::Environment || usage.is_expression {
+        if usage.kind == UseKind::Environment || usage.is_expression {
             environment = self.read(ENVIRONMENT).await?.ok_or("the container has no /proc")?;
         }
         let variables = variables(environment.expose());
@@ -58,7 +58,7 @@ impl Container<'_> {
         let mut differing = BTreeSet::new();
         for (target, key) in bindings {
             let held = match usage.kind {
-                Kind::Environment => variables.get(target.as_str()).map(|value| value.to_vec().into()),
+                UseKind::Environment => variables.get(target.as_str()).map(|value| value.to_vec().into()),
                 _ => self.read(&target).await?,
             };
             if held.as_ref() != secret.data.get(&key) {

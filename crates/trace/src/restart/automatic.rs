@@ -17,15 +17,14 @@ use kube::api::{DynamicObject, PartialObjectMeta};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::plan::Planner;
 use super::reloader::Choice;
-use super::{Action, Controller, SETTLE, Step};
+use super::{Action, Controller, Decision, Planner, SETTLE};
 use crate::cluster::{Inventory, kinds};
-use crate::consumers::Evaluator;
 use crate::consumers::pod::{Pod, Run};
 use crate::consumers::uses::Use;
+use crate::consumers::{Evaluator, Holder};
 use crate::gather::Subject;
-use crate::{Consumer, Evidence, Options, Verdict};
+use crate::{Evidence, Options, Verdict};
 
 /// The wait before unfinished work is examined again.
 const RETRY: Duration = Duration::from_secs(30);
@@ -142,7 +141,7 @@ impl Restarter {
         if let Some(error) = kinds::WORKLOADS.iter().find_map(|resource| inventory.failure(resource)) {
             return Err(error.to_owned());
         }
-        let (mut consumers, mut references, mut open) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let (mut holders, mut referrers, mut open) = (Vec::new(), Vec::new(), BTreeSet::new());
         for name in names {
             if self.candidates(&inventory, name, None).is_empty() {
                 continue;
@@ -152,21 +151,21 @@ impl Restarter {
             if let Some(timeline) = &mut subject.timeline {
                 timeline.forget_unproven_changes(self.started);
             }
-            let found = self.consumers(&inventory, &subject);
-            if found.iter().any(|consumer| consumer.verdict != Verdict::Current) {
+            let found = self.holders(&inventory, &subject);
+            if found.iter().any(|holder| holder.consumer.verdict != Verdict::Current) {
                 open.insert(name.clone());
             }
-            consumers.extend(found);
-            references.extend(inventory.references(&subject.key, subject.timeline.as_ref()));
+            holders.extend(found);
+            referrers.extend(inventory.references(&subject.key, subject.timeline.as_ref()));
         }
         // A container that was starting during the change may turn out to be stale.
-        let mut unfinished =
-            consumers.iter().any(|it| it.verdict == Verdict::Unknown && it.evidence == Evidence::SyncPeriod);
-        let steps = Planner::new(&inventory, &self.options, namespace, &references).steps(&consumers);
-        for step in steps {
-            let Some(controller) = inventory.controllers.get(&ObjectKey::new(namespace, &step.name)) else {
-                continue;
-            };
+        let mut unfinished = holders
+            .iter()
+            .map(|it| &it.consumer)
+            .any(|it| it.verdict == Verdict::Unknown && it.evidence == Evidence::SyncPeriod);
+        let planner = Planner { inventory: &inventory, options: &self.options, referrers: &referrers };
+        for step in planner.decide(&holders) {
+            let Some(controller) = inventory.controllers.get(step.workload) else { continue };
             match step.action {
                 Action::WouldRestart if self.restart(controller, &step).await => {
                     return Ok(Some((Duration::ZERO, open)));
@@ -190,7 +189,7 @@ impl Restarter {
         subject: Option<&Subject>,
     ) -> Vec<(&'a Pod, Choice)> {
         let candidates = inventory.pods.iter().filter_map(|pod| {
-            let controller = inventory.controllers.get(&ObjectKey::new(&pod.namespace, &pod.workload))?;
+            let controller = inventory.controllers.get(&pod.workload)?;
             let choice = controller.policy.choice(name, subject.and_then(|subject| subject.secret.as_ref()));
             let used = pod.uses.iter().any(|usage| usage.secret == name);
             let selected = match choice {
@@ -204,13 +203,13 @@ impl Restarter {
         candidates.collect()
     }
 
-    fn consumers(&self, inventory: &Inventory, subject: &Subject) -> Vec<Consumer> {
+    fn holders<'a>(&self, inventory: &'a Inventory, subject: &Subject) -> Vec<Holder<'a>> {
         let (name, timeline) = (&subject.key.name, subject.timeline.as_ref());
         // Workloads are annotated for Reloader because they do not read their files again.
         let read_once = Options { files_read_once: true, ..self.options.clone() };
         let [plain, annotated] =
             [&self.options, &read_once].map(|it| Evaluator::new(inventory, it, &subject.key, timeline));
-        let mut consumers = Vec::new();
+        let mut holders = Vec::new();
         for (pod, choice) in self.candidates(inventory, name, Some(subject)) {
             let evaluator = if choice == Choice::Unstated { &plain } else { &annotated };
             let running = pod
@@ -219,16 +218,16 @@ impl Restarter {
                 .filter(|(_, run)| choice == Choice::Named && matches!(run, Run::Running(_)));
             let implicit: Vec<Use> = running.map(|(container, _)| Use::implicit(name, container)).collect();
             for usage in pod.uses_of(name).into_iter().chain(&implicit) {
-                let consumer = evaluator.infer(pod, usage);
-                consumers
-                    .push(Consumer { message: format!("{} (Secret {name})", consumer.message), ..consumer });
+                let mut holder = evaluator.infer(pod, usage);
+                holder.consumer.message += &format!(" (Secret {name})");
+                holders.push(holder);
             }
         }
-        consumers
+        holders
     }
 
     /// Returns whether the workload was restarted.
-    async fn restart(&self, controller: &Controller, step: &Step) -> bool {
+    async fn restart(&self, controller: &Controller, step: &Decision<'_>) -> bool {
         let clock = &*self.options.clock;
         let cooldown = controller.policy.pause().unwrap_or(self.settings.cooldown);
         if controller
@@ -238,7 +237,7 @@ impl Restarter {
             return false;
         }
         clock.sleep(SETTLE).await;
-        let (namespace, workload) = (&controller.key.namespace, &step.name);
+        let (namespace, workload) = (&controller.key.namespace, step.workload.to_string());
         if let Err(error) = controller.roll(&self.client, clock).await {
             tracing::warn!(namespace, workload, %error, "cannot restart a stale workload");
             self.event(controller, Severity::Warning, "RestartFailed", &error.message);

@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
 
-pub(crate) use self::plan::workloads;
+pub(crate) use self::plan::{Decision, Planner};
 use crate::cluster::object::{Object, second};
 use crate::cluster::{Inventory, kinds};
 use crate::consumers::Evaluator;
@@ -131,7 +131,7 @@ pub fn run<'a>(
     Box::pin(async move {
         let inventory = Inventory::read(client, &*options.clock, namespace, kinds::WORKLOADS).await;
         let mut problems = Vec::from_iter(inventory.failure(&kinds::PODS).map(str::to_owned));
-        let (mut consumers, mut references) = (Vec::new(), Vec::new());
+        let (mut holders, mut referrers) = (Vec::new(), Vec::new());
         for name in names {
             let Subject { key, secret, timeline, unreadable } =
                 Subject::read(client, ObjectKey::new(namespace, name)).await?;
@@ -141,25 +141,27 @@ pub fn run<'a>(
                     if unreadable { "cannot be read" } else { "does not exist" }
                 ));
             }
-            consumers.extend(
+            holders.extend(
                 Evaluator::new(&inventory, options, &key, timeline.as_ref())
                     .all(client, secret.as_ref())
                     .await,
             );
-            references.extend(inventory.references(&key, timeline.as_ref()));
+            referrers.extend(inventory.references(&key, timeline.as_ref()));
         }
-        let mut workloads = plan::Planner::new(&inventory, options, namespace, &references).steps(&consumers);
-        if !dry_run && workloads.iter().any(|step| step.action == Action::WouldRestart) {
+        let mut decisions =
+            Planner { inventory: &inventory, options, referrers: &referrers }.decide(&holders);
+        if !dry_run && decisions.iter().any(|it| it.action == Action::WouldRestart) {
             options.clock.sleep(SETTLE).await;
-            for step in &mut workloads {
-                let controller = inventory.controllers.get(&ObjectKey::new(namespace, &step.name));
-                let (Some(controller), Action::WouldRestart) = (controller, step.action) else { continue };
+            for it in &mut decisions {
+                let controller = inventory.controllers.get(it.workload);
+                let (Some(controller), Action::WouldRestart) = (controller, it.action) else { continue };
                 match controller.roll(client, &*options.clock).await {
-                    Ok(()) => step.action = Action::Restarted,
-                    Err(error) => (step.action, step.message) = (Action::Failed, error.message),
+                    Ok(()) => it.action = Action::Restarted,
+                    Err(error) => (it.action, it.message) = (Action::Failed, error.message),
                 }
             }
         }
+        let workloads: Vec<Step> = decisions.into_iter().map(Step::from).collect();
         let verdicts = workloads.iter().map(|step| match step.action {
             Action::Restarted | Action::WouldRestart | Action::InProgress | Action::NotNeeded => {
                 Verdict::Current

@@ -1,127 +1,133 @@
 //! Decides for each workload whether a restart helps, and which command does it. Pure.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::BTreeMap;
 
-use coffer_runtime::api::ObjectKey;
+use coffer_model::ObjectRef;
 
 use super::{Action, Step};
 use crate::cluster::Inventory;
+use crate::cluster::kinds::{DAEMON_SETS, DEPLOYMENTS, PODS, STATEFUL_SETS};
+use crate::cluster::references::Referrer;
+use crate::consumers::Holder;
 use crate::consumers::pod::Pod;
-use crate::consumers::uses::Kind;
-use crate::{Consumer, Life, Options, Reference, State, Verdict, Workload};
+use crate::{Options, State, UseKind, Verdict, Workload};
 
-/// Groups the consumers of `life` by workload.
-pub(crate) fn workloads(inventory: &Inventory, options: &Options, life: &Life) -> Vec<Workload> {
-    let planner = Planner::new(inventory, options, &life.namespace, &life.references);
-    let workloads = by_workload(&life.consumers).into_iter().map(|(name, consumers)| {
-        let Step { action, fix, .. } = planner.step(name, &consumers);
-        Workload {
-            name: name.to_owned(),
-            pods: pod_names(&consumers).into_iter().map(str::to_owned).collect(),
-            verdict: consumers.iter().map(|consumer| consumer.verdict).max().unwrap_or_default(),
-            fix,
-            restarting: action == Action::InProgress,
+/// The decision on one workload.
+pub(crate) struct Decision<'a> {
+    pub(crate) workload: &'a ObjectRef,
+    /// Its consuming pods, by name.
+    pods: BTreeMap<&'a str, &'a Pod>,
+    /// The worst verdict of their uses.
+    verdict: Verdict,
+    pub(crate) action: Action,
+    pub(crate) message: String,
+    /// The command that replaces its stale pods.
+    pub(crate) fix: Option<String>,
+}
+
+impl From<Decision<'_>> for Workload {
+    fn from(decision: Decision<'_>) -> Self {
+        Self {
+            name: decision.workload.to_string(),
+            pods: decision.pods.into_keys().map(str::to_owned).collect(),
+            verdict: decision.verdict,
+            fix: decision.fix.unwrap_or_default(),
+            restarting: decision.action == Action::InProgress,
         }
-    });
-    workloads.collect()
-}
-
-fn by_workload(consumers: &[Consumer]) -> BTreeMap<&str, Vec<&Consumer>> {
-    let mut groups = BTreeMap::<_, Vec<_>>::new();
-    for consumer in consumers {
-        groups.entry(consumer.workload.as_str()).or_default().push(consumer);
     }
-    groups
 }
 
-fn pod_names<'a>(consumers: &[&'a Consumer]) -> Vec<&'a str> {
-    consumers.iter().map(|consumer| consumer.pod.as_str()).collect::<BTreeSet<_>>().into_iter().collect()
+impl From<Decision<'_>> for Step {
+    fn from(Decision { workload, action, message, fix, .. }: Decision<'_>) -> Self {
+        Self { name: workload.to_string(), action, message, fix: fix.unwrap_or_default() }
+    }
 }
 
-pub(super) struct Planner<'a> {
-    inventory: &'a Inventory,
-    options: &'a Options,
-    namespace: &'a str,
-    references: &'a [Reference],
-    pods: HashMap<&'a str, &'a Pod>,
+pub(crate) struct Planner<'a> {
+    pub(crate) inventory: &'a Inventory,
+    pub(crate) options: &'a Options,
+    pub(crate) referrers: &'a [Referrer<'a>],
 }
 
-impl<'a> Planner<'a> {
-    /// `inventory` has the pods of `namespace` only.
-    pub(super) fn new(
-        inventory: &'a Inventory,
-        options: &'a Options,
-        namespace: &'a str,
-        references: &'a [Reference],
-    ) -> Self {
-        let pods = inventory.pods.iter().map(|pod| (pod.name.as_str(), pod)).collect();
-        Self { inventory, options, namespace, references, pods }
+impl Planner<'_> {
+    /// One decision for each workload of `holders`, in the order of the workloads.
+    pub(crate) fn decide<'p>(&self, holders: &[Holder<'p>]) -> Vec<Decision<'p>> {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for holder in holders {
+            groups.entry(&holder.pod.workload).or_default().push(holder);
+        }
+        groups.into_iter().map(|(workload, holders)| self.decision(workload, &holders)).collect()
     }
 
-    pub(super) fn steps(&self, consumers: &[Consumer]) -> Vec<Step> {
-        by_workload(consumers).into_iter().map(|(name, consumers)| self.step(name, &consumers)).collect()
-    }
-
-    fn step(&self, name: &str, consumers: &[&Consumer]) -> Step {
-        let step = |action, message: &str| Step {
-            name: name.to_owned(),
+    fn decision<'p>(&self, workload: &'p ObjectRef, holders: &[&Holder<'p>]) -> Decision<'p> {
+        let decision = |action, message: &str| Decision {
+            workload,
+            pods: pods(holders),
+            verdict: holders.iter().map(|it| it.consumer.verdict).max().unwrap_or_default(),
             action,
             message: message.to_owned(),
-            fix: String::new(),
+            fix: None,
         };
-        if let Some(consumer) = consumers.iter().find(|consumer| consumer.state == State::Missing) {
-            return step(Action::Blocked, &consumer.message);
+        if let Some(holder) = holders.iter().find(|it| it.consumer.state == State::Missing) {
+            return decision(Action::Blocked, &holder.consumer.message);
         }
-        if let Some(reference) = self.references.iter().find(|it| it.object == name && !it.missing.is_empty())
-        {
-            return step(Action::Blocked, &format!("missing {}: a restart would fail", reference.missing));
+        let mut templates = self.referrers.iter().filter(|it| it.object == workload);
+        if let Some(missing) = templates.find_map(|it| it.missing.as_ref()) {
+            return decision(Action::Blocked, &format!("missing {missing}: a restart would fail"));
         }
-        let stale: Vec<&Consumer> =
-            consumers.iter().copied().filter(|consumer| consumer.needs_restart).collect();
-        if let Some(worst) = stale.iter().max_by_key(|consumer| consumer.certain) {
+        let stale: Vec<_> = holders.iter().copied().filter(|it| it.consumer.needs_restart).collect();
+        if let Some(worst) = stale.iter().map(|it| &it.consumer).max_by_key(|consumer| consumer.certain) {
             let reason = format!("{}: {}", worst.verdict.label(worst.certain), worst.message);
-            let (action, obstacle, fix) = self.remedy(name, &pod_names(&stale));
+            let (action, obstacle, fix) = self.remedy(workload, &pods(&stale));
             let message = obstacle.map_or(reason.clone(), |obstacle| format!("{reason}; {obstacle}"));
-            return Step { fix, ..step(action, &message) };
+            return Decision { fix, ..decision(action, &message) };
         }
-        let updates_itself = |it: &Consumer| it.kind == Kind::File.name() && !self.options.files_read_once;
-        match consumers.iter().filter(|it| it.verdict != Verdict::Current).min_by_key(|it| updates_itself(it))
-        {
-            None => step(Action::NotNeeded, "current"),
-            Some(consumer) if updates_itself(consumer) => {
-                step(Action::NotNeeded, "the kubelet updates its files")
+        let updates_itself = |it: &Holder<'_>| it.kind == UseKind::File && !self.options.files_read_once;
+        let open = holders.iter().filter(|it| it.consumer.verdict != Verdict::Current);
+        match open.min_by_key(|it| updates_itself(it)) {
+            None => decision(Action::NotNeeded, "current"),
+            Some(holder) if updates_itself(holder) => {
+                decision(Action::NotNeeded, "the kubelet updates its files")
             }
-            Some(consumer) => step(Action::Unknown, &consumer.message),
+            Some(holder) => decision(Action::Unknown, &holder.consumer.message),
         }
     }
 
     /// The action for a workload with these stale pods, what prevents a rollout, and the command.
-    fn remedy(&self, workload: &str, pods: &[&str]) -> (Action, Option<&'static str>, String) {
-        let command = |program, arguments: &[&str]| self.options.command(program, self.namespace, arguments);
-        let (kind, name) = workload.split_once('/').unwrap_or_default();
+    fn remedy(
+        &self,
+        workload: &ObjectRef,
+        pods: &BTreeMap<&str, &Pod>,
+    ) -> (Action, Option<&'static str>, Option<String>) {
+        let ObjectRef { kind, namespace, name, .. } = workload;
+        let namespace = namespace.as_deref().unwrap_or_default();
+        let command = |program, arguments: &[&str]| self.options.command(program, namespace, arguments);
+        let names = Vec::from_iter(pods.keys().copied());
         let rollout = command("kubectl rollout restart", &[&format!("{}/{name}", kind.to_lowercase())]);
-        let delete = command("kubectl delete pod", pods);
-        let controller = self.inventory.controllers.get(&ObjectKey::new(self.namespace, workload));
-        let mut remaining =
-            pods.iter().filter_map(|name| self.pods.get(*name)).filter(|pod| !pod.terminating).peekable();
-        match (controller, kind) {
-            _ if remaining.peek().is_none() => (Action::InProgress, None, String::new()),
-            (Some(controller), _) if controller.obstacle.is_some() => {
-                (Action::Manual, controller.obstacle, delete)
+        let delete = command("kubectl delete pod", &names);
+        let mut remaining = pods.values().filter(|pod| !pod.terminating).peekable();
+        match self.inventory.controllers.get(workload) {
+            _ if remaining.peek().is_none() => (Action::InProgress, None, None),
+            Some(controller) if controller.obstacle.is_some() => {
+                (Action::Manual, controller.obstacle, Some(delete))
             }
-            (Some(controller), _) if remaining.all(|pod| pod.restarted_at != controller.restarted_at) => {
-                (Action::InProgress, None, String::new())
+            Some(controller) if remaining.all(|pod| pod.restarted_at != controller.restarted_at) => {
+                (Action::InProgress, None, None)
             }
-            (Some(_), _) => (Action::WouldRestart, None, rollout),
-            (None, "Deployment" | "StatefulSet" | "DaemonSet") => {
-                (Action::Manual, Some("it cannot be read"), rollout)
+            Some(_) => (Action::WouldRestart, None, Some(rollout)),
+            None if [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS].iter().any(|it| it.kind == kind) => {
+                (Action::Manual, Some("it cannot be read"), Some(rollout))
             }
-            (None, "Pod") => {
-                let get = command("kubectl get pod", &[pods[0], "-o", "yaml"]);
+            None if kind == PODS.kind => {
+                let get = command("kubectl get pod", &[names[0], "-o", "yaml"]);
                 let replace = command("kubectl replace", &["--force", "-f", "-"]);
-                (Action::Manual, Some("it has no controller"), format!("{get} | {replace}"))
+                (Action::Manual, Some("it has no controller"), Some(format!("{get} | {replace}")))
             }
-            (None, _) => (Action::Manual, Some("this kind has no rolling restart"), delete),
+            None => (Action::Manual, Some("this kind has no rolling restart"), Some(delete)),
         }
     }
+}
+
+fn pods<'a>(holders: &[&Holder<'a>]) -> BTreeMap<&'a str, &'a Pod> {
+    holders.iter().map(|holder| (holder.pod.name.as_str(), holder.pod)).collect()
 }

@@ -3,10 +3,11 @@
 mod dr;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_runtime::clock::SystemClock;
-use coffer_trace::gather::{self, Ask};
+use coffer_trace::{Options, Severity, State, Trace, UseKind, gather};
 use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
 use k8s_openapi::ByteString;
@@ -134,7 +135,7 @@ async fn story(
     show.line(&format!("{}  holds it, {seconds:.1} s after the start", file.display()))?;
 
     show.step("The stored copy is encrypted")?;
-    let copy = life(client, Ask::Nobody).await?.at_rest;
+    let copy = trace(client, None).await?.life.at_rest;
     match copy {
         coffer_trace::AtRest::Encrypted { provider, key, stale: false, .. } => {
             show.line(&format!(
@@ -160,8 +161,8 @@ async fn story(
 
     show.step("Who has the new value, and who still has the old one?")?;
     wait_for_stale_environment(client, clock).await?;
-    let life = life(client, Ask::Source(crate::environment::proxies().into())).await?;
-    let text = crate::print::trace::render(&life, clock.now(), show.paint);
+    let report = trace(client, Some(crate::environment::proxies())).await?;
+    let text = crate::print::trace::render(&report, clock.now(), show.paint);
     for line in text.lines() {
         show.line(line)?;
     }
@@ -307,8 +308,18 @@ fn refused(what: &str, error: &kube::Error) -> Failure {
     }
 }
 
-async fn life(client: &Client, ask: Ask) -> Result<coffer_trace::Life, Failure> {
-    gather::life(client, NAMESPACE, "db", ask).await.map_err(|error| refused("tracing the Secret", &error))
+/// Traces the demo's Secret. With `proxies`, its source is read too.
+async fn trace(client: &Client, proxies: Option<coffer_http::Proxies>) -> Result<Trace, Failure> {
+    let mut options = Options::new(Arc::new(SystemClock::new()));
+    if let Some(proxies) = proxies {
+        options = options.with_source(proxies);
+    }
+    let traces = gather::report(client, NAMESPACE, &["db".to_owned()], &options).await;
+    Ok(traces.map_err(|error| refused("tracing the Secret", &error))?.items.remove(0))
+}
+
+fn first_problem(report: &Trace) -> String {
+    report.life.findings_of(Severity::Problem).next().map(ToString::to_string).unwrap_or_default()
 }
 
 /// An ExternalSecret that is created earlier fails its first sync.
@@ -338,11 +349,11 @@ async fn file_path(client: &Client, uid: &str, clock: &SystemClock) -> Result<Pa
     let mut last = String::new();
     let until = clock.monotonic() + STEP_LIMIT;
     while clock.monotonic() < until {
-        let life = life(client, Ask::Nobody).await?;
-        if let Some(consumer) = life.consumers.iter().find(|consumer| consumer.path.contains(uid)) {
+        let report = trace(client, None).await?;
+        if let Some(consumer) = report.life.consumers.iter().find(|consumer| consumer.path.contains(uid)) {
             return Ok(Path::new(&consumer.path).join("password"));
         }
-        last = life.broken.first().cloned().unwrap_or_default();
+        last = first_problem(&report);
         clock.sleep(LOOK).await;
     }
     Err(too_slow("the node to take the pod", &last))
@@ -362,20 +373,13 @@ async fn wait_for_content(file: &Path, expected: &str, clock: &SystemClock) -> R
 async fn wait_for_stale_environment(client: &Client, clock: &SystemClock) -> Result<(), Failure> {
     let until = clock.monotonic() + STEP_LIMIT;
     loop {
-        let life = life(client, Ask::Nobody).await?;
-        let state = |kind: &str| {
-            life.consumers.iter().find(|consumer| consumer.kind == kind).map(|found| found.state)
-        };
-        if state("file") == Some(coffer_trace::State::Current)
-            && state("environment") == Some(coffer_trace::State::Stale)
-        {
+        let report = trace(client, None).await?;
+        let state = |kind| report.consumers_of(kind).next().map(|found| found.state);
+        if state(UseKind::File) == Some(State::Current) && state(UseKind::Environment) == Some(State::Stale) {
             return Ok(());
         }
         if clock.monotonic() >= until {
-            return Err(too_slow(
-                "the node to report its consumers",
-                life.broken.first().map_or("", String::as_str),
-            ));
+            return Err(too_slow("the node to report its consumers", &first_problem(&report)));
         }
         clock.sleep(LOOK).await;
     }

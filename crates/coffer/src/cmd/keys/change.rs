@@ -7,7 +7,7 @@ use coffer_runtime::random::SystemRandom;
 use coffer_types::time::Clock;
 use serde_json::json;
 
-use super::cluster::{Cluster, exit_code, paused};
+use super::cluster::{Cluster, paused};
 use super::serve::is_embedded;
 use crate::cli::Output;
 use crate::cli::rotation::{Approve, Change, Pause, Rollback, Rotate, Wait};
@@ -171,7 +171,7 @@ async fn conclude(
     let report =
         if flags.wait { cluster.wait(flags.timeout, request).await? } else { cluster.report().await? };
     print::status(cluster.global, &report, cluster.clock.now())?;
-    Ok(if flags.wait { exit_code(&report, cluster.clock.now()) } else { Exit::Done })
+    Ok(if flags.wait { report.health(cluster.clock.now()).into() } else { Exit::Done })
 }
 
 #[cfg(test)]

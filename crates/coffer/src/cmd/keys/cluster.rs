@@ -7,7 +7,7 @@ use coffer_keys::rotation::control::Request;
 use coffer_keys::rotation::report::{self, Phase, Report};
 use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
-use coffer_types::time::{Clock, Timestamp};
+use coffer_types::time::Clock;
 
 use crate::cli::Global;
 use crate::cli::rotation::Wait;
@@ -85,7 +85,7 @@ impl<'a> Cluster<'a> {
             report = self.wait(flags.timeout, None).await?;
         }
         print::status(self.global, &report, self.clock.now())?;
-        Ok(exit_code(&report, self.clock.now()))
+        Ok(report.health(self.clock.now()).into())
     }
 
     /// Shows the progress until the manager has finished `request` and all other work.
@@ -181,17 +181,6 @@ fn undetermined(doubt: Option<&str>) -> Failure {
         None => ("no key manager responds", "start one with: coffer keys run"),
     };
     Failure { exit: Exit::Undetermined, ..Failure::problem(message) }.next(next)
-}
-
-/// The result of `coffer keys status`.
-pub(in crate::cmd) fn exit_code(report: &Report, now: Timestamp) -> Exit {
-    let has = |status: &str| report.conditions.iter().any(|condition| condition.status == status);
-    let unknown = has("Unknown") || report.phase == Phase::Pending || !report.is_current(now);
-    match (has("False"), unknown) {
-        (true, _) => Exit::Problem,
-        (false, true) => Exit::Undetermined,
-        (false, false) => Exit::Done,
-    }
 }
 
 /// Whether an idle manager lacks evidence that usually arrives within seconds.

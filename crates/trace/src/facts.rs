@@ -1,0 +1,110 @@
+//! The typed evidence about one Secret, and the one place where it becomes a report. Pure.
+//!
+//! The report types describe objects and kinds as strings. Decisions use the types here instead.
+
+use coffer_runtime::api::ObjectKey;
+use serde::Serialize;
+
+use crate::cluster::references::Referrer;
+use crate::consumers::Holder;
+use crate::copies::OtherCopy;
+use crate::judge::Conclusion;
+use crate::restart::Decision;
+use crate::secret::Owner;
+use crate::source::External;
+use crate::{AtRest, Consumer, Life, Search, SecretFacts, Severity, Source, UseKind, Verdict};
+
+/// Everything that was gathered about one Secret.
+#[derive(Default)]
+pub(crate) struct Facts<'a> {
+    pub(crate) secret: Option<SecretFacts>,
+    pub(crate) owner: Option<Owner>,
+    /// The ExternalSecrets that write it, its owner first.
+    pub(crate) sources: Vec<(&'a External, Source)>,
+    pub(crate) at_rest: AtRest,
+    pub(crate) holders: Vec<Holder<'a>>,
+    /// One for each workload of `holders`, in the order of the workloads.
+    pub(crate) decisions: Vec<Decision<'a>>,
+    pub(crate) referrers: Vec<Referrer<'a>>,
+    pub(crate) copies: Vec<OtherCopy>,
+    pub(crate) searched: Vec<Search>,
+    /// The gaps that were noticed while gathering.
+    pub(crate) not_checked: Vec<String>,
+}
+
+/// The report on one Secret: a [`Life`], and the typed facts for which that has no field.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct Trace {
+    /// The documented fields of the report.
+    #[serde(flatten)]
+    pub life: Life,
+    /// The kind of each item of `life.consumers`.
+    #[serde(skip)]
+    kinds: Vec<UseKind>,
+    #[serde(skip)]
+    exec_attempted: bool,
+}
+
+impl Trace {
+    pub(crate) fn new(key: &ObjectKey, facts: Facts<'_>, conclusion: Conclusion) -> Self {
+        let Conclusion { findings, not_checked, verdict, summary } = conclusion;
+        let lines = |severity: Severity| {
+            findings.iter().filter(|it| it.severity == severity).map(ToString::to_string).collect()
+        };
+        let kinds = facts.holders.iter().map(|holder| holder.kind).collect();
+        let exec_attempted = facts.holders.iter().any(|holder| holder.exec_attempted);
+        let mut sources = facts.sources.into_iter().map(|(_, source)| source);
+        #[expect(deprecated, reason = "released fields stay filled")]
+        let life = Life {
+            namespace: key.namespace.clone(),
+            name: key.name.clone(),
+            secret: facts.secret,
+            source: sources.next(),
+            other_sources: sources.collect(),
+            owner: facts.owner.map(|owner| owner.object.to_string()).unwrap_or_default(),
+            at_rest: facts.at_rest,
+            consumers: facts.holders.into_iter().map(|holder| holder.consumer).collect(),
+            broken: lines(Severity::Problem),
+            undetermined: lines(Severity::Undetermined),
+            warnings: lines(Severity::Warning),
+            findings,
+            not_checked,
+            workloads: facts.decisions.into_iter().map(Into::into).collect(),
+            references: facts.referrers.iter().map(Into::into).collect(),
+            copies: facts.copies.into_iter().map(Into::into).collect(),
+            searched: facts.searched,
+            verdict,
+            summary,
+        };
+        Self { life, kinds, exec_attempted }
+    }
+
+    /// The consumers that use the Secret in this way.
+    pub fn consumers_of(&self, kind: UseKind) -> impl Iterator<Item = &Consumer> {
+        let consumers = self.life.consumers.iter().zip(&self.kinds);
+        consumers.filter(move |(_, found)| **found == kind).map(|(consumer, _)| consumer)
+    }
+
+    /// Whether a consumer is unknown or possibly stale, and no attempt was made to read a container.
+    pub fn needs_verification(&self) -> bool {
+        !self.exec_attempted
+            && self.life.consumers.iter().any(|it| !it.certain && it.verdict != Verdict::Current)
+    }
+}
+
+/// The reports on several Secrets.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct Traces {
+    /// The worst verdict, or current if there are no Secrets.
+    pub verdict: Verdict,
+    /// One report for each Secret.
+    pub items: Vec<Trace>,
+}
+
+impl Traces {
+    pub(crate) fn new(items: Vec<Trace>) -> Self {
+        Self { verdict: items.iter().map(|it| it.life.verdict).max().unwrap_or(Verdict::Current), items }
+    }
+}

@@ -1,0 +1,61 @@
+//! Repeats a trace or an overview until everything is current.
+
+use std::time::Duration;
+
+use coffer_types::time::Clock;
+
+use crate::{Overview, Traces, Verdict};
+
+/// The pause grows by a second after each attempt, up to this time.
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+
+/// The result of one attempt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Progress {
+    /// The report's verdict.
+    pub verdict: Verdict,
+    /// A description of the first thing that is not current.
+    pub obstacle: String,
+}
+
+impl From<&Traces> for Progress {
+    fn from(traces: &Traces) -> Self {
+        let obstacle = traces.items.iter().find_map(|trace| trace.life.obstacle());
+        Self { verdict: traces.verdict, obstacle: obstacle.map(ToString::to_string).unwrap_or_default() }
+    }
+}
+
+impl From<&Overview> for Progress {
+    fn from(overview: &Overview) -> Self {
+        Self { verdict: overview.verdict, obstacle: overview.summary.clone() }
+    }
+}
+
+/// Runs `attempt` until its verdict is current, and passes each new obstacle to `notify`. It has no deadline:
+/// drop the future to end it.
+///
+/// # Errors
+/// If the first attempt fails. A later error is an obstacle, whose text comes from `describe`.
+pub async fn until_current<E>(
+    clock: &dyn Clock,
+    mut attempt: impl AsyncFnMut() -> Result<Progress, E>,
+    describe: impl Fn(E) -> String,
+    mut notify: impl FnMut(&str),
+) -> Result<(), E> {
+    let (mut pause, mut notified) = (Duration::ZERO, String::new());
+    loop {
+        let obstacle = match attempt().await {
+            Ok(progress) if progress.verdict == Verdict::Current => return Ok(()),
+            Ok(progress) => progress.obstacle,
+            Err(error) if pause.is_zero() => return Err(error),
+            Err(error) => describe(error),
+        };
+        if obstacle != notified {
+            notify(&obstacle);
+            notified = obstacle;
+        }
+        pause = LONGEST_PAUSE.min(pause + Duration::from_secs(1));
+        clock.sleep(pause).await;
+    }
+}

@@ -1,6 +1,7 @@
 //! `cargo xtask bench`: us and a peer side by side in one run, or us against a limit.
 
 use std::io::{BufRead, BufReader};
+use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -32,10 +33,7 @@ pub(crate) fn store() -> anyhow::Result<()> {
 }
 
 /// Replication between two etcds, compared with `etcdctl make-mirror`.
-pub(crate) fn sync(sizes: &[&str]) -> anyhow::Result<()> {
-    if let Some(size) = sizes.iter().find(|size| size.parse::<std::num::NonZeroU32>().is_err()) {
-        anyhow::bail!("{size:?} is not a number of keys");
-    }
+pub(crate) fn sync(sizes: &[NonZeroU32]) -> anyhow::Result<()> {
     install(&["etcd", "etcdctl"])?;
     measure_with("sync", sizes)
 }
@@ -53,10 +51,7 @@ pub(crate) fn admission() -> anyhow::Result<()> {
 }
 
 /// A tenant's reads under many bindings and a cached webhook, compared with kube-apiserver.
-pub(crate) fn authorization(bindings: &str) -> anyhow::Result<()> {
-    bindings
-        .parse::<std::num::NonZeroU32>()
-        .with_context(|| format!("{bindings:?} is not a number of bindings"))?;
+pub(crate) fn authorization(bindings: NonZeroU32) -> anyhow::Result<()> {
     install(&["etcd", "kube-apiserver", "kubectl", "load"])?;
     measure_process("authorization", &[bindings])
 }
@@ -83,11 +78,7 @@ pub(crate) fn audit() -> anyhow::Result<()> {
 }
 
 /// The first sync of many ExternalSecrets beside the External Secrets Operator.
-pub(crate) fn operator(sizes: &[&str]) -> anyhow::Result<()> {
-    for size in sizes {
-        size.parse::<std::num::NonZeroU32>()
-            .with_context(|| format!("{size:?} is not a number of objects"))?;
-    }
+pub(crate) fn operator(sizes: &[NonZeroU32]) -> anyhow::Result<()> {
     install_eso()?;
     install(&["etcd", "kube-apiserver", "kubectl"])?;
     measure_process("operator", sizes)
@@ -99,10 +90,10 @@ pub(crate) fn binary() -> anyhow::Result<PathBuf> {
 }
 
 /// Runs a benchmark that only starts and observes processes, and so needs no optimized build itself.
-fn measure_process(name: &str, arguments: &[&str]) -> anyhow::Result<()> {
+fn measure_process(name: &str, sizes: &[NonZeroU32]) -> anyhow::Result<()> {
     run(linting_cargo()
         .args(["test", "--workspace", "--all-features", "--bench", name, "--", name])
-        .args(arguments)
+        .args(sizes.iter().map(ToString::to_string))
         .env(BINARY, binary()?)
         .env("COFFER_PEERS", cache()?))
 }
@@ -111,7 +102,7 @@ fn measure(name: &str) -> anyhow::Result<()> {
     measure_with(name, &[])
 }
 
-fn measure_with(name: &str, arguments: &[&str]) -> anyhow::Result<()> {
+fn measure_with(name: &str, sizes: &[NonZeroU32]) -> anyhow::Result<()> {
     run(cargo()
         .args([
             "bench",
@@ -125,7 +116,7 @@ fn measure_with(name: &str, arguments: &[&str]) -> anyhow::Result<()> {
             "--",
             name,
         ])
-        .args(arguments)
+        .args(sizes.iter().map(ToString::to_string))
         .env("COFFER_PEERS", cache()?))
 }
 

@@ -98,18 +98,31 @@ pub(crate) struct Cluster {
     coffer: PathBuf,
 }
 
-/// `cargo xtask cluster [--coffer-server] [--coffer-node] [--node-config LINES] -- COMMAND`.
-pub(crate) fn task(mut arguments: &[&str]) -> anyhow::Result<()> {
-    let mut setup = Setup { server: Maker::Upstream, node: Maker::Upstream, node_config: "" };
-    loop {
-        match arguments {
-            ["--coffer-server", rest @ ..] => (setup.server, arguments) = (Maker::Coffer, rest),
-            ["--coffer-node", rest @ ..] => (setup.node, arguments) = (Maker::Coffer, rest),
-            ["--node-config", lines, rest @ ..] => (setup.node_config, arguments) = (*lines, rest),
-            ["--", command @ ..] if !command.is_empty() => return Cluster::start(setup)?.supervise(command),
-            _ => anyhow::bail!("expected options, then -- COMMAND"),
-        }
-    }
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    /// Run Coffer's API server instead of kube-apiserver
+    #[arg(long)]
+    coffer_server: bool,
+    /// Run Coffer's node instead of the kubelet
+    #[arg(long)]
+    coffer_node: bool,
+    /// More lines of the KubeletConfiguration
+    #[arg(long, value_name = "LINES", allow_hyphen_values = true)]
+    node_config: Option<String>,
+    /// The program and its arguments
+    #[arg(last = true, required = true)]
+    command: Vec<String>,
+}
+
+/// `cargo xtask cluster`.
+pub(crate) fn task(arguments: &Arguments) -> anyhow::Result<()> {
+    let maker = |is_coffer| if is_coffer { Maker::Coffer } else { Maker::Upstream };
+    let setup = Setup {
+        server: maker(arguments.coffer_server),
+        node: maker(arguments.coffer_node),
+        node_config: arguments.node_config.as_deref().unwrap_or_default(),
+    };
+    Cluster::start(setup)?.supervise(&Vec::from_iter(arguments.command.iter().map(String::as_str)))
 }
 
 impl Cluster {

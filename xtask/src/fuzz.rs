@@ -16,9 +16,6 @@ use anyhow::Context;
 
 use crate::peers::{cargo, root};
 
-/// Seconds of each target when nothing else is said.
-pub(crate) const SECONDS: u32 = 20;
-
 /// Limits of one input: seconds, MiB of memory, bytes. An input takes milliseconds; these are for
 /// what grows without bound.
 const TIME: u32 = 20;

@@ -1,6 +1,7 @@
 //! `cargo xtask conformance keys`, `dr` and `upgrade`.
 
 use anyhow::Context as _;
+use clap::ValueEnum;
 
 use crate::binaries::Suite;
 use crate::peers::install;
@@ -18,39 +19,39 @@ const MEMBERS: &str = "dr::members::";
 const UPGRADE: &str = "dr::upgrade::";
 
 /// Key rotation: the simulation, a migration of 10,000 Secrets, and kube-apiserver with its reload period.
-pub(crate) fn rotation(arguments: &[&str]) -> anyhow::Result<()> {
-    let choice = Choice::parse(arguments, &["simulation", "migration", "kube-apiserver"], &[NEWEST, OLDEST])?;
+pub(crate) fn rotation(choice: &Choice<RotationPart>) -> anyhow::Result<()> {
     let suite = |filter| {
         install(&["etcd", "etcdctl", "kubectl"])?;
         anyhow::Ok(Suite::new("coffer/peers", &[filter])?.env("COFFER_FULL_ROTATION", 1))
     };
-    if choice.has("simulation") {
+    if choice.has(RotationPart::Simulation) {
         Suite::new("keys/it", &["rotation::"])?.env("COFFER_SEEDS", choice.seeds).run()?;
     }
-    if choice.has("migration") {
+    if choice.has(RotationPart::Migration) {
         suite(MIGRATION)?.run()?;
     }
-    for version in choice.versions.iter().filter(|_| choice.has("kube-apiserver")) {
+    for version in
+        choice.versions(&[NEWEST, OLDEST]).into_iter().filter(|_| choice.has(RotationPart::KubeApiserver))
+    {
         with_kubernetes(suite("rotation::")?, version, &["kube-apiserver"])?.skip(&[MIGRATION]).run()?;
     }
     Ok(())
 }
 
 /// The replicator's simulation and 100,000 random operations, then the runbooks on two sites of each server.
-pub(crate) fn dr(arguments: &[&str]) -> anyhow::Result<()> {
-    let choice = Choice::parse(arguments, &["simulation", "coffer", "kube-apiserver"], &[PACKAGED])?;
+pub(crate) fn dr(choice: &Choice<DrPart>) -> anyhow::Result<()> {
     let suite = |server| {
         install(&["etcd", "etcdctl", "kubectl"])?;
         anyhow::Ok(Suite::new("coffer/peers", &["dr::"])?.env("COFFER_DR_SERVER", server).skip(&[UPGRADE]))
     };
-    if choice.has("simulation") {
+    if choice.has(DrPart::Simulation) {
         let suite = Suite::new("keys/it", &["sync::"])?;
         suite.env("COFFER_SEEDS", choice.seeds).env("COFFER_SYNC_OPERATIONS", 100_000).run()?;
     }
-    if choice.has("coffer") {
+    if choice.has(DrPart::Coffer) {
         suite("coffer")?.skip(&[VOLUMES]).run()?;
     }
-    for version in choice.versions.iter().filter(|_| choice.has("kube-apiserver")) {
+    for version in choice.versions(&[PACKAGED]).into_iter().filter(|_| choice.has(DrPart::KubeApiserver)) {
         // The two long tests mostly wait, and a third thread runs the short ones meanwhile.
         let suite = suite("kube-apiserver")?.skip(&[MEMBERS]).env("RUST_TEST_THREADS", 3);
         with_kubernetes(suite, version, &["kube-apiserver", "kube-controller-manager"])?.run()?;
@@ -79,57 +80,65 @@ fn with_kubernetes(suite: Suite, version: &str, programs: &[&str]) -> anyhow::Re
     Ok(suite.env("COFFER_KUBERNETES", version))
 }
 
-/// What a task runs.
-#[derive(Debug, PartialEq)]
-struct Choice<'a> {
-    parts: Vec<&'a str>,
-    versions: Vec<&'a str>,
-    seeds: u32,
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+pub(crate) enum RotationPart {
+    Simulation,
+    Migration,
+    KubeApiserver,
 }
 
-impl<'a> Choice<'a> {
-    /// Without arguments, the choice is all `parts` and `versions`.
-    fn parse(arguments: &[&'a str], parts: &[&'a str], versions: &[&'a str]) -> anyhow::Result<Self> {
-        let mut choice = Self { parts: Vec::new(), versions: versions.to_vec(), seeds: 10_000 };
-        let mut arguments = arguments.iter().copied();
-        while let Some(argument) = arguments.next() {
-            match argument {
-                "--seeds" => {
-                    choice.seeds = crate::number(arguments.next().context("--seeds needs a number")?)?
-                }
-                "--kubernetes" => match arguments.next() {
-                    Some(version @ (OLDEST | PACKAGED | NEWEST)) => choice.versions = vec![version],
-                    _ => anyhow::bail!("--kubernetes needs {OLDEST}, {PACKAGED} or {NEWEST}"),
-                },
-                part if parts.contains(&part) => choice.parts.push(part),
-                other => anyhow::bail!("unknown argument {other}; the parts are {}", parts.join(", ")),
-            }
-        }
-        if choice.parts.is_empty() {
-            choice.parts = parts.to_vec();
-        }
-        Ok(choice)
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+pub(crate) enum DrPart {
+    Simulation,
+    Coffer,
+    KubeApiserver,
+}
+
+/// What a task runs.
+#[derive(clap::Args)]
+pub(crate) struct Choice<Part: ValueEnum + Send + Sync + 'static> {
+    /// Defaults to all
+    #[arg(value_enum)]
+    parts: Vec<Part>,
+    /// How many seeds the simulation runs
+    #[arg(long, default_value_t = 10_000)]
+    seeds: u32,
+    /// Run only this version of kube-apiserver
+    #[arg(long, value_name = "VERSION", value_parser = [OLDEST, PACKAGED, NEWEST])]
+    kubernetes: Option<String>,
+}
+
+impl<Part: ValueEnum + PartialEq + Send + Sync> Choice<Part> {
+    fn has(&self, part: Part) -> bool {
+        self.parts.is_empty() || self.parts.contains(&part)
     }
 
-    fn has(&self, part: &str) -> bool {
-        self.parts.contains(&part)
+    fn versions<'a>(&'a self, defaults: &[&'a str]) -> Vec<&'a str> {
+        self.kubernetes.as_deref().map_or_else(|| defaults.to_vec(), |version| vec![version])
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser as _;
+
     use super::*;
+    use crate::tasks::{Conformance, Task};
 
     #[test]
-    fn arguments_narrow_a_task_and_unknown_ones_are_rejected() {
-        let parse = |line: &'static str| {
-            Choice::parse(&Vec::from_iter(line.split_whitespace()), &["a", "b"], &[NEWEST, OLDEST]).ok()
-        };
-        let choice = |parts, versions, seeds| Some(Choice { parts, versions, seeds });
-        assert_eq!(parse(""), choice(vec!["a", "b"], vec![NEWEST, OLDEST], 10_000));
-        assert_eq!(parse("--seeds 5 b --kubernetes 1.30"), choice(vec!["b"], vec![OLDEST], 5));
-        for line in ["c", "--seeds", "--seeds many", "--kubernetes", "--kubernetes 1.2"] {
-            assert_eq!(parse(line), None, "{line}");
+    fn arguments_narrow_a_task() {
+        for (line, parts, versions, seeds) in [
+            ("", [true, true], &[NEWEST, OLDEST][..], 10_000),
+            ("--seeds 5 migration --kubernetes 1.30", [false, true], &[OLDEST], 5),
+        ] {
+            let task = Task::try_parse_from(format!("xtask conformance keys {line}").split_whitespace());
+            let Ok(Task::Conformance(Conformance::Keys(choice))) = task else { panic!("{line}") };
+            assert_eq!(
+                [RotationPart::Simulation, RotationPart::Migration].map(|part| choice.has(part)),
+                parts
+            );
+            assert_eq!(choice.versions(&[NEWEST, OLDEST]), versions);
+            assert_eq!(choice.seeds, seeds);
         }
     }
 }

@@ -13,13 +13,7 @@ pub(crate) fn conformance(focus: Option<&str>) -> anyhow::Result<()> {
 }
 
 /// Runs Kubernetes' specs on Secrets and service accounts with Coffer's node, on one API server or on both.
-pub(crate) fn coffer_node(servers: &[&str]) -> anyhow::Result<()> {
-    let servers: &[Maker] = match servers {
-        [] => &[Maker::Upstream, Maker::Coffer],
-        ["kube-apiserver"] => &[Maker::Upstream],
-        ["coffer"] => &[Maker::Coffer],
-        _ => anyhow::bail!("expected kube-apiserver or coffer"),
-    };
+pub(crate) fn coffer_node(servers: &[Maker]) -> anyhow::Result<()> {
     let focus = expressions("secrets.focus")?;
     servers
         .iter()

@@ -1,5 +1,6 @@
 //! `cargo xtask conformance trace` and `cargo xtask bench trace`. The scripts are in `peers/trace`.
 
+use std::num::NonZeroU32;
 use std::process::Command;
 
 use crate::cluster::{Cluster, Maker, Setup};
@@ -13,7 +14,7 @@ pub(crate) fn conformance() -> anyhow::Result<()> {
 }
 
 /// Compares `trace -A` with kubectl, with so many Secrets and as many pods.
-pub(crate) fn bench(sizes: &[&str]) -> anyhow::Result<()> {
+pub(crate) fn bench(sizes: &[NonZeroU32]) -> anyhow::Result<()> {
     install(&["etcd", "kube-apiserver", "kubectl"])?;
     let coffer = crate::bench::binary()?;
     let directory = tempfile::tempdir()?;
@@ -21,7 +22,7 @@ pub(crate) fn bench(sizes: &[&str]) -> anyhow::Result<()> {
     run(Command::new("python3")
         .args([root().join("peers/trace/bench.py"), coffer, program("kubectl")?, plane.pki.path("")])
         .arg(plane.port.to_string())
-        .args(sizes)
+        .args(sizes.iter().map(ToString::to_string))
         .env("KUBECONFIG", &plane.kubeconfig)
         .env("KUBECACHEDIR", directory.path().join("cache")))
 }

@@ -5,29 +5,35 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::Context as _;
+use clap::ValueEnum;
 
 use super::{Release, VERSION, archive, stem, time};
 use crate::cluster::{Cluster, Maker, Setup};
 use crate::control_plane::{BINARY, target_directory};
 use crate::peers::{cache, cargo, install, root, run, stdout};
 
-/// A check, which gets an empty directory outside the checkout.
-type Part = fn(&Path) -> anyhow::Result<()>;
+#[derive(Debug, Clone, Copy, PartialEq, ValueEnum)]
+pub(crate) enum Part {
+    Archive,
+    Image,
+    Install,
+    Crates,
+}
 
-const PARTS: [(&str, Part); 4] =
-    [("archive", unpacked_archive), ("image", container), ("install", git_install), ("crates", crates)];
-
-/// Runs the named parts, or all.
-pub(crate) fn conformance(parts: &[&str]) -> anyhow::Result<()> {
-    let names = PARTS.map(|(name, _)| name);
-    if let Some(unknown) = parts.iter().find(|part| !names.contains(part)) {
-        anyhow::bail!("there is no part {unknown}; there are: {}", names.join(", "));
-    }
-    for (name, part) in PARTS.iter().filter(|(name, _)| parts.is_empty() || parts.contains(name)) {
+/// Runs the named parts, or all. Each gets an empty directory outside the checkout.
+pub(crate) fn conformance(parts: &[Part]) -> anyhow::Result<()> {
+    for part in Part::value_variants().iter().filter(|part| parts.is_empty() || parts.contains(part)) {
+        let name = format!("{part:?}").to_lowercase();
+        let check = match part {
+            Part::Archive => unpacked_archive,
+            Part::Image => container,
+            Part::Install => git_install,
+            Part::Crates => crates,
+        };
         let directory = tempfile::tempdir()?;
         anyhow::ensure!(!directory.path().starts_with(root()), "TMPDIR must be outside the checkout");
         let started = std::time::Instant::now();
-        part(directory.path()).with_context(|| format!("packages: {name}"))?;
+        check(directory.path()).with_context(|| format!("packages: {name}"))?;
         println!("packages: {name} passed in {} s", started.elapsed().as_secs());
     }
     Ok(())

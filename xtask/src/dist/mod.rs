@@ -14,7 +14,7 @@ use std::process::Command;
 use anyhow::Context as _;
 use serde_json::Value;
 
-pub(crate) use self::conformance::conformance;
+pub(crate) use self::conformance::{Part, conformance};
 use self::tree::{Tree, gzip, read};
 use crate::control_plane::target_directory;
 use crate::peers::{cargo, root, run, stdout};
@@ -23,22 +23,25 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The features of the packaged binary.
 pub(crate) const FEATURES: &str = "all-providers,pkcs11";
 
-/// `cargo xtask dist [--binary FILE] [--out DIRECTORY | --image-root DIRECTORY]`.
-pub(crate) fn task(mut arguments: &[&str]) -> anyhow::Result<()> {
-    let (mut binary, mut out, mut image_root) = (None, None, None);
-    while let [option, rest @ ..] = arguments {
-        let slot = match *option {
-            "--binary" => &mut binary,
-            "--out" => &mut out,
-            "--image-root" => &mut image_root,
-            _ => anyhow::bail!("unknown option {option}; expected --binary, --out or --image-root"),
-        };
-        let (path, rest) = rest.split_first().with_context(|| format!("{option} needs a path"))?;
-        (*slot, arguments) = (Some(std::path::absolute(path)?), rest);
-    }
-    match (out, image_root) {
-        (Some(_), Some(_)) => anyhow::bail!("--out and --image-root exclude each other"),
-        (None, Some(directory)) => {
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    /// Package this executable instead of building one
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+    /// Where the packages go; defaults to `packages` in the target directory
+    #[arg(long, value_name = "DIRECTORY")]
+    out: Option<PathBuf>,
+    /// Write only the image's files, into this new directory
+    #[arg(long, value_name = "DIRECTORY", conflicts_with = "out")]
+    image_root: Option<PathBuf>,
+}
+
+/// `cargo xtask dist`.
+pub(crate) fn task(arguments: Arguments) -> anyhow::Result<()> {
+    let absolute = |path: Option<PathBuf>| path.map(std::path::absolute).transpose();
+    let binary = absolute(arguments.binary)?;
+    match (absolute(arguments.out)?, absolute(arguments.image_root)?) {
+        (_, Some(directory)) => {
             anyhow::ensure!(!directory.exists(), "{} exists; name a new directory", directory.display());
             let release = Release::new(binary, time()?)?;
             release.image_files()?.unpack(&directory, release.time)

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::tree::{Tree, sha256};
-use super::{VERSION, archive, check_complete, image, sbom, task};
+use super::{Arguments, VERSION, archive, check_complete, image, sbom, task};
 
 const TIME: Timestamp = Timestamp::constant(1_700_000_000, 0);
 
@@ -194,18 +194,11 @@ fn only_a_complete_binary_of_this_version_is_packaged() {
 }
 
 #[test]
-fn wrong_options_fail_before_the_build() {
+fn an_existing_image_root_fails_before_the_build() {
     let directory = tempfile::tempdir().unwrap();
-    let existing = directory.path().to_str().unwrap();
-    for (arguments, expected) in [
-        (&["--binary"][..], "--binary needs a path"),
-        (&["--tag", "x"], "unknown option --tag"),
-        (&["--out", existing, "--image-root", existing], "exclude each other"),
-        (&["--image-root", existing], "name a new directory"),
-    ] {
-        let error = task(arguments).unwrap_err();
-        assert!(error.to_string().contains(expected), "{error}");
-    }
+    let error =
+        task(Arguments { binary: None, out: None, image_root: Some(directory.path().into()) }).unwrap_err();
+    assert!(error.to_string().contains("name a new directory"), "{error}");
 }
 
 #[test]

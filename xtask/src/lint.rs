@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::files;
+use crate::generate::upstream;
 use crate::peers::{cache, install, root, run, stdout};
-use crate::{files, generate};
 
 const EXEMPT: &str = include_str!("../lint-exempt.txt");
 
@@ -60,13 +61,13 @@ fn go(files: &[PathBuf]) -> anyhow::Result<()> {
     if files.is_empty() {
         return Ok(());
     }
-    let go = generate::go()?;
+    let go = upstream::go()?;
     let toolchain = stdout(Command::new(&go).args(["env", "GOROOT"]))?;
     let unformatted =
         stdout(Command::new(Path::new(toolchain.trim()).join("bin/gofmt")).arg("-l").args(files))?;
     anyhow::ensure!(unformatted.is_empty(), "run gofmt -w on:\n{unformatted}");
     for package in files.iter().filter_map(|file| file.parent()).collect::<BTreeSet<_>>() {
-        run(generate::go_command(&go, package, "vet").arg("."))?;
+        run(upstream::go_command(&go, package, "vet").arg("."))?;
     }
     Ok(())
 }

@@ -34,11 +34,14 @@ pub(crate) enum Task {
     Deny,
     /// Lint and type-check Python, Go and JavaScript
     Lint,
-    /// Regenerate the generated files
+    /// Regenerate the CRDs, the plain manifests, the generated pages, and the output of changed Go generators
     Generate {
         /// Fail if a file is stale instead of rewriting it
         #[arg(long)]
         check: bool,
+        /// Run only the Go generators, which need upstream's sources
+        #[arg(long)]
+        upstream: bool,
     },
     /// Install peers
     Peers {
@@ -258,8 +261,12 @@ impl Task {
             Self::CheckDocs => citations::check(),
             Self::Deny => deny::check(),
             Self::Lint => lint::check(),
-            Self::Generate { check: true } => generate::check(),
-            Self::Generate { check: false } => generate::write(),
+            Self::Generate { check, upstream } => match (check, upstream) {
+                (false, false) => generate::write(),
+                (true, false) => generate::check(),
+                (false, true) => generate::upstream::write(),
+                (true, true) => generate::upstream::check(),
+            },
             Self::Peers { names } => peers::install(&borrow(&names)),
             Self::Cluster(arguments) => cluster::task(&arguments),
             Self::Fuzz { targets, seconds, input } => match (targets.as_slice(), input) {

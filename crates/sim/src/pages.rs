@@ -16,5 +16,5 @@ pub fn assert_current(page: &str, generated: &str) {
         std::fs::write(path(page), generated).expect("the page is writable");
     }
     let committed = std::fs::read_to_string(path(page)).unwrap_or_default();
-    assert!(committed == generated, "{page} is stale: run this test with COFFER_UPDATE=1");
+    assert!(committed == generated, "{page} is stale: run cargo xtask generate");
 }

@@ -65,7 +65,7 @@ fn checks_with_peers(stages: &Stages) -> anyhow::Result<()> {
     stages.run("  peers", || install(&[]))?;
     stages.run("  dependencies", deny::check)?;
     stages.run("  Python, Go, JavaScript", lint::check)?;
-    stages.run("  generated files", generate::check)
+    stages.run("  generated files", generate::upstream::check)
 }
 
 /// Times the stages of a run, and prints the table when dropped. Indented stages run during the next one.

@@ -71,7 +71,7 @@ fn the_chart_passes_lint_and_has_the_binarys_version() {
 fn the_plain_manifests_are_current() {
     let committed = std::fs::read_to_string(pages::path("deploy/manifests/coffer.yaml")).expect("a file");
     let (_, manifests) = committed.split_once('\n').expect("a header");
-    assert!(manifests == succeeds(template("")), "deploy/manifests is stale: run cargo xtask chart");
+    assert!(manifests == succeeds(template("")), "deploy/manifests is stale: run cargo xtask generate");
 }
 
 #[test]

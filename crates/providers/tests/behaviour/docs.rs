@@ -73,7 +73,7 @@ fn update(file: &str, generated: &str, witness: Option<&str>, problems: &mut Vec
     if golden::updating() {
         std::fs::write(path(file), expected).unwrap();
     } else if current != expected {
-        problems.push(format!("{file} is stale; run this test with COFFER_UPDATE=1"));
+        problems.push(format!("{file} is stale; run cargo xtask generate"));
     }
 }
 

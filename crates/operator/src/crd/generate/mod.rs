@@ -221,11 +221,7 @@ fn generated_files_are_current() {
         crds.iter().map(super::file).map(|(name, text)| (root.join("../../deploy/crds").join(name), text));
     for (path, text) in files.chain([embedded]) {
         if std::fs::read_to_string(&path).unwrap_or_default() != text {
-            assert!(
-                coffer_sim::golden::updating(),
-                "{} is stale: run COFFER_UPDATE=1 cargo test -p coffer-operator --lib crd",
-                path.display()
-            );
+            assert!(coffer_sim::golden::updating(), "{} is stale: run cargo xtask generate", path.display());
             std::fs::write(&path, text).unwrap();
         }
     }

@@ -1,4 +1,4 @@
-//! `cargo xtask generate`: files made from what the originals publish, committed and checked.
+//! The files that Go programs generate from upstream's sources.
 
 use std::path::Path;
 use std::process::Command;
@@ -21,14 +21,25 @@ const PROGRAMS: &[(&str, &str)] = &[
 /// The file in a generator's folder that holds the digest of its sources and of the output that they produced.
 const DIGEST: &str = ".generated";
 
-/// Makes them anew.
+/// Runs every generator.
 pub(crate) fn write() -> anyhow::Result<()> {
-    let go = go()?;
+    PROGRAMS.iter().try_for_each(|(folder, target)| rewrite(&root().join(folder), &root().join(target)))
+}
+
+/// Runs the generators whose sources or output do not match their digest. If all match, Go is not needed.
+pub(super) fn write_changed() -> anyhow::Result<()> {
     for (folder, target) in PROGRAMS {
-        program(&go, &root().join(folder), &root().join(target))?;
-        record(&root().join(folder), &root().join(target))?;
+        let (folder, target) = (root().join(folder), root().join(target));
+        if !is_unchanged(&folder, &target)? {
+            rewrite(&folder, &target)?;
+        }
     }
     Ok(())
+}
+
+fn rewrite(folder: &Path, target: &Path) -> anyhow::Result<()> {
+    program(&go()?, folder, target)?;
+    record(folder, target)
 }
 
 /// Fails when one is stale. Generators whose sources and output match their digest do not run.
@@ -86,7 +97,7 @@ fn differing(fresh: &Path, committed: &Path) -> anyhow::Result<Vec<String>> {
         }
     }
     anyhow::ensure!(0 < made, "nothing was made for {}", committed.display());
-    // A room that is all generated keeps nothing that is not made any more.
+    // A directory that holds only generated files must not keep an obsolete one.
     if committed.ends_with("generated") {
         for entry in std::fs::read_dir(committed)? {
             let name = entry?.file_name();

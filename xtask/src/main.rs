@@ -1,5 +1,6 @@
 //! The project's own tasks: `cargo xtask TASK`.
 
+mod api;
 mod arrows;
 mod bench;
 mod binaries;

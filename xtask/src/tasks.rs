@@ -6,7 +6,7 @@ use clap::{Parser, Subcommand, ValueEnum};
 
 use crate::cluster::Maker;
 use crate::{
-    arrows, bench, chart, citations, cluster, conformance, crds, deny, dist, fuzz, generate, keys,
+    api, arrows, bench, chart, citations, cluster, conformance, crds, deny, dist, fuzz, generate, keys,
     kubernetes, lint, node, peers, templates, test, trace,
 };
 
@@ -76,6 +76,8 @@ pub(crate) enum Task {
 
 #[derive(Subcommand)]
 pub(crate) enum Conformance {
+    /// Check the libraries' API against commit df2d590 with cargo-semver-checks
+    Api,
     /// Run the demo from the archive, the image (needs root) and cargo install; verify the crates
     Packages {
         /// Defaults to all
@@ -285,6 +287,7 @@ impl Task {
 impl Conformance {
     fn run(self) -> anyhow::Result<()> {
         match self {
+            Self::Api => api::conformance(),
             Self::Packages { parts } => dist::conformance(&parts),
             Self::Install => chart::conformance(),
             Self::Differential { filters } => test::live(&borrow(&filters)),

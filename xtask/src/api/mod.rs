@@ -1,0 +1,172 @@
+//! `cargo xtask conformance api`: cargo-semver-checks compares every released library with today's.
+
+mod inline;
+mod planted;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Context as _;
+use serde_json::Value;
+
+use self::inline::Crates;
+use crate::control_plane::{program, target_directory};
+use crate::peers::{cargo, install, root, run, stdout};
+
+/// The commit whose API must keep working.
+const RELEASED: &str = "df2d590";
+const TOOL: &str = "cargo-semver-checks";
+
+/// What the tool passes when it runs rustdoc itself.
+const RUSTDOCFLAGS: &str = "-Zunstable-options --output-format=json --document-private-items \
+    --document-hidden-items --cap-lints=allow";
+/// Nothing that is built here runs for long.
+const UNOPTIMIZED: [&str; 2] = [
+    r#"--config=profile.dev.package."*".opt-level=0"#,
+    "--config=profile.dev.package.aws-lc-sys.opt-level=0",
+];
+
+/// Fails if a change since [`RELEASED`] needs a new major version.
+pub(crate) fn conformance() -> anyhow::Result<()> {
+    install(&[TOOL])?;
+    planted::check().context("the check itself is faulty")?;
+    let directory = target_directory()?.join("tmp/api");
+    let (released, target) = (directory.join("released"), directory.join("target"));
+    unpack(RELEASED, &released)?;
+    let released = Api::build(&released, Side::Released, &target)?;
+    let breaks = breaks(&released, &Api::build(&root(), Side::Current, &target)?)?;
+    for (name, report) in &breaks {
+        println!("{name}:\n{report}");
+    }
+    anyhow::ensure!(breaks.is_empty(), "the API of {RELEASED} is broken in {:?}", breaks.keys());
+    println!("{} libraries keep the API of {RELEASED}", released.features.len());
+    Ok(())
+}
+
+/// The files get the commit's time, so cargo reuses what it built from them before.
+fn unpack(commit: &str, directory: &Path) -> anyhow::Result<()> {
+    let archive = tempfile::NamedTempFile::new()?;
+    run(Command::new("git").args(["archive", "--format=tar", "--output"]).arg(archive.path()).arg(commit))
+        .with_context(|| format!("this clone must have commit {commit}"))?;
+    remove(directory)?;
+    Ok(tar::Archive::new(archive.reopen()?).unpack(directory)?)
+}
+
+fn remove(directory: &Path) -> anyhow::Result<()> {
+    if directory.exists() {
+        std::fs::remove_dir_all(directory)?;
+    }
+    Ok(())
+}
+
+/// A report for each released library that is broken.
+fn breaks(released: &Api, current: &Api) -> anyhow::Result<BTreeMap<String, String>> {
+    let mut breaks = BTreeMap::new();
+    for (name, features) in &released.features {
+        eprintln!("xtask: comparing {name}");
+        let Some(kept) = current.features.get(name) else {
+            breaks.insert(name.clone(), "the library is missing\n".to_owned());
+            continue;
+        };
+        // The tool sees no manifest, so it cannot compare features.
+        let mut report: String =
+            features.difference(kept).map(|feature| format!("the feature {feature} is missing\n")).collect();
+        report.extend(compare(&released.crates.inlined(name)?, &current.crates.inlined(name)?)?);
+        if !report.is_empty() {
+            breaks.insert(name.clone(), report);
+        }
+    }
+    Ok(breaks)
+}
+
+/// The tool's report on two rustdoc documents, if it rejects the change.
+fn compare(released: &Value, current: &Value) -> anyhow::Result<Option<String>> {
+    let directory = tempfile::tempdir()?;
+    std::fs::write(directory.path().join("released.json"), released.to_string())?;
+    std::fs::write(directory.path().join("current.json"), current.to_string())?;
+    let output = Command::new(program(TOOL)?)
+        // Both sides may have one version number. A minor release may add and deprecate, but not break.
+        .args(["semver-checks", "--release-type=minor", "--color=never"])
+        .args(["--baseline-rustdoc=released.json", "--current-rustdoc=current.json"])
+        .current_dir(&directory)
+        .output()
+        .with_context(|| format!("cannot start {TOOL}"))?;
+    if output.status.success() {
+        return Ok(None);
+    }
+    let (report, log) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    anyhow::ensure!(!report.is_empty(), "{TOOL} ended with {}:\n{log}", output.status);
+    Ok(Some(report.into_owned()))
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Side {
+    Released,
+    Current,
+}
+
+/// The libraries in a workspace's `crates`, with all their features.
+struct Api {
+    /// By crate name.
+    features: BTreeMap<String, BTreeSet<String>>,
+    crates: Crates,
+}
+
+impl Api {
+    /// Runs rustdoc once for the whole workspace. Both sides share the dependencies in `target`.
+    fn build(workspace: &Path, side: Side, target: &Path) -> anyhow::Result<Self> {
+        let libraries = Library::all(workspace)?;
+        // Both sides write their documents here.
+        let output = target.join("doc");
+        remove(&output)?;
+        run(cargo()
+            .args(["doc", "--locked", "--lib", "--no-deps", "--all-features"])
+            .args(libraries.iter().map(|library| format!("--package={}", library.package)))
+            .args(UNOPTIMIZED)
+            .arg("--target-dir")
+            .arg(target)
+            .current_dir(workspace)
+            // JSON output is unstable.
+            .envs([("RUSTC_BOOTSTRAP", "1"), ("RUSTDOCFLAGS", RUSTDOCFLAGS), ("CARGO_INCREMENTAL", "0")])
+            // Cargo would take one side's crates for the other's. It keeps those of a wrapper apart.
+            .env("RUSTC_WORKSPACE_WRAPPER", if side == Side::Released { "env" } else { "" }))?;
+        let (mut features, mut documents) = (BTreeMap::new(), BTreeMap::new());
+        for library in libraries {
+            let path = output.join(&library.name).with_extension("json");
+            let json = std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
+            documents.insert(library.name.clone(), serde_json::from_slice(&json)?);
+            features.insert(library.name, library.features);
+        }
+        Ok(Self { features, crates: Crates::link(documents)? })
+    }
+}
+
+struct Library {
+    package: String,
+    name: String,
+    features: BTreeSet<String>,
+}
+
+impl Library {
+    fn all(workspace: &Path) -> anyhow::Result<Vec<Self>> {
+        let metadata = ["metadata", "--no-deps", "--format-version=1", "--manifest-path"];
+        let metadata = stdout(cargo().args(metadata).arg(workspace.join("Cargo.toml")))?;
+        let metadata: Value = serde_json::from_str(&metadata)?;
+        let crates = PathBuf::from(metadata["workspace_root"].as_str().unwrap_or_default()).join("crates");
+        let packages = metadata["packages"].as_array().into_iter().flatten();
+        let libraries: Vec<_> = packages.filter_map(|package| Self::parse(package, &crates)).collect();
+        anyhow::ensure!(!libraries.is_empty(), "cargo lists no library in {}", crates.display());
+        Ok(libraries)
+    }
+
+    fn parse(package: &Value, crates: &Path) -> Option<Self> {
+        Path::new(package["manifest_path"].as_str()?).strip_prefix(crates).ok()?;
+        let target = package["targets"].as_array()?.iter().find(|target| target["kind"][0] == "lib")?;
+        Some(Self {
+            package: package["name"].as_str()?.to_owned(),
+            name: target["name"].as_str()?.to_owned(),
+            features: package["features"].as_object()?.keys().cloned().collect(),
+        })
+    }
+}

@@ -4,8 +4,8 @@ use std::io::Read as _;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use coffer_lang::regex::Pattern;
 use coffer_model::ObjectRef;
-use coffer_operator::Pattern;
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{ObjectKey, SECRETS};
 use coffer_types::SecretBytes;

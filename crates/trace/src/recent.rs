@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_operator::compare::Comparison;
+use coffer_resolver::compare::Comparison;
 use coffer_types::time::{Clock, Timestamp};
 use parking_lot::Mutex;
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use coffer_model::ObjectRef;
+use coffer_resolver::fetch::EntryPath;
 use serde::Serialize;
 
 /// Everything that is known of one Secret. No value, and no digest of one.
@@ -223,9 +224,9 @@ pub struct Entry {
     /// Whether the ExternalSecret names a version.
     #[serde(skip)]
     pub(crate) pinned: bool,
-    /// Its location in the ExternalSecret, such as `spec.data[0]`.
+    /// Its position in the ExternalSecret.
     #[serde(skip)]
-    pub(crate) field: String,
+    pub(crate) position: Option<EntryPath>,
 }
 
 /// How the stored copy is encrypted.

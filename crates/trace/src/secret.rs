@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::ObjectRef;
-use coffer_operator::{compare, key_changes};
+use coffer_model::annotations::key_changes;
 use coffer_providers::contract::SecretMap;
+use coffer_resolver::compare;
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS, percent_encode};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{Client, Error};
 use serde::{Deserialize, Deserializer};
 
-use crate::RecentReads;
 use crate::cluster::list;
-use crate::{Evidence, SecretFacts, text};
+use crate::{Evidence, RecentReads, SecretFacts, text};
 
 /// The number of earlier versions that are read. Each takes one request.
 const MAX_HISTORY: usize = 10;

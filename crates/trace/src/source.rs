@@ -1,27 +1,30 @@
 //! The ExternalSecrets that write a Secret, and the comparison with their stores.
 
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
-use coffer_http::redact_url;
 use coffer_model::ObjectRef;
-use coffer_operator::OperatorConfig;
-use coffer_operator::compare::{self, Comparison};
-use coffer_runtime::api::ObjectKey;
+use coffer_model::annotations::SOURCE_VERSIONS;
+use coffer_model::eso::external_secret::{Find, RemoteRef, SourceRef, Spec};
+use coffer_model::eso::{self, Condition, store};
+use coffer_providers::registry;
+use coffer_resolver::compare::{self, Comparison};
+use coffer_resolver::fetch::EntryPath;
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
+use coffer_resolver::{CLUSTER_SECRET_STORES, Config, SECRET_STORES};
+use coffer_runtime::api::{Api, ObjectKey};
 use coffer_runtime::random::SystemRandom;
 use coffer_types::time::Timestamp;
 use kube::Client;
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 
-use crate::cluster::object::{Object, filled, items, members, string};
+use crate::cluster::object::{Object, members, string};
 use crate::cluster::{Inventory, kinds};
 use crate::gather::Subject;
 use crate::recent::Outcome;
 use crate::secret::Secret;
 use crate::{Entry, Options, Search, Source, Verdict, text};
-
-/// The annotation in which Coffer's operator records the version of each remote key at the last sync.
-const SOURCE_VERSIONS: &str = "coffer.dev/source-versions";
 
 /// An ExternalSecret.
 pub(crate) struct External {
@@ -32,10 +35,8 @@ pub(crate) struct External {
     pub(crate) source: Source,
     /// Whether others may write keys of the same Secret.
     merges: bool,
-    /// Changes with its spec, and when it is re-created.
-    revision: String,
-    /// Its name and spec as JSON, which is much smaller than the parsed form.
-    manifest: String,
+    /// Without its labels and annotations, which no comparison needs.
+    checked: ExternalSecret,
 }
 
 /// A SecretStore or ClusterSecretStore.
@@ -48,10 +49,11 @@ pub(crate) struct Store {
 
 impl Store {
     pub(crate) fn new(object: &Object) -> Self {
-        let first = members(&object.spec["provider"]).next();
+        let spec: store::Spec = eso::decode_partly(&object.spec);
+        let first = spec.provider.iter().next();
         let (provider, settings) =
             first.map_or(("no provider", &Json::Null), |(name, it)| (name.as_str(), it));
-        let address = filled(&settings["server"]).or(filled(&settings["server"]["url"])).unwrap_or_default();
+        let address = registry::address(provider, settings).unwrap_or_default();
         let is_access = |name: &str| {
             name.starts_with("auth") || matches!(name, "caBundle" | "caProvider" | "serviceAccountRef")
         };
@@ -59,61 +61,70 @@ impl Store {
         // Without any address, the credential selects the backend.
         let own = location.is_empty().then_some(&object.metadata.uid);
         Self {
-            description: format!("{provider} {}", redact_url(address)).trim_end().to_owned(),
+            description: format!("{provider} {address}").trim_end().to_owned(),
             backend: BuildHasherDefault::<DefaultHasher>::default().hash_one((provider, location, own)),
         }
     }
 }
 
-pub(crate) fn target_name(external: &Object) -> &str {
-    filled(&external.spec["target"]["name"]).unwrap_or(&external.metadata.name)
+/// The name of the target of an ExternalSecret.
+pub(crate) fn target_name(external: &Object) -> String {
+    target_of(external, &eso::decode_partly(&external.spec)).to_owned()
+}
+
+fn target_of<'a>(external: &'a Object, spec: &'a Spec) -> &'a str {
+    if spec.target.name.is_empty() { &external.metadata.name } else { &spec.target.name }
 }
 
 impl External {
     /// The ExternalSecret and its target. `None` if it writes no Secret.
     pub(crate) fn new(object: &Object, now: Timestamp) -> Option<(ObjectKey, Self)> {
-        let Object { metadata, spec, status, .. } = object;
-        let policy = string(&spec["target"]["creationPolicy"]);
-        if policy == "None" || !matches!(string(&spec["target"]["manifest"]["kind"]), "" | "Secret") {
+        // An ExternalSecret with an invalid spec is still reported, with all that can be read of it.
+        let (metadata, spec) = (&object.metadata, eso::decode_partly::<Spec>(&object.spec));
+        let policy = CreationPolicy::parse(&spec.target.creation_policy);
+        let is_generic = spec.target.manifest.as_ref().is_some_and(|it| !matches!(&*it.kind, "" | "Secret"));
+        if policy == Some(CreationPolicy::None) || is_generic {
             return None;
         }
-        let manifest = json!({"metadata": {"name": metadata.name, "namespace": metadata.namespace}, "spec": spec,
-            "status": {"refreshTime": status["refreshTime"]}});
+        let checked = checked(object)?;
         let versions =
             serde_json::from_str(string(&metadata.annotations[SOURCE_VERSIONS])).unwrap_or_default();
-        let (ready, store) =
-            (object.condition("Ready"), store_ref(&metadata.namespace, &spec["secretStoreRef"]));
-        // It has the form GENERATION-HASH.
-        let synced = filled(&status["syncedResourceVersion"]).and_then(|text| text.split('-').next());
-        let object_ref = object.reference(kinds::EXTERNAL_SECRETS.kind);
+        let status = &checked.status;
+        let ready = Condition::ready(&status.conditions).cloned().unwrap_or_default();
+        let store =
+            spec.secret_store_ref.as_ref().and_then(|it| origin(&metadata.namespace, &it.kind, &it.name));
+        let reference = object.reference(kinds::EXTERNAL_SECRETS.kind);
         let source = Source {
-            external_secret: object_ref.to_string(),
-            entries: entries(&metadata.namespace, spec, &versions, store.as_ref()),
+            external_secret: reference.to_string(),
+            entries: entries(&metadata.namespace, &spec, &versions, store.as_ref()),
             store: store.as_ref().map(ToString::to_string).unwrap_or_default(),
-            ready: ready["status"] == "True",
-            reason: filled(&ready["reason"]).unwrap_or("never synced").to_owned(),
-            message: string(&ready["message"]).to_owned(),
-            last_sync: string(&status["refreshTime"]).to_owned(),
-            outdated: synced.is_some_and(|generation| generation.parse() != Ok(metadata.generation)),
-            refresh_interval: string(&spec["refreshInterval"]).to_owned(),
-            overdue: compare::is_overdue(&manifest, now),
+            ready: ready.holds(),
+            reason: if ready.reason.is_empty() { "never synced".to_owned() } else { ready.reason },
+            message: ready.message,
+            last_sync: status.refresh_time.map(|time| time.to_string()).unwrap_or_default(),
+            outdated: !status.synced.is_empty() && status.synced_generation() != Some(metadata.generation),
+            refresh_interval: spec.refresh_interval.clone().unwrap_or_default(),
+            overdue: compare::is_overdue(&checked, now),
             ..Source::default()
         };
-        let revision = format!("{}/{}", metadata.uid, metadata.generation);
-        let external = Self {
-            object: object_ref,
-            store,
-            source,
-            revision,
-            merges: policy.ends_with("Merge"),
-            manifest: manifest.to_string(),
-        };
-        Some((ObjectKey::new(&metadata.namespace, target_name(object)), external))
+        let merges = policy.is_some_and(CreationPolicy::keeps_foreign_keys);
+        let target = ObjectKey::new(&metadata.namespace, target_of(object, &spec));
+        Some((target, Self { object: reference, store, source, merges, checked }))
     }
 
     pub(crate) fn was_edited(&self, secret: Option<&Secret>) -> bool {
         !self.merges && secret.and_then(Secret::is_edited) == Some(true)
     }
+}
+
+fn checked(object: &Object) -> Option<ExternalSecret> {
+    let mut reduced = coffer_model::Object::default();
+    reduced.metadata.name = Some(object.metadata.name.clone());
+    reduced.metadata.namespace = Some(object.metadata.namespace.clone());
+    reduced.metadata.uid = Some(object.metadata.uid.clone());
+    reduced.metadata.generation = Some(object.metadata.generation);
+    (reduced.spec, reduced.status) = (object.spec.clone(), object.status.clone());
+    ExternalSecret::new(reduced, None, None)
 }
 
 /// Reports on each ExternalSecret that writes the Secret, its owner first.
@@ -159,7 +170,8 @@ async fn recent(client: &Client, options: &Options, external: &External, secret:
     let read = async { Arc::new((options.clock.now(), query(client, options, external, secret).await)) };
     let Some(recent) = &options.recent_reads else { return read.await };
     let version = secret.metadata.resource_version.as_deref().unwrap_or_default();
-    recent.get(&*options.clock, format!("{}/{version}", external.revision), read).await
+    let ExternalSecret { uid, generation, .. } = &external.checked;
+    recent.get(&*options.clock, format!("{uid}/{generation}/{version}"), read).await
 }
 
 async fn query(
@@ -169,14 +181,15 @@ async fn query(
     secret: &Secret,
 ) -> Result<Comparison, String> {
     let ambient = options.source.clone().ok_or("not requested")?;
-    let manifest: Json = serde_json::from_str(&external.manifest).unwrap_or_default();
-    let config = OperatorConfig::new(client.clone(), options.clock.clone(), Arc::new(SystemRandom::new()));
-    compare::run(config, ambient, &manifest, (&secret.metadata, &secret.data)).await
+    let mut config =
+        Config::new(Api::new(client.clone()), options.clock.clone(), Arc::new(SystemRandom::new()));
+    config.ambient = ambient;
+    Ok(compare::run(config, &external.checked, (&secret.metadata, &secret.data)).await?)
 }
 
 fn apply(source: &mut Source, comparison: &Comparison) {
     for entry in &mut source.entries {
-        entry.gone = comparison.absent.iter().any(|field| field.starts_with(&entry.field));
+        entry.gone = entry.position.is_some_and(|position| comparison.absent_entries.contains(&position));
         entry.current =
             comparison.versions.get(&entry.path).filter(|_| !entry.pinned).cloned().unwrap_or_default();
     }
@@ -205,50 +218,68 @@ fn apply(source: &mut Source, comparison: &Comparison) {
     };
 }
 
-fn entries(namespace: &str, spec: &Json, versions: &Json, default_store: Option<&ObjectRef>) -> Vec<Entry> {
-    let entry = |field: String, item: &Json, remote: &Json| {
-        let (path, pinned) = (string(&remote["key"]), filled(&remote["version"]));
-        let generator = store_ref(namespace, &item["sourceRef"]["generatorRef"]);
-        let store = store_ref(namespace, &item["sourceRef"]["storeRef"]);
+fn entries(
+    namespace: &str,
+    spec: &Spec,
+    versions: &BTreeMap<String, String>,
+    default_store: Option<&ObjectRef>,
+) -> Vec<Entry> {
+    let entry = |position, key: &str, remote: &RemoteRef, find: Option<&Find>, source: Option<&SourceRef>| {
+        let generator = source.and_then(|source| source.generator_ref.as_ref());
+        let generator = generator.and_then(|it| origin(namespace, &it.kind, &it.name));
+        let store = source.and_then(|source| source.store_ref.as_ref());
+        let store = store.and_then(|it| origin(namespace, &it.kind, &it.name));
         let origin = generator.clone().or(store).or_else(|| default_store.cloned());
-        let find = (string(&item["find"]["path"]), string(&item["find"]["name"]["regexp"]));
+        let search = find.map(|find| {
+            let pattern = find.name.as_ref().map(|name| name.regexp.clone());
+            (find.path.clone().unwrap_or_default(), pattern.unwrap_or_default())
+        });
+        let (path, pinned) = (&remote.key, !remote.version.is_empty());
         Entry {
-            find: (find != ("", "")).then(|| (find.0.to_owned(), find.1.to_owned())),
-            key: filled(&item["secretKey"]).unwrap_or("*").to_owned(),
-            remote: match (&generator, filled(&remote["property"])) {
-                (Some(generator), _) => format!("generated by {generator}"),
-                _ if item["find"].is_object() => "found by name or tags".to_owned(),
-                (_, Some(property)) => format!("{path}#{property}"),
-                _ => path.to_owned(),
+            find: search.filter(|(path, pattern)| !path.is_empty() || !pattern.is_empty()),
+            key: if key.is_empty() { "*" } else { key }.to_owned(),
+            remote: match &generator {
+                Some(generator) => format!("generated by {generator}"),
+                None if find.is_some() => "found by name or tags".to_owned(),
+                None if remote.property.is_empty() => path.clone(),
+                None => format!("{path}#{}", remote.property),
             },
-            version: pinned.unwrap_or(string(&versions[path])).to_owned(),
+            version: if pinned {
+                remote.version.clone()
+            } else {
+                versions.get(path).cloned().unwrap_or_default()
+            },
             generated: generator.is_some(),
             store: origin.as_ref().map(ToString::to_string).unwrap_or_default(),
             origin,
-            path: path.to_owned(),
-            pinned: pinned.is_some(),
-            field,
+            path: path.clone(),
+            pinned,
+            position: Some(position),
             ..Entry::default()
         }
     };
-    let mut entries = Vec::new();
-    for (list, remote) in [("data", "remoteRef"), ("dataFrom", "extract")] {
-        let listed = items(&spec[list]).iter().enumerate();
-        entries
-            .extend(listed.map(|(index, item)| entry(format!("spec.{list}[{index}]"), item, &item[remote])));
-    }
-    entries
+    let data = spec.data.iter().enumerate().map(|(index, item)| {
+        entry(EntryPath::Data(index), &item.secret_key, &item.remote_ref, None, item.source_ref.as_ref())
+    });
+    let nothing = RemoteRef::default();
+    let data_from = spec.data_from.iter().enumerate().map(|(index, item)| {
+        let remote = item.extract.as_ref().unwrap_or(&nothing);
+        entry(EntryPath::DataFrom(index), "", remote, item.find.as_ref(), item.source_ref.as_ref())
+    });
+    data.chain(data_from).collect()
 }
 
 /// The store or generator that a reference in `namespace` names.
-fn store_ref(namespace: &str, reference: &Json) -> Option<ObjectRef> {
-    let kind = filled(&reference["kind"]).unwrap_or("SecretStore");
-    let namespace = if kind == "ClusterSecretStore" { "" } else { namespace };
-    Some(ObjectRef::new(kind, namespace, filled(&reference["name"])?))
+fn origin(namespace: &str, kind: &str, name: &str) -> Option<ObjectRef> {
+    let kind = if kind.is_empty() { SECRET_STORES.kind } else { kind };
+    let namespace = if kind == CLUSTER_SECRET_STORES.kind { "" } else { namespace };
+    (!name.is_empty()).then(|| ObjectRef::new(kind, namespace, name))
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -263,8 +294,8 @@ mod tests {
                 {"extract": {"key": "db"}},
                 {"find": {"name": {"regexp": "^app"}}},
                 {"sourceRef": {"generatorRef": {"kind": "Password", "name": "g"}}}]});
-        let found =
-            entries("ns", &spec, &json!({"db": "7"}), Some(&ObjectRef::new("SecretStore", "ns", "s")));
+        let (spec, versions) = (eso::decode(&spec).unwrap(), [("db".to_owned(), "7".to_owned())].into());
+        let found = entries("ns", &spec, &versions, Some(&ObjectRef::new("SecretStore", "ns", "s")));
         let found: Vec<_> =
             found.iter().map(|it| format!("{}={}@{} {}", it.key, it.remote, it.version, it.store)).collect();
         let expected = [
@@ -276,6 +307,30 @@ mod tests {
             "*=generated by Password/g@ Password/g",
         ];
         assert_eq!(found, expected);
-        assert_eq!(entries("ns", &json!({"data": "no list"}), &Json::Null, None), []);
+    }
+
+    #[test]
+    fn an_invalid_spec_is_still_reported_for_its_target() {
+        let target = json!({"name": "db", "creationPolicy": "Merge"});
+        for (field, value) in [("data", "no list"), ("refreshInterval", "soon")] {
+            let object = json!({"metadata": {"name": "a", "namespace": "ns"}, "spec": {"target": target, field: value}});
+            let (key, external) =
+                External::new(&serde_json::from_value(object).unwrap(), Timestamp::UNIX_EPOCH).unwrap();
+            assert_eq!((key, external.merges), (ObjectKey::new("ns", "db"), true));
+            assert_eq!(external.checked.spec.unwrap_err().kind(), coffer_resolver::ErrorKind::InvalidSpec);
+        }
+    }
+
+    #[test]
+    fn a_store_is_described_by_the_address_that_its_provider_uses() {
+        for (provider, expected) in [
+            (json!({"vault": {"server": "https://ann:hunter2@vault.test"}}), "vault https://vault.test"),
+            (json!({"azurekv": {"vaultUrl": "https://keys.test"}}), "azurekv https://keys.test"),
+            (json!({"fake": {"data": []}}), "fake"),
+            (json!({}), "no provider"),
+        ] {
+            let object = serde_json::from_value(json!({"spec": {"provider": provider}})).unwrap();
+            assert_eq!(Store::new(&object).description, expected);
+        }
     }
 }

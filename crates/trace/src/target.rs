@@ -80,7 +80,7 @@ pub async fn secrets(client: &Client, namespace: &str, targets: &[Target]) -> Re
         }
         let object: Object = list::get(client, &resource.path(namespace, name, "")).await?;
         if *resource == kinds::EXTERNAL_SECRETS {
-            names.insert(source::target_name(&object).to_owned());
+            names.insert(source::target_name(&object));
         } else {
             let spec = if *resource == kinds::PODS { &object.spec } else { &object.template()["spec"] };
             names.extend(uses::of(spec).into_iter().map(|usage| usage.secret));

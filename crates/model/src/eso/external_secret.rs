@@ -272,6 +272,11 @@ impl DataFrom {
 }
 
 impl Status {
+    /// The generation at the last successful sync. `synced` has the form `GENERATION-HASH`.
+    pub fn synced_generation(&self) -> Option<i64> {
+        self.synced.split('-').next()?.parse().ok()
+    }
+
     /// The status of the Ready condition, or "".
     pub fn ready(&self) -> &str {
         Condition::ready(&self.conditions).map_or("", |ready| &ready.status)

@@ -138,6 +138,12 @@ pub enum CreationPolicy {
 }
 
 impl CreationPolicy {
+    /// From the value in a manifest, which defaults to `Owner`.
+    pub fn parse(name: &str) -> Option<Self> {
+        let all = [Self::Owner, Self::Orphan, Self::Merge, Self::CreateOrMerge, Self::None];
+        all.into_iter().find(|policy| name.is_empty() || policy.as_str() == name)
+    }
+
     /// The value in a manifest.
     pub fn as_str(self) -> &'static str {
         match self {

@@ -69,14 +69,8 @@ fn without_policies(spec: &Json) -> Json {
 }
 
 fn target(target: declared::Target) -> Result<Target, String> {
-    let creation = match target.creation_policy.as_str() {
-        "" | "Owner" => CreationPolicy::Owner,
-        "Orphan" => CreationPolicy::Orphan,
-        "Merge" => CreationPolicy::Merge,
-        "CreateOrMerge" => CreationPolicy::CreateOrMerge,
-        "None" => CreationPolicy::None,
-        other => return Err(format!("unknown creationPolicy {other:?}")),
-    };
+    let creation = CreationPolicy::parse(&target.creation_policy)
+        .ok_or_else(|| format!("unknown creationPolicy {:?}", target.creation_policy))?;
     let deletion = match target.deletion_policy.as_str() {
         "" | "Retain" => DeletionPolicy::Retain,
         "Delete" => DeletionPolicy::Delete,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use coffer_operator::Pattern;
+use coffer_lang::regex::Pattern;
 use serde_json::Value as Json;
 
 use crate::cluster::object::strings_with;

@@ -1,8 +1,10 @@
-//! File access for `coffer_config`, which has none of its own.
+//! Reads the files that flags name, and those of `coffer_config`, which has no file access of its own.
 
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
+
+use crate::exit::Failure;
 
 /// The largest configuration file.
 const MAX_MIB: u64 = 16;
@@ -23,5 +25,13 @@ pub(crate) fn stat(path: &str) -> Result<bool, String> {
     std::fs::metadata(path).map(|metadata| metadata.is_file()).map_err(|error| {
         let message = error.to_string().to_lowercase();
         format!("stat {path}: {}", message.split(" (os error").next().unwrap_or_default())
+    })
+}
+
+/// Reads the file that `flag` names.
+pub(crate) fn read_for(flag: &str, file: &Path) -> Result<Vec<u8>, Failure> {
+    std::fs::read(file).map_err(|error| {
+        Failure::unreachable(format!("cannot read {}: {error}", file.display()))
+            .next(format!("specify a readable file with {flag}"))
     })
 }

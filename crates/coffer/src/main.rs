@@ -4,14 +4,14 @@ mod cli;
 mod client;
 mod cmd;
 mod config_files;
-mod control_plane;
 mod environment;
 mod exit;
+mod listen;
 mod logging;
 mod print;
+mod server_settings;
 mod signals;
 mod vault;
-mod watched_file;
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -38,7 +38,7 @@ fn main() -> ExitCode {
     };
     let timeout = blocking_timeout(&cli.command);
     let result = runtime.block_on(cmd::run(cli));
-    runtime.block_on(control_plane::store::close_embedded());
+    runtime.block_on(coffer_control_plane::store::close_embedded());
     let code = match result {
         Ok(exit) => exit.into(),
         Err(failure) => report(&failure),

@@ -1,10 +1,13 @@
 //! `coffer apiserver`: the API server alone.
 
+use std::error::Error as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use coffer_config::encryption::Reload;
+use coffer_control_plane::encryption::{Configured, EncryptionSettings};
+use coffer_control_plane::{Announcement, ControlPlane, Error, ServerOptions, certificate, store};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use coffer_server::admission::Enabled;
@@ -17,13 +20,13 @@ use coffer_types::random::Random;
 use coffer_types::time::Clock;
 
 use crate::cli::Apiserver;
-use crate::control_plane::customization::Customization;
-use crate::control_plane::encryption::{Configured, FeatureGates};
-use crate::control_plane::identity::Announcement;
-use crate::control_plane::listen::bind;
-use crate::control_plane::{ControlPlane, ServerOptions, StartError, access, audit_log, certificate, store};
+use crate::config_files::read_for;
 use crate::exit::{Exit, Failure};
+use crate::listen::bind;
 use crate::say;
+use crate::server_settings::customization::Customization;
+use crate::server_settings::feature_gates::FeatureGates;
+use crate::server_settings::{access, audit_log};
 use crate::signals::{self, Signals};
 
 /// Runs until it is asked to end.
@@ -33,7 +36,7 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
     let mut review = flags.unhonoured.review.clone();
     let gates = review.feature_gates(&flags.feature_gates);
-    let mut customization = Customization::load(flags, &mut review)?;
+    let customization = Customization::load(flags, &mut review)?;
     if flags.etcd.etcd_servers.is_empty() && flags.data_dir.is_none() {
         return Err(Failure::usage("--etcd-servers must be specified")
             .next("or set --data-dir to use the embedded store"));
@@ -52,8 +55,8 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
             flags.tls_cert_file.display(),
             flags.tls_private_key_file.display()
         ),
-        &store::read("--tls-cert-file", &flags.tls_cert_file)?,
-        &SecretBytes::new(store::read("--tls-private-key-file", &flags.tls_private_key_file)?),
+        &read_for("--tls-cert-file", &flags.tls_cert_file)?,
+        &SecretBytes::new(read_for("--tls-private-key-file", &flags.tls_private_key_file)?),
     )?;
     let _reloading =
         certificate::follow(&certificate, &flags.tls_cert_file, &flags.tls_private_key_file, &clock);
@@ -64,7 +67,9 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
         if flags.encryption_provider_config_automatic_reload { Reload::Automatic } else { Reload::Never };
     let encryption = match &flags.encryption_provider_config {
         Some(file) => {
-            Configured::load("--encryption-provider-config", file, &clock, &random, gates, reload).await?
+            let mut settings = EncryptionSettings::new(file, reload);
+            settings.kms_v1 = gates.kms_v1;
+            Configured::load(&settings, &clock, &random).await?
         }
         None => Configured::none(),
     };
@@ -78,25 +83,22 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     let directory = flags.data_dir.as_deref().unwrap_or(Path::new(""));
     // Before the port: who has the directory says more than who has the port.
     let clusters =
-        store::open_all(&flags.etcd, &flags.storage.etcd_servers_overrides, directory, &clock).await?;
+        store::open_all(&(&flags.etcd).into(), &flags.storage.etcd_servers_overrides, directory, &clock)
+            .await?;
     let address = SocketAddr::new(flags.bind_address, flags.secure_port);
     let listener = bind(address, "--bind-address and --secure-port").await?;
     let address = listener.local_addr().map_err(Failure::problem)?;
-    customization.endpoint = endpoint(flags, address, &mut review);
-    let options = ServerOptions {
-        clusters,
-        prefix: flags.etcd.etcd_prefix.clone(),
-        encryption,
-        security,
-        access,
-        clock,
-        random,
-        settings: store::Settings::from(&flags.storage),
-        kubelets: kubelets(flags)?,
-        audit_log,
-    };
-    let mut control_plane =
-        ControlPlane::start_with(options, customization).map_err(|error| refused(flags, &error))?;
+    let mut options = ServerOptions::new(clusters, encryption, security);
+    options.prefix.clone_from(&flags.etcd.etcd_prefix);
+    options.storage = (&flags.storage).into();
+    options.access = access;
+    options.admission = customization.admission;
+    options.serving = customization.serving;
+    options.endpoint = endpoint(flags, address, &mut review);
+    options.kubelets = kubelets(flags)?;
+    options.audit_log = audit_log;
+    (options.clock, options.random) = (clock, random);
+    let mut control_plane = ControlPlane::start(options).map_err(|error| refused(flags, error))?;
     review.ignored.iter().for_each(|message| say(&format!("coffer: {message}")));
     let server = control_plane.server.clone();
     let serving = tokio::spawn(async move { server.serve(listener, certificate).await });
@@ -152,10 +154,9 @@ fn refuse_directory_of_up(directory: &Path) -> Result<(), Failure> {
 }
 
 /// Names the file that is refused, and what it must hold.
-fn refused(flags: &Apiserver, error: &StartError) -> Failure {
-    let error = match error {
-        StartError::Prefix(error) => return Failure::usage(format!("--etcd-prefix: {error}")),
-        StartError::Security(error) => error,
+fn refused(flags: &Apiserver, error: Error) -> Failure {
+    let Some(error) = error.source().and_then(|source| source.downcast_ref::<SecurityError>()) else {
+        return error.into();
     };
     let failure = Failure::problem(error);
     let shown = |file: Option<&PathBuf>| file.map(|file| file.display().to_string()).unwrap_or_default();
@@ -189,12 +190,12 @@ fn kubelets(flags: &Apiserver) -> Result<Option<Kubelets>, Failure> {
     else {
         return Ok(None);
     };
-    let certificate = store::read("--kubelet-client-certificate", certificate)?;
-    let key = SecretBytes::new(store::read("--kubelet-client-key", key)?);
+    let certificate = read_for("--kubelet-client-certificate", certificate)?;
+    let key = SecretBytes::new(read_for("--kubelet-client-key", key)?);
     let address_types = flags.kubelet_preferred_address_types.clone();
     let made = match &flags.kubelet_certificate_authority {
         Some(file) => {
-            let authority = store::read("--kubelet-certificate-authority", file)?;
+            let authority = read_for("--kubelet-certificate-authority", file)?;
             Kubelets::new(&certificate, key.expose(), &authority, address_types)
         }
         None => {
@@ -209,10 +210,10 @@ fn kubelets(flags: &Apiserver) -> Result<Option<Kubelets>, Failure> {
 
 fn security(flags: &Apiserver) -> Result<SecurityConfig, Failure> {
     let client_ca =
-        flags.client_ca_file.as_deref().map(|file| store::read("--client-ca-file", file)).transpose()?;
+        flags.client_ca_file.as_deref().map(|file| read_for("--client-ca-file", file)).transpose()?;
     let token_file = match &flags.token_auth_file {
         Some(file) => {
-            let text = String::from_utf8(store::read("--token-auth-file", file)?).map_err(|_| {
+            let text = String::from_utf8(read_for("--token-auth-file", file)?).map_err(|_| {
                 Failure::problem(format!("{} is not text", file.display()))
                     .next("its lines must be: token,user,uid,\"group,group\"")
             })?;
@@ -223,7 +224,7 @@ fn security(flags: &Apiserver) -> Result<SecurityConfig, Failure> {
     // Clients inside verify the server with the CA of its certificate; without one that is the certificate itself.
     let root_ca = match &client_ca {
         Some(ca) => ca.clone(),
-        None => store::read("--tls-cert-file", &flags.tls_cert_file)?,
+        None => read_for("--tls-cert-file", &flags.tls_cert_file)?,
     };
     Ok(SecurityConfig {
         client_ca,
@@ -232,14 +233,11 @@ fn security(flags: &Apiserver) -> Result<SecurityConfig, Failure> {
         anonymous: access::anonymous(flags),
         issuers: flags.service_account_issuer.clone(),
         api_audiences: flags.authentication.api_audiences.clone(),
-        signing_key: store::read(
-            "--service-account-signing-key-file",
-            &flags.service_account_signing_key_file,
-        )?,
+        signing_key: read_for("--service-account-signing-key-file", &flags.service_account_signing_key_file)?,
         verification_keys: flags
             .service_account_key_file
             .iter()
-            .map(|file| store::read("--service-account-key-file", file))
+            .map(|file| read_for("--service-account-key-file", file))
             .collect::<Result<_, _>>()?,
         extend_expiration: flags.authentication.service_accounts.service_account_extend_token_expiration,
         // `Access` has the authorizers.

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use coffer_control_plane::encryption;
+use coffer_control_plane::routes::audit::{Line, PATH};
 use coffer_keys::Health;
 use coffer_keys::audit::snapshot::HashCheck;
 use coffer_keys::audit::{Auditor, Report, live};
@@ -13,8 +15,6 @@ use futures::{AsyncBufReadExt as _, StreamExt as _};
 use super::stored::{self, Place};
 use crate::cli::{Audit, Global, Output};
 use crate::client::{self, Server};
-use crate::control_plane::audit::{Line, PATH};
-use crate::control_plane::encryption;
 use crate::exit::{Exit, Failure};
 use crate::print::progress::Progress;
 use crate::print::{self, Paint, audit, escaped};
@@ -164,6 +164,7 @@ async fn of_server(server: &Server) -> Result<Report, Failure> {
             Line::Progress { done, total } => progress.show(done, total),
             Line::Report(report) => return Ok(report),
             Line::Failed(why) => return Err(Failure::unreachable(format!("{url}: {why}"))),
+            _ => return Err(stored::other_version(server)),
         }
     }
     Err(Failure::unreachable(format!("{url} closed the connection before the audit finished"))

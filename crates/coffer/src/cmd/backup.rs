@@ -5,6 +5,8 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::path::Path;
 use std::sync::Arc;
 
+use coffer_control_plane::routes::backup::{DEFRAG, DefragResult, SNAPSHOT};
+use coffer_control_plane::store;
 use coffer_runtime::clock::SystemClock;
 use coffer_store::embedded::{
     DATA_FILE, Defragmented, Embedded, EmbeddedOptions, OpenError, SnapshotFile, StoreFile,
@@ -17,8 +19,6 @@ use super::stored;
 use crate::cli::Global;
 use crate::cli::backup::{Snapshot, Target};
 use crate::client::Server;
-use crate::control_plane::backup::{DEFRAG, DefragResult, SNAPSHOT};
-use crate::control_plane::store;
 use crate::exit::{Exit, Failure};
 use crate::signals::Signals;
 use crate::{put, say};
@@ -77,6 +77,7 @@ async fn defragment(global: &Global, target: &Target) -> Result<Defragmented, Fa
         Store::Running(server) => match server.client.request(post(DEFRAG)?).await {
             Ok(DefragResult::Done(done)) => Ok(done),
             Ok(DefragResult::Failed(error)) => Err(Failure::problem(error)),
+            Ok(_) => Err(stored::other_version(&server)),
             Err(error) => Err(rejected(&server, &error)),
         },
     }

@@ -12,8 +12,8 @@ use coffer_types::SecretBytes;
 
 use crate::cli::ConfigSubcommand;
 use crate::config_files::{read, stat};
-use crate::control_plane::encryption::FeatureGates;
 use crate::exit::{Exit, Failure};
+use crate::server_settings::feature_gates::FeatureGates;
 use crate::{put, say};
 
 /// Prints the findings about each file. Exits with 1 if one is invalid, and with 3 if one is unreadable.

@@ -6,6 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use coffer_config::encryption::Transformers;
+use coffer_control_plane::encryption;
+use coffer_control_plane::routes::at_rest;
+use coffer_control_plane::routes::stored::INSPECT;
 use coffer_keys::inspect::{Explained, Opened, Stored, dump, explain, reveal};
 use coffer_runtime::api::percent_encode;
 use coffer_runtime::random::SystemRandom;
@@ -16,8 +19,6 @@ use coffer_types::random::Random;
 
 use super::stored::{self, Place};
 use crate::cli::{Global, Inspect, Output, StoreFlags};
-use crate::control_plane::stored::INSPECT;
-use crate::control_plane::{at_rest, encryption};
 use crate::exit::{Exit, Failure};
 use crate::print::{self, Paint, escaped, inspect};
 use crate::{put, put_secret, say};

@@ -73,7 +73,7 @@ async fn backend(flags: &KmsPlugin, random: &Arc<dyn Random>) -> Result<Arc<dyn 
         ));
     };
     let authority = match &flags.transit_ca_file {
-        Some(file) => Some(crate::control_plane::store::read("--transit-ca-file", file)?),
+        Some(file) => Some(crate::config_files::read_for("--transit-ca-file", file)?),
         None => None,
     };
     let config = TransitConfig {

@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_control_plane::routes::in_use;
+use coffer_control_plane::{DataDir, store};
 use coffer_keys::audit::drift::Drift;
 use coffer_keys::backup::{Backup, BackupError};
 use coffer_runtime::clock::SystemClock;
@@ -15,7 +17,6 @@ use serde::de::DeserializeOwned;
 
 use crate::cli::{EtcdFlags, Global, StoreFlags};
 use crate::client::{self, Server};
-use crate::control_plane::{data_dir, in_use, store};
 use crate::exit::Failure;
 use crate::print::escaped;
 use crate::say;
@@ -52,7 +53,8 @@ pub(super) async fn open(global: &Global, flags: &StoreFlags) -> Result<Place, F
         };
     }
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-    Ok(Place::Store(store::connect_once(&with_etcdctl_variables(&flags.etcd)?, &clock).await?))
+    let etcd = with_etcdctl_variables(&flags.etcd)?;
+    Ok(Place::Store(store::connect_once(&(&etcd).into(), &clock).await?))
 }
 
 /// Rejects `--kubeconfig` and `--context` where they would be ignored.
@@ -148,7 +150,7 @@ pub(super) async fn holder(
     if !matches!(error, OpenError::Locked { .. }) {
         return Err(Failure::problem(error));
     }
-    let kubeconfig = store.join("..").join(data_dir::KUBECONFIG);
+    let kubeconfig = store.join("..").join(DataDir::KUBECONFIG);
     // Beside any other directory, a file of that name may belong to another cluster.
     let of_up = store.canonicalize().is_ok_and(|path| path.ends_with("store"));
     if !of_up || !kubeconfig.is_file() {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use coffer_control_plane::encryption;
 use coffer_runtime::random::SystemRandom;
 use coffer_store::key::DEFAULT_PREFIX;
 use coffer_trace::text::quote;
@@ -20,9 +21,8 @@ use super::{audit, trace};
 use crate::cli::ui::Ui;
 use crate::cli::{Audit, EtcdFlags, Global, StoreFlags};
 use crate::client::{self, Server};
-use crate::control_plane::encryption;
-use crate::control_plane::listen::bind;
 use crate::exit::{Exit, Failure};
+use crate::listen::bind;
 use crate::signals::{self, Signals};
 use crate::{environment, print, put, say};
 

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use coffer_config::encryption::Reload;
+use coffer_control_plane::{ControlPlane, DataDir, ErrorKind, ServerOptions, certificate};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use coffer_server::authn::{service_account_groups, service_account_username};
@@ -20,11 +20,9 @@ use tokio_util::sync::CancellationToken;
 use super::keys::serve::Embedded;
 use super::{node, operator};
 use crate::cli::{AuditLogFlags, EtcdFlags, RotationFlags, Up};
-use crate::control_plane::data_dir::DataDir;
-use crate::control_plane::encryption::{Configured, FeatureGates, require_plugins};
-use crate::control_plane::listen::bind;
-use crate::control_plane::{ControlPlane, ServerOptions, StartError, audit_log, certificate, store};
 use crate::exit::{Exit, Failure};
+use crate::listen::bind;
+use crate::server_settings::audit_log;
 use crate::signals::{self, Signals};
 use crate::{put, say};
 
@@ -101,34 +99,8 @@ impl Chain {
         let data = DataDir::open(&options.data_dir)?;
         let listener = bind(options.listen, "--listen").await?;
         let address = listener.local_addr().map_err(Failure::problem)?;
-        data.require_store(&options.etcd)?;
-        let new_key = data.ensure_encryption(&*random)?;
-        let kv = store::open(&options.etcd, &data.store(), &clock).await?;
-        let mut encryption = Configured::load(
-            "--encryption-provider-config",
-            &data.encryption(),
-            &clock,
-            &random,
-            FeatureGates::default(),
-            Reload::Automatic,
-        )
-        .await?;
-        let ours = store::refuse_foreign_secrets(
-            &*kv,
-            &encryption.encryption.current().transformers(),
-            &options.etcd.etcd_prefix,
-            &data.encryption(),
-        )
-        .await;
-        if ours.is_err() && new_key {
-            // A key that opens nothing must not be taken for the one that is missing.
-            data.remove_encryption();
-        }
-        if let Err(foreign) = ours {
-            require_plugins(&encryption.encryption.current(), &data.encryption()).await?;
-            return Err(foreign);
-        }
-        encryption.vet(store::refuse_losses(&kv, &options.etcd.etcd_prefix, encryption.encryption.clone()));
+        let (kv, encryption) =
+            data.open_store(&(&options.etcd).into(), &options.etcd.etcd_prefix, &clock, &random).await?;
         let files = data.pki(clock.now(), vec![address.ip().to_string()])?;
         let kubeconfig = data.write_kubeconfig(&files, address)?;
         let (node_server, kubelets) = node::settings::private_server(&options.runtime).await?;
@@ -137,33 +109,25 @@ impl Chain {
             files.get(name).cloned().ok_or_else(|| Failure::problem(format!("pki/{name} was not created")))
         };
         let (ca, account_key) = (file("ca.crt")?, file("service-account.key")?);
-        let control_plane = ControlPlane::start(ServerOptions {
-            access: coffer_server::access::Access::default(),
-            clusters: Clusters::one(kv.clone()),
-            prefix: options.etcd.etcd_prefix.clone(),
-            encryption,
-            security: SecurityConfig::of(ca.expose(), account_key.expose(), ISSUER, &address.to_string()),
-            clock: clock.clone(),
-            random: random.clone(),
-            settings: store::Settings::default(),
-            kubelets,
-            audit_log,
-        })
-        .map_err(|error| match error {
-            StartError::Prefix(error) => Failure::usage(format!("--etcd-prefix: {error}")),
-            StartError::Security(error) => Failure::problem(format!("{}: {error}", data.pki_path().display()))
-                .next("restore that directory from a backup, or move it away: new keys are then generated, which invalidates existing tokens and kubeconfigs"),
+        let security = SecurityConfig::of(ca.expose(), account_key.expose(), ISSUER, &address.to_string());
+        let mut server = ServerOptions::new(Clusters::one(kv.clone()), encryption, security);
+        server.prefix.clone_from(&options.etcd.etcd_prefix);
+        (server.clock, server.random) = (clock.clone(), random.clone());
+        (server.kubelets, server.audit_log) = (kubelets, audit_log);
+        let control_plane = ControlPlane::start(server).map_err(|error| match error.kind() {
+            ErrorKind::Security => Failure::problem(format!("{}: {error}", data.pki_path().display())).next(
+                "restore that directory from a backup, or move it away: new keys are then generated, which \
+                 invalidates existing tokens and kubeconfigs",
+            ),
+            _ => error.into(),
         })?;
         let certificate =
             certificate::from_pem("pki/server.crt", file("server.crt")?.expose(), &file("server.key")?)?;
         let stop = CancellationToken::new();
         let mut parts = JoinSet::new();
-        parts.spawn(data.clone().keep_certificates(
-            certificate.clone(),
-            address,
-            clock.clone(),
-            stop.clone(),
-        ));
+        let renewal =
+            data.clone().keep_certificates(certificate.clone(), address, clock.clone(), stop.clone());
+        parts.spawn(async move { Ok(renewal.await?) });
         let server = control_plane.server.clone();
         parts.spawn(async move { server.serve(listener, certificate).await.map_err(Failure::problem) });
         control_plane.wait_ready().await?;

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use coffer_control_plane::WatchedFile;
 use coffer_runtime::clock::SystemClock;
 use coffer_server::encryption::ConfigFile as _;
 use coffer_types::SecretBytes;
@@ -17,7 +18,6 @@ use futures::future::select_all;
 use crate::cli::Watch;
 use crate::exit::{Exit, Failure};
 use crate::signals::{self, Signals};
-use crate::watched_file::WatchedFile;
 use crate::{put, say};
 
 /// The link that a volume is flipped by.

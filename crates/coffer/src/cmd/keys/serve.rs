@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_control_plane::store;
 use coffer_keys::rotation::agent::{Agent, NodeFile};
 use coffer_keys::rotation::crds_installed;
 use coffer_keys::rotation::manager::Manager;
@@ -22,7 +23,6 @@ use crate::cli::rotation::{self as flags, RotationFlags};
 use crate::client::{self, Server};
 use crate::cmd::node::host_name;
 use crate::cmd::operator::process::bind;
-use crate::control_plane::store;
 use crate::exit::{Exit, Failure};
 use crate::say;
 use crate::signals::{self, Signals};
@@ -37,7 +37,7 @@ pub(super) async fn manager(cluster: Cluster<'_>, flags: &flags::Run) -> Result<
     if flags.etcd.etcd_servers.is_empty() {
         say("coffer: warning: without --etcd-servers, no migration is verified and no key is pruned");
     } else {
-        let kv = store::open(&flags.etcd, Path::new(""), &manager.clock).await?;
+        let kv = store::open(&(&flags.etcd).into(), Path::new(""), &manager.clock).await?;
         manager.store = Some((kv, flags.etcd.etcd_prefix.clone()));
     }
     let (health, stop) = start("manager", flags.listen, &manager.metrics).await?;

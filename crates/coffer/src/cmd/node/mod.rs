@@ -17,8 +17,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cli::{Global, Node};
 use crate::client::Server;
-use crate::control_plane::listen::bind;
 use crate::exit::{Exit, Failure};
+use crate::listen::bind;
 use crate::signals::{self, Signals};
 use crate::{client, say};
 

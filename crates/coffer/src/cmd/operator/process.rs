@@ -19,8 +19,8 @@ use tokio_util::sync::CancellationToken;
 use crate::cli::Global;
 use crate::cli::go_flags::ListenAddress;
 use crate::cli::operator::{ElectionFlags, ProcessFlags};
-use crate::control_plane::listen;
 use crate::exit::{Exit, Failure};
+use crate::listen;
 use crate::signals::{self, Signals};
 use crate::{client, say};
 

@@ -16,7 +16,7 @@ use coffer_types::SecretBytes;
 use crate::cli::Global;
 use crate::cli::sync::{LinkFlags, RuleFlags};
 use crate::client;
-use crate::control_plane::store::read;
+use crate::config_files::read_for;
 use crate::exit::Failure;
 
 impl From<Error> for Failure {
@@ -72,7 +72,7 @@ async fn etcd(
     [ca, certificate, key]: [&Option<PathBuf>; 3],
 ) -> Result<Arc<dyn Kv>, Failure> {
     let file = |name: &str, path: &Option<PathBuf>| {
-        path.as_deref().map(|path| read(&format!("{flag}-{name}"), path)).transpose()
+        path.as_deref().map(|path| read_for(&format!("{flag}-{name}"), path)).transpose()
     };
     let mut config = EtcdConfig::new(servers.to_vec(), Arc::new(SystemClock::new()));
     config.ca = file("cafile", ca)?;
@@ -87,7 +87,7 @@ async fn etcd(
 
 fn transformers(file: &Path) -> Result<Transformers, Failure> {
     let (name, bytes) =
-        (file.to_string_lossy(), SecretBytes::new(read("--encryption-provider-config", file)?));
+        (file.to_string_lossy(), SecretBytes::new(read_for("--encryption-provider-config", file)?));
     let config = parse(&name, bytes.expose(), Reload::Never).map_err(Failure::usage)?;
     Transformers::build(&name, &config, Arc::new(SystemRandom::new())).map_err(Failure::usage)
 }
@@ -122,7 +122,7 @@ pub(super) fn local_rules(flags: &RuleFlags) -> Result<Rules, Failure> {
     // A mounted ConfigMap has hidden entries.
     for name in names.iter().map(|name| name.to_string_lossy()).filter(|name| !name.starts_with('.')) {
         let path = directory.join(&*name);
-        let text = coffer_config::text::utf8(&read("--rules-dir", &path)?)
+        let text = coffer_config::text::utf8(&read_for("--rules-dir", &path)?)
             .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?;
         rules = rules.with(&directory.to_string_lossy(), &name, &String::from_utf8_lossy(text.expose()))?;
     }

@@ -1,4 +1,4 @@
-//! Makes `coffer apiserver` known to the key manager.
+//! Announces an API server to the key manager.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,20 +13,21 @@ use futures::StreamExt as _;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::ControlPlane;
+use crate::ControlPlane;
 
 /// A store that does not respond must not delay the shutdown. The Lease then expires.
 const RELEASE_LIMIT: Duration = Duration::from_secs(2);
 
 /// The task that keeps the server's identity Lease.
-pub(crate) struct Announcement {
+#[non_exhaustive]
+pub struct Announcement {
     stop: CancellationToken,
     task: JoinHandle<()>,
 }
 
 impl Announcement {
     /// Does not wait for readiness, because a server that lacks a key takes requests too.
-    pub(crate) fn start(control_plane: &ControlPlane, holder: String) -> Self {
+    pub fn start(control_plane: &ControlPlane, holder: String) -> Self {
         let (metrics, clock) = (control_plane.metrics.clone(), control_plane.clock.clone());
         let objects = control_plane.objects.clone();
         let groups = ["system:masters", "system:authenticated"].map(Into::into).into();
@@ -54,7 +55,7 @@ impl Announcement {
     }
 
     /// Releases the Lease.
-    pub(crate) async fn end(self) {
+    pub async fn end(self) {
         self.stop.cancel();
         drop(self.task.await);
     }
@@ -80,7 +81,7 @@ async fn rotation_installed(objects: &dyn Objects, clock: &dyn Clock) {
 }
 
 /// Key agents tell servers apart by it, and notice restarts.
-pub(super) fn publish_start(metrics: &Registry, clock: &Arc<dyn Clock>) {
+pub(crate) fn publish_start(metrics: &Registry, clock: &Arc<dyn Clock>) {
     let help = "Start time of the process since unix epoch in seconds.";
     let started = clock.now().as_microsecond() as f64 / 1e6;
     metrics.gauge("process_start_time_seconds", help, &[]).set(&[], started);

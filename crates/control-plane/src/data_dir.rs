@@ -3,23 +3,27 @@
 //! Everything secret is a file of mode 0600 in a directory of mode 0700, and is written
 //! beside its place first, synced, and renamed: a crash leaves the old file or the new one.
 
-use std::io::{ErrorKind, Write};
+use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_config::encryption::Reload;
 use coffer_server::pki::{self, Client, Files, Wanted};
 use coffer_server::serve::tls::ServerCertificate;
 use coffer_store::embedded::{DATA_FILE, Lock};
+use coffer_store::kv::Kv;
 use coffer_types::SecretBytes;
 use coffer_types::random::Random;
 use coffer_types::time::{Clock, Timestamp};
 use tokio_util::sync::CancellationToken;
 
-use crate::cli::EtcdFlags;
-use crate::exit::Failure;
+use crate::certificate;
+use crate::encryption::{Configured, EncryptionSettings, require_plugins};
+use crate::error::{Error, ErrorKind};
+use crate::store::{self, EtcdSettings};
 
 /// Resources that a generated configuration encrypts. Fake stores and generators contain their values,
 /// and a GeneratorState can identify a live credential.
@@ -32,97 +36,123 @@ const ENCRYPTED: [&str; 6] = [
     "generatorstates.generators.external-secrets.io",
 ];
 
-/// The file with the admin's kubeconfig, in the directory.
-pub(crate) const KUBECONFIG: &str = "kubeconfig";
-
 /// How often a running server checks whether its certificates need renewal.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// The directory, which no other process has meanwhile.
+/// A data directory, locked against other processes.
 #[derive(Clone)]
-pub(crate) struct DataDir {
+#[non_exhaustive]
+pub struct DataDir {
     path: PathBuf,
     _lock: Arc<Lock>,
 }
 
 impl DataDir {
-    /// Makes it unless it is there, and locks it.
-    pub(crate) fn open(path: &Path) -> Result<Self, Failure> {
+    /// The name of the admin's kubeconfig in the directory.
+    pub const KUBECONFIG: &str = "kubeconfig";
+
+    /// Creates the directory unless it exists, and locks it.
+    pub fn open(path: &Path) -> Result<Self, Error> {
         let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
         made.map_err(|error| {
-            let next = match error.kind() {
-                ErrorKind::AlreadyExists | ErrorKind::NotADirectory => {
-                    "a file is in the way: choose another directory with --data-dir"
-                }
-                _ => "give this user write access, or choose another with --data-dir",
+            let kind = match error.kind() {
+                io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory => ErrorKind::DataDirBlocked,
+                _ => ErrorKind::DataDirNotCreated,
             };
-            Failure::problem(format!("cannot create the data directory {}: {error}", path.display()))
-                .next(next)
+            Error::with_context(kind, format!("cannot create the data directory {}", path.display()), error)
         })?;
         // Absolute, so that the kubeconfig's path works from everywhere.
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-        let lock = Lock::take(&path).map_err(Failure::problem)?;
+        let lock = Lock::take(&path).map_err(|error| Error::from_source(ErrorKind::NotOpened, error))?;
         Ok(Self { path, _lock: Arc::new(lock) })
     }
 
+    /// Opens the store and its encryption, and generates a key for a new directory.
+    ///
+    /// Fails if the keys do not decrypt the Secrets below `prefix`. The configuration is reloaded when it changes,
+    /// unless stored data would become unreadable.
+    pub async fn open_store(
+        &self,
+        etcd: &EtcdSettings,
+        prefix: &str,
+        clock: &Arc<dyn Clock>,
+        random: &Arc<dyn Random>,
+    ) -> Result<(Arc<dyn Kv>, Configured), Error> {
+        self.require_store(etcd)?;
+        let new_key = self.ensure_encryption(&**random)?;
+        let kv = store::open(etcd, &self.store(), clock).await?;
+        let settings = EncryptionSettings::new(self.encryption(), Reload::Automatic);
+        let mut configured = Configured::load(&settings, clock, random).await?;
+        let transformers = configured.encryption.current().transformers();
+        if let Err(foreign) = store::refuse_foreign_secrets(&*kv, &transformers, prefix, &settings.file).await
+        {
+            if new_key {
+                // A key that decrypts nothing must not be taken for the one that is missing.
+                self.remove_encryption();
+            }
+            require_plugins(&configured.encryption.current(), &settings.file).await?;
+            return Err(foreign);
+        }
+        configured.vet(store::refuse_losses(&kv, prefix, configured.encryption.clone()));
+        Ok((kv, configured))
+    }
+
     /// The embedded store's directory.
-    pub(crate) fn store(&self) -> PathBuf {
+    fn store(&self) -> PathBuf {
         self.path.join("store")
     }
 
     /// Refuses to create an empty store where a server has run before.
-    pub(crate) fn require_store(&self, etcd: &EtcdFlags) -> Result<(), Failure> {
+    fn require_store(&self, etcd: &EtcdSettings) -> Result<(), Error> {
         let file = self.store().join(DATA_FILE);
-        if !etcd.etcd_servers.is_empty()
-            || super::store::find_embedded(&self.store()).is_some()
+        if !etcd.servers.is_empty()
+            || store::find_embedded(&self.store()).is_some()
             || !self.kubeconfig().exists()
         {
             return Ok(());
         }
-        Err(Failure::problem(format!("{} is missing although this data directory has been used", file.display())).next(
-            "run `coffer snapshot restore`, or specify --etcd-servers if the data is in etcd; to start empty, \
-             choose another --data-dir",
-        ))
+        let message = format!("{} is missing although this data directory has been used", file.display());
+        Err(Error::new(ErrorKind::StoreMissing, message))
     }
 
     /// The node's directory.
-    pub(crate) fn node(&self) -> PathBuf {
+    pub fn node(&self) -> PathBuf {
         self.path.join("node")
     }
 
     /// The directory of keys and certificates.
-    pub(crate) fn pki_path(&self) -> PathBuf {
+    pub fn pki_path(&self) -> PathBuf {
         self.path.join("pki")
     }
 
     /// The admin's kubeconfig.
-    pub(crate) fn kubeconfig(&self) -> PathBuf {
-        self.path.join(KUBECONFIG)
+    fn kubeconfig(&self) -> PathBuf {
+        self.path.join(Self::KUBECONFIG)
     }
 
     /// The encryption configuration.
-    pub(crate) fn encryption(&self) -> PathBuf {
+    pub fn encryption(&self) -> PathBuf {
         self.path.join("encryption.yaml")
     }
 
     /// The keys and certificates, made or renewed where needed.
-    pub(crate) fn pki(&self, now: Timestamp, names: Vec<String>) -> Result<Files, Failure> {
+    pub fn pki(&self, now: Timestamp, names: Vec<String>) -> Result<Files, Error> {
         let directory = self.pki_path();
         make_private(&directory)?;
         let mut files = Files::new();
-        for entry in std::fs::read_dir(&directory).map_err(|error| unreadable(&directory, &error))? {
-            let entry = entry.map_err(|error| unreadable(&directory, &error))?;
+        for entry in std::fs::read_dir(&directory).map_err(|error| unreadable(&directory, error))? {
+            let entry = entry.map_err(|error| unreadable(&directory, error))?;
             let name = entry.file_name().to_string_lossy().into_owned();
             // Leftovers of a crash while writing.
             if name.starts_with('.') {
                 continue;
             }
-            let content = std::fs::read(entry.path()).map_err(|error| unreadable(&entry.path(), &error))?;
+            let content = std::fs::read(entry.path()).map_err(|error| unreadable(&entry.path(), error))?;
             files.insert(name, SecretBytes::new(content));
         }
         let wanted = Wanted { extra_names: names, clients: vec![Client::admin()] };
         let written = pki::complete(&mut files, &wanted, now)
-            .map_err(|error| Failure::problem(format!("{}: {error}", directory.display())))?;
+            .map_err(|error| Error::with_context(ErrorKind::Generation, directory.display(), error))?;
         for name in written {
             if let Some(content) = files.get(&name) {
                 write_private(&directory.join(&name), content.expose())?;
@@ -133,47 +163,50 @@ impl DataDir {
 
     /// Makes an encryption configuration with a new key unless there is one; a key is never replaced.
     /// Says whether it was made.
-    pub(crate) fn ensure_encryption(&self, random: &dyn Random) -> Result<bool, Failure> {
+    fn ensure_encryption(&self, random: &dyn Random) -> Result<bool, Error> {
         let path = self.encryption();
         if path.exists() {
             return Ok(false);
         }
         if self.store().exists() {
-            return Err(Failure::problem(format!(
-                "{} is missing although {} holds data that it encrypted",
-                path.display(),
-                self.store().display()
-            ))
-            .next("restore the file from a backup; without it the Secrets cannot be read"));
+            return Err(Error::new(
+                ErrorKind::KeysMissing,
+                format!(
+                    "{} is missing although {} holds data that it encrypted",
+                    path.display(),
+                    self.store().display()
+                ),
+            ));
         }
-        let text = coffer_config::encryption::generate(&ENCRYPTED, random)
-            .map_err(|error| Failure::problem(format!("cannot generate an encryption key: {error}")))?;
+        let text = coffer_config::encryption::generate(&ENCRYPTED, random).map_err(|error| {
+            Error::with_context(ErrorKind::Generation, "cannot generate an encryption key", error)
+        })?;
         write_private(&path, text.expose())?;
         Ok(true)
     }
 
     /// Takes back a configuration that was just made.
-    pub(crate) fn remove_encryption(&self) {
+    fn remove_encryption(&self) {
         // It protects nothing; whoever starts again meets the same refusal.
         let _ = std::fs::remove_file(self.encryption());
     }
 
     /// Renews the certificates and the kubeconfig before they expire, and serves the current certificate.
-    pub(crate) async fn keep_certificates(
+    pub async fn keep_certificates(
         self,
         certificate: Arc<ServerCertificate>,
         address: SocketAddr,
         clock: Arc<dyn Clock>,
         stop: CancellationToken,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), Error> {
         let [ca, chain, key] = ["ca.crt", "server.crt", "server.key"].map(|name| self.pki_path().join(name));
-        let _reloading = super::certificate::follow(&certificate, &chain, &key, &clock);
-        let trusted = std::fs::read(&ca).map_err(|error| unreadable(&ca, &error))?;
+        let _reloading = certificate::follow(&certificate, &chain, &key, &clock);
+        let trusted = std::fs::read(&ca).map_err(|error| unreadable(&ca, error))?;
         let mut published = std::fs::read(self.pki_path().join("admin.crt")).ok().map(SecretBytes::new);
         let mut renew = || {
             // Certificates from another CA would lock every client out.
             if std::fs::read(&ca).ok().as_ref() != Some(&trusted) {
-                return Err(Failure::problem("pki/ca.crt has changed; restart to use it"));
+                return Err(Error::new(ErrorKind::Generation, "pki/ca.crt has changed; restart to use it"));
             }
             let mut files = self.pki(clock.now(), vec![address.ip().to_string()])?;
             if files.get("admin.crt") != published.as_ref() {
@@ -184,8 +217,8 @@ impl DataDir {
             Ok(())
         };
         while stop.run_until_cancelled(clock.sleep(RENEWAL_INTERVAL)).await.is_some() {
-            if let Err(failure) = renew() {
-                tracing::error!(error = failure.message, "cannot renew the certificates");
+            if let Err(error) = renew() {
+                tracing::error!(error = error.to_string(), "cannot renew the certificates");
             }
             if let Some(end) = pki::expires_soon(&trusted, clock.now()) {
                 tracing::error!(%end, "the CA expires: remove pki/ca.crt and pki/ca.key, then restart");
@@ -195,9 +228,11 @@ impl DataDir {
     }
 
     /// Writes the admin's kubeconfig for a server at `address`.
-    pub(crate) fn write_kubeconfig(&self, files: &Files, address: SocketAddr) -> Result<PathBuf, Failure> {
+    pub fn write_kubeconfig(&self, files: &Files, address: SocketAddr) -> Result<PathBuf, Error> {
         let file = |name: &str| {
-            files.get(name).ok_or_else(|| Failure::problem(format!("pki/{name} was not created")))
+            files
+                .get(name)
+                .ok_or_else(|| Error::new(ErrorKind::Generation, format!("pki/{name} was not created")))
         };
         let text = pki::kubeconfig(
             &format!("https://{address}"),
@@ -211,20 +246,22 @@ impl DataDir {
     }
 }
 
-fn make_private(path: &Path) -> Result<(), Failure> {
+fn make_private(path: &Path) -> Result<(), Error> {
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|error| {
-        Failure::problem(format!("cannot create {}: {error}", path.display()))
-            .next("give this user write access, or choose another directory with --data-dir")
+        Error::with_context(
+            ErrorKind::SubdirectoryNotCreated,
+            format!("cannot create {}", path.display()),
+            error,
+        )
     })
 }
 
-fn unreadable(path: &Path, error: &std::io::Error) -> Failure {
-    Failure::problem(format!("cannot read {}: {error}", path.display()))
-        .next("give this user read access, or choose another directory with --data-dir")
+fn unreadable(path: &Path, error: io::Error) -> Error {
+    Error::with_context(ErrorKind::DataUnreadable, format!("cannot read {}", path.display()), error)
 }
 
 /// Writes a file of mode 0600 in one step.
-fn write_private(path: &Path, content: &[u8]) -> Result<(), Failure> {
+fn write_private(path: &Path, content: &[u8]) -> Result<(), Error> {
     let unfinished = path.with_file_name(format!(
         ".{}.new",
         path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
@@ -239,9 +276,7 @@ fn write_private(path: &Path, content: &[u8]) -> Result<(), Failure> {
         std::fs::File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
     };
     write().map_err(|error| {
-        Failure::problem(format!("cannot write {}: {error}", path.display())).next(
-            "give this user write access and free some space, or choose another directory with --data-dir",
-        )
+        Error::with_context(ErrorKind::DataUnwritable, format!("cannot write {}", path.display()), error)
     })
 }
 
@@ -299,8 +334,8 @@ mod tests {
         let base = tempfile::tempdir().expect("a directory");
         let data = DataDir::open(base.path()).expect("opened");
         std::fs::create_dir(data.store()).expect("made");
-        let failure = data.ensure_encryption(&Fixed).expect_err("data without its key");
-        assert!(failure.message.contains("encryption.yaml is missing"), "{failure}");
+        let error = data.ensure_encryption(&Fixed).expect_err("data without its key");
+        assert!(error.to_string().contains("encryption.yaml is missing"), "{error}");
     }
 
     #[tokio::test]
@@ -310,8 +345,8 @@ mod tests {
         let clock =
             Arc::new(coffer_sim::SimClock::new(Timestamp::from_second(1_800_000_000).expect("a time")));
         let old = data.pki(clock.now(), vec![]).expect("created");
-        let served = super::super::certificate::from_pem("", old["server.crt"].expose(), &old["server.key"])
-            .expect("valid");
+        let served =
+            certificate::from_pem("", old["server.crt"].expose(), &old["server.key"]).expect("valid");
         let before = format!("{served:?}");
         let address = "127.0.0.1:1".parse().expect("an address");
         tokio::spawn(data.clone().keep_certificates(
@@ -342,8 +377,10 @@ mod tests {
         let base = tempfile::tempdir().expect("a directory");
         let file = base.path().join("file");
         std::fs::write(&file, "").expect("written");
-        let failure = DataDir::open(&file.join("d")).err().expect("not a directory");
-        assert!(failure.message.contains("cannot create the data directory"), "{failure}");
-        assert!(failure.next.contains("--data-dir"));
+        let error = DataDir::open(&file.join("d")).err().expect("not a directory");
+        assert!(error.to_string().contains("cannot create the data directory"), "{error}");
+        assert_eq!(error.kind(), ErrorKind::DataDirBlocked);
+        let source = std::error::Error::source(&error).and_then(|source| source.downcast_ref::<io::Error>());
+        assert_eq!(source.map(io::Error::kind), Some(io::ErrorKind::NotADirectory));
     }
 }

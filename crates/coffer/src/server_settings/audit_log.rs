@@ -11,8 +11,8 @@ use coffer_runtime::clock::SystemClock;
 use coffer_server::audit_file::{AuditFile, Rotation};
 use coffer_server::audit_log::Sink;
 
-use super::store;
 use crate::cli::AuditLogFlags;
+use crate::config_files::read_for;
 use crate::exit::Failure;
 use crate::say;
 
@@ -34,7 +34,7 @@ pub(crate) fn open(flags: &AuditLogFlags) -> Result<Option<(Policy, Sink)>, Fail
         }
         return Ok(None);
     };
-    let policy = Policy::parse(&store::read("--audit-policy-file", policy)?).map_err(|why| {
+    let policy = Policy::parse(&read_for("--audit-policy-file", policy)?).map_err(|why| {
         Failure::problem(format!("loading audit policy file: {why}: from file {}", policy.display())).next(
             "a minimal policy is: {apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata}]}",
         )

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use coffer_config::authentication::{self, OidcFlags};
 use coffer_config::authorization::{self, Authorizer};
 use coffer_config::document::Rejected;
+use coffer_control_plane::WatchedFile;
 use coffer_http::SystemNetwork;
 use coffer_runtime::metrics::Registry;
 use coffer_server::access::{Access, LoadedFile, Services, Stat};
@@ -16,14 +17,12 @@ use coffer_server::security::{SecurityConfig, SecurityError};
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
 
-use super::store;
 use crate::cli::Apiserver;
 use crate::cli::authentication::{AuthenticationFlags, Oidc, RequestHeaders};
 use crate::cli::authorization::AuthorizationFlags;
-use crate::config_files::stat;
+use crate::config_files::{read_for, stat};
 use crate::environment;
 use crate::exit::Failure;
-use crate::watched_file::WatchedFile;
 
 /// `--anonymous-auth`. As upstream, the mode AlwaysAllow turns it off.
 pub(crate) fn anonymous(flags: &Apiserver) -> bool {
@@ -212,7 +211,7 @@ async fn watch(flag: &str, path: Option<&Path>) -> Result<Option<LoadedFile>, Fa
 }
 
 fn text(flag: &str, path: &Path) -> Result<String, Failure> {
-    String::from_utf8(store::read(flag, path)?)
+    String::from_utf8(read_for(flag, path)?)
         .map_err(|_| Failure::problem(format!("{flag} {} is not UTF-8 text", path.display())))
 }
 

@@ -1,4 +1,4 @@
-//! Opens the store that the flags name.
+//! Opens etcd or the embedded store, and checks that the keys fit its data.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
@@ -13,15 +13,14 @@ use coffer_store::clusters::{Clusters, Override};
 use coffer_store::compactor::DEFAULT_INTERVAL;
 use coffer_store::embedded::{DATA_FILE, Embedded, EmbeddedOptions};
 use coffer_store::etcd::{ConnectError, EtcdConfig, EtcdKv, Reconnect};
+use coffer_store::health::DEFAULT_TIMEOUT;
 use coffer_store::kv::Kv;
 use coffer_store::registry::REUSE_DURATION;
 use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
 use parking_lot::Mutex;
 
-use super::policy::CheckTimeouts;
-use crate::cli::{EtcdFlags, StorageFlags};
-use crate::exit::Failure;
+use crate::error::{Error, ErrorKind, InputFile};
 
 /// How long a server waits for etcd, at startup and in each request: kube-apiserver's dial timeout.
 const ETCD_WAIT: Duration = Duration::from_secs(20);
@@ -29,76 +28,86 @@ const ETCD_WAIT: Duration = Duration::from_secs(20);
 /// The embedded stores of this process. Background tasks share them until the exit, so they are never dropped.
 static EMBEDDED: Mutex<Vec<Weak<Embedded>>> = Mutex::new(Vec::new());
 
-/// How a server uses its store.
-pub(crate) struct Settings {
-    pub(crate) writing: Writing,
-    pub(crate) compaction_interval: Duration,
-    pub(crate) lease_reuse: Duration,
-    pub(crate) timeouts: CheckTimeouts,
+/// How etcd is reached.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct EtcdSettings {
+    /// The client URLs. Without any, [`open`] uses the embedded store.
+    pub servers: Vec<String>,
+    /// etcd's certificate authority.
+    pub ca_file: Option<PathBuf>,
+    /// The files of the client certificate and of its key.
+    pub identity: Option<(PathBuf, PathBuf)>,
 }
 
-impl Default for Settings {
+/// How a server uses its store.
+#[non_exhaustive]
+pub struct StorageSettings {
+    /// The storage encoding and the lifetime of Events.
+    pub writing: Writing,
+    /// The interval between compactions; zero disables them.
+    pub compaction_interval: Duration,
+    /// For how long new Events reuse a lease.
+    pub lease_reuse: Duration,
+    /// The timeout of the health check; zero means the default.
+    pub health_timeout: Duration,
+    /// The timeout of the readiness check; zero means the default.
+    pub ready_timeout: Duration,
+}
+
+impl Default for StorageSettings {
     fn default() -> Self {
         Self {
             writing: Writing::default(),
             compaction_interval: DEFAULT_INTERVAL,
             lease_reuse: REUSE_DURATION,
-            timeouts: CheckTimeouts::default(),
+            health_timeout: DEFAULT_TIMEOUT,
+            ready_timeout: DEFAULT_TIMEOUT,
         }
     }
 }
 
-impl From<&StorageFlags> for Settings {
-    fn from(flags: &StorageFlags) -> Self {
-        Self {
-            writing: Writing { media: flags.storage_media_type, event_ttl: flags.event_ttl },
-            compaction_interval: flags.etcd_compaction_interval,
-            lease_reuse: Duration::from_secs(flags.lease_reuse_duration_seconds),
-            timeouts: CheckTimeouts::new(flags.etcd_healthcheck_timeout, flags.etcd_readycheck_timeout),
-        }
-    }
-}
-
-/// etcd, or the embedded store in `directory`.
-pub(crate) async fn open(
-    etcd: &EtcdFlags,
+/// Opens etcd, or else the embedded store in `directory`.
+pub async fn open(
+    etcd: &EtcdSettings,
     directory: &Path,
     clock: &Arc<dyn Clock>,
-) -> Result<Arc<dyn Kv>, Failure> {
-    if etcd.etcd_servers.is_empty() {
+) -> Result<Arc<dyn Kv>, Error> {
+    if etcd.servers.is_empty() {
         let directory = find_embedded(directory).unwrap_or_else(|| directory.to_owned());
         let store = Embedded::open(&directory, EmbeddedOptions::new(clock.clone())).await;
-        let store = Arc::new(store.map_err(Failure::problem)?);
+        let store = Arc::new(store.map_err(|error| Error::from_source(ErrorKind::NotOpened, error))?);
         EMBEDDED.lock().push(Arc::downgrade(&store));
         return Ok(store);
     }
-    connect(etcd, &etcd.etcd_servers, clock).await
+    connect(etcd, &etcd.servers, clock).await
 }
 
-/// The same, and the etcds of `overrides`, which are reached with the same certificates.
-pub(crate) async fn open_all(
-    etcd: &EtcdFlags,
+/// As [`open`], and also connects to the etcds of `overrides`, with the same certificates.
+pub async fn open_all(
+    etcd: &EtcdSettings,
     overrides: &[Override],
     directory: &Path,
     clock: &Arc<dyn Clock>,
-) -> Result<Clusters, Failure> {
+) -> Result<Clusters, Error> {
     let mut clusters = Clusters::one(open(etcd, directory, clock).await?);
     for wanted in overrides {
         let added = clusters.add(wanted.clone(), async |servers| connect(etcd, servers, clock).await).await;
-        added.map_err(|failure| {
-            failure.next("start that etcd, or correct its URLs in --etcd-servers-overrides")
+        added.map_err(|error| match error.kind() {
+            ErrorKind::InvalidEtcd => error.with_kind(ErrorKind::InvalidOverride),
+            _ => error.with_kind(ErrorKind::OverrideUnreachable),
         })?;
     }
     Ok(clusters)
 }
 
 /// The directory with the data file: `directory` itself, or its `store` as `up` and a restore create it.
-pub(crate) fn find_embedded(directory: &Path) -> Option<PathBuf> {
+pub fn find_embedded(directory: &Path) -> Option<PathBuf> {
     [directory.to_owned(), directory.join("store")].into_iter().find(|found| found.join(DATA_FILE).is_file())
 }
 
 /// Closes the embedded stores, so that the next start does not treat damage as an unfinished commit.
-pub(crate) async fn close_embedded() {
+pub async fn close_embedded() {
     let stores = std::mem::take(&mut *EMBEDDED.lock());
     for store in stores.iter().filter_map(Weak::upgrade) {
         store.close().await;
@@ -107,48 +116,51 @@ pub(crate) async fn close_embedded() {
 
 /// Connects a server: it waits for etcd and uses renewed certificates.
 async fn connect(
-    etcd: &EtcdFlags,
+    etcd: &EtcdSettings,
     servers: &[String],
     clock: &Arc<dyn Clock>,
-) -> Result<Arc<dyn Kv>, Failure> {
-    let (etcd, clock) = (EtcdFlags { etcd_servers: servers.to_vec(), ..etcd.clone() }, clock.clone());
+) -> Result<Arc<dyn Kv>, Error> {
+    let (etcd, clock) = (EtcdSettings { servers: servers.to_vec(), ..etcd.clone() }, clock.clone());
     let config = etcd_config(&etcd, &clock)?;
-    let reload = Arc::new(move || etcd_config(&etcd, &clock).map_err(|failure| failure.message));
+    let reload = Arc::new(move || etcd_config(&etcd, &clock).map_err(|error| error.to_string()));
     connect_with(config, Reconnect { wait: ETCD_WAIT, reload: Some(reload) }).await
 }
 
 /// Connects a short command, which fails immediately if etcd is down.
-pub(crate) async fn connect_once(etcd: &EtcdFlags, clock: &Arc<dyn Clock>) -> Result<Arc<dyn Kv>, Failure> {
+pub async fn connect_once(etcd: &EtcdSettings, clock: &Arc<dyn Clock>) -> Result<Arc<dyn Kv>, Error> {
     connect_with(etcd_config(etcd, clock)?, Reconnect::default()).await
 }
 
-fn etcd_config(etcd: &EtcdFlags, clock: &Arc<dyn Clock>) -> Result<EtcdConfig, Failure> {
-    let mut config = EtcdConfig::new(etcd.etcd_servers.clone(), clock.clone());
-    config.ca = etcd.etcd_cafile.as_deref().map(|file| read("--etcd-cafile", file)).transpose()?;
-    if let (Some(certificate), Some(key)) = (&etcd.etcd_certfile, &etcd.etcd_keyfile) {
-        config.identity =
-            Some((read("--etcd-certfile", certificate)?, SecretBytes::new(read("--etcd-keyfile", key)?)));
+fn etcd_config(etcd: &EtcdSettings, clock: &Arc<dyn Clock>) -> Result<EtcdConfig, Error> {
+    let mut config = EtcdConfig::new(etcd.servers.clone(), clock.clone());
+    config.ca = etcd.ca_file.as_deref().map(|file| InputFile::EtcdCa.read(file)).transpose()?;
+    if let Some((certificate, key)) = &etcd.identity {
+        config.identity = Some((
+            InputFile::EtcdCertificate.read(certificate)?,
+            SecretBytes::new(InputFile::EtcdKey.read(key)?),
+        ));
     }
     Ok(config)
 }
 
-async fn connect_with(config: EtcdConfig, reconnect: Reconnect) -> Result<Arc<dyn Kv>, Failure> {
-    let store = EtcdKv::connect_with(config, reconnect).await.map_err(|error| match &error {
-        ConnectError::Unreachable(cause) => Failure::unreachable(&error).next(hint(cause)),
-        _ => Failure::usage(&error).next("write it as: --etcd-servers http://HOST:2379,https://HOST:2379"),
-    })?;
+async fn connect_with(config: EtcdConfig, reconnect: Reconnect) -> Result<Arc<dyn Kv>, Error> {
+    let store = EtcdKv::connect_with(config, reconnect)
+        .await
+        .map_err(|error| Error::from_source(connect_kind(&error), error))?;
     Ok(Arc::new(store))
 }
 
-fn hint(cause: &str) -> &'static str {
+/// The cause is a message of the operating system or the TLS library.
+fn connect_kind(error: &ConnectError) -> ErrorKind {
+    let ConnectError::Unreachable(cause) = error else { return ErrorKind::InvalidEtcd };
     let down = ["refused", "timed out", "lookup", "No such file", "unreachable", "No route"];
     if cause.contains("invalid peer certificate") {
-        "specify etcd's CA with --etcd-cafile, and a client certificate with --etcd-certfile and --etcd-keyfile"
+        ErrorKind::EtcdUntrusted
     } else if down.iter().any(|text| cause.contains(text)) {
-        "start etcd, or specify its client URLs with --etcd-servers"
+        ErrorKind::EtcdDown
     } else {
         // With TLS 1.3, a rejected client certificate often shows only as a closed connection.
-        "check the URL's scheme; if etcd requires a client certificate, specify --etcd-certfile and --etcd-keyfile"
+        ErrorKind::EtcdConnection
     }
 }
 
@@ -158,21 +170,24 @@ pub(crate) async fn refuse_foreign_secrets(
     transformers: &Transformers,
     prefix: &str,
     file: &Path,
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     match foreign_copy(kv, transformers, prefix, "secrets").await {
         Ok(None) => {
             let guard = KeyGuard::new(transformers.transformer_for("", "secrets"));
-            let conflict = guard.check(kv, prefix).await.map_err(Failure::unreachable)?;
-            conflict
-                .map_or(Ok(()), |conflict| Err(Failure::problem(format!("{}: {conflict}", file.display()))))
+            match guard.check(kv, prefix).await {
+                Ok(None) => Ok(()),
+                Ok(Some(conflict)) => {
+                    Err(Error::new(ErrorKind::KeyConflict, format!("{}: {conflict}", file.display())))
+                }
+                Err(error) => Err(Error::from_source(ErrorKind::StoreRequest, error)),
+            }
         }
-        Ok(Some(key)) => Err(Failure::problem(format!(
-            "the store contains Secrets that no key of {} decrypts, such as {key}",
-            file.display()
-        ))
-        .next("restore the keys that they were written under from a backup, or specify another store")),
-        Err(AtRestError::Key(error)) => Err(Failure::usage(format!("--etcd-prefix: {error}"))),
-        Err(error @ AtRestError::Store(_)) => Err(Failure::unreachable(error)),
+        Ok(Some(key)) => Err(Error::new(
+            ErrorKind::ForeignSecrets,
+            format!("the store contains Secrets that no key of {} decrypts, such as {key}", file.display()),
+        )),
+        Err(AtRestError::Key(error)) => Err(Error::from_source(ErrorKind::InvalidPrefix, error)),
+        Err(error @ AtRestError::Store(_)) => Err(Error::from_source(ErrorKind::StoreRequest, error)),
     }
 }
 
@@ -190,13 +205,5 @@ pub(crate) fn refuse_losses(kv: &Arc<dyn Kv>, prefix: &str, encryption: Arc<Encr
                 )),
             }
         })
-    })
-}
-
-/// A file that `flag` names.
-pub(crate) fn read(flag: &str, file: &Path) -> Result<Vec<u8>, Failure> {
-    std::fs::read(file).map_err(|error| {
-        Failure::unreachable(format!("cannot read {}: {error}", file.display()))
-            .next(format!("specify a readable file with {flag}"))
     })
 }

@@ -14,11 +14,11 @@ use coffer_types::Status;
 use futures::future::BoxFuture;
 use serde::Serialize;
 
-use super::encryption::Watched;
 use super::in_use::OnDisk;
+use crate::encryption::Watched;
 
 /// Where it is served.
-pub(crate) const PATH: &str = "/coffer/v1/at-rest";
+pub const PATH: &str = "/coffer/v1/at-rest";
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]

@@ -12,21 +12,14 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::exit::Failure;
+use crate::error::{Error, ErrorKind};
 use crate::watched_file::{WatchedFile, any_changed};
 
-/// Chain (leaf first) and key.
-pub(crate) fn from_pem(
-    name: &str,
-    chain: &[u8],
-    key: &SecretBytes,
-) -> Result<Arc<ServerCertificate>, Failure> {
+/// Parses a chain, leaf first, and its key. `name` identifies them in an error.
+pub fn from_pem(name: &str, chain: &[u8], key: &SecretBytes) -> Result<Arc<ServerCertificate>, Error> {
     let certificate = parse(chain, key)
         .and_then(|(chain, key)| ServerCertificate::new(chain, key).map_err(|error| error.to_string()));
-    certificate.map_err(|why| {
-        Failure::problem(format!("{name}: {why}"))
-            .next("it must be PEM: the chain, leaf first, and its private key")
-    })
+    certificate.map_err(|why| Error::with_context(ErrorKind::InvalidCertificate, name, why))
 }
 
 fn parse(
@@ -44,7 +37,7 @@ fn parse(
 }
 
 /// Reloads `certificate` from its files until the result is dropped. An invalid pair leaves the previous one in use.
-pub(crate) fn follow(
+pub fn follow(
     certificate: &Arc<ServerCertificate>,
     chain: &Path,
     key: &Path,

@@ -1,4 +1,4 @@
-//! A file, and word of every change to it.
+//! Reads a file and reports its changes.
 //!
 //! Directories are watched, never the file itself: an editor or a deployment puts another file in its
 //! place, and a mounted ConfigMap flips a symlink beside it. Whatever is not noticed (a network file
@@ -30,8 +30,9 @@ const MOST_LINKS: usize = 40;
 /// What is said of a mounted file that another one took the place of.
 const REPLACED: &str = "the file is a bind mount whose source was replaced, so the new content is not visible: mount its directory";
 
-/// A file on disk.
-pub(crate) struct WatchedFile {
+/// A file on disk whose changes are reported through [`ConfigFile`].
+#[non_exhaustive]
+pub struct WatchedFile {
     path: PathBuf,
     changed: Arc<Notify>,
     watched: Mutex<Watched>,
@@ -55,7 +56,7 @@ struct Place {
 
 impl WatchedFile {
     /// Watches from now on.
-    pub(crate) fn new(path: &Path) -> Self {
+    pub fn new(path: &Path) -> Self {
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let file = Self { path, changed: Arc::default(), watched: Mutex::default() };
         file.watch();
@@ -69,7 +70,7 @@ impl WatchedFile {
     }
 
     /// Watches what the path leads through now.
-    pub(crate) fn watch(&self) {
+    pub fn watch(&self) {
         let mut watched = self.watched.lock();
         if watched.watcher.is_none() {
             watched.watcher = self.watcher(&watched.places);

@@ -1,4 +1,4 @@
-//! Hands what decides about requests to the server that asks.
+//! Builds a server's request policy and the health checks of its store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,12 +48,6 @@ impl CheckTimeouts {
     pub(crate) fn new(health: Duration, ready: Duration) -> Self {
         let or_default = |given: Duration| if given.is_zero() { DEFAULT_TIMEOUT } else { given };
         Self { health: or_default(health), ready: or_default(ready) }
-    }
-}
-
-impl Default for CheckTimeouts {
-    fn default() -> Self {
-        Self { health: DEFAULT_TIMEOUT, ready: DEFAULT_TIMEOUT }
     }
 }
 
@@ -111,14 +105,15 @@ mod tests {
     use coffer_store::kv::Kv;
 
     use super::*;
-    use crate::control_plane::slow_store::SlowStore;
+    use crate::slow_store::SlowStore;
+    use crate::store::StorageSettings;
 
     /// TestCreateReadycheck: each check has a time of its own, and none given means the default.
     #[tokio::test]
     async fn each_check_of_the_store_has_its_own_time() {
-        let seconds = Duration::from_secs;
+        let (seconds, defaults) = (Duration::from_secs, StorageSettings::default());
         for (given, last) in [
-            (CheckTimeouts::default(), [2, 2]),
+            (CheckTimeouts::new(defaults.health_timeout, defaults.ready_timeout), [2, 2]),
             (CheckTimeouts::new(Duration::ZERO, Duration::ZERO), [2, 2]),
             (CheckTimeouts::new(seconds(10), Duration::ZERO), [10, 2]),
             (CheckTimeouts::new(seconds(3), seconds(5)), [3, 5]),

@@ -28,7 +28,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinHandle;
 
 /// Where all that is stored is judged.
-pub(crate) const PATH: &str = "/coffer/v1/audit";
+pub const PATH: &str = "/coffer/v1/audit";
 
 /// An audit whose store answers nothing for so long is given up.
 const STALLED: Duration = Duration::from_secs(60);
@@ -40,7 +40,8 @@ const COME_AGAIN: i32 = 5;
 /// One line of the answer.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum Line {
+#[non_exhaustive]
+pub enum Line {
     /// How far it is.
     Progress {
         /// Copies that have been judged.
@@ -180,7 +181,7 @@ mod tests {
     use coffer_sim::SimClock;
 
     use super::*;
-    use crate::control_plane::slow_store::SlowStore;
+    use crate::slow_store::SlowStore;
 
     /// Enough time for anything that happens at all.
     const PATIENCE: Duration = Duration::from_secs(20);

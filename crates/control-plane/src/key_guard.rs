@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 const RECHECK: Duration = Duration::from_secs(5);
 
 /// The guard of the current write key.
-pub(super) struct Guard {
+pub(crate) struct Guard {
     current: Mutex<Arc<KeyGuard>>,
     clear: Notify,
     kv: Arc<dyn Kv>,
@@ -29,7 +29,7 @@ pub(super) struct Guard {
 
 impl Guard {
     /// Also returns the storage's transformers, which write no Secret before [`Self::run`] has checked the key.
-    pub(super) fn new(
+    pub(crate) fn new(
         clusters: &Clusters,
         prefix: &str,
         transformers: Arc<Transformers>,
@@ -47,7 +47,7 @@ impl Guard {
     }
 
     /// Rejects a reloaded file whose write key is in conflict, or that `other` rejects.
-    pub(super) fn vet(self: Arc<Self>, other: Option<Vet>) -> Vet {
+    pub(crate) fn vet(self: Arc<Self>, other: Option<Vet>) -> Vet {
         Box::new(move |next| {
             let (guard, other) = (self.clone(), other.as_ref().map(|vet| vet(next.clone())));
             Box::pin(async move {
@@ -60,14 +60,14 @@ impl Guard {
     }
 
     /// Guards the transformers of a reloaded file.
-    pub(super) fn replace(&self, transformers: Arc<Transformers>) -> coffer_store::Transformers {
+    pub(crate) fn replace(&self, transformers: Arc<Transformers>) -> coffer_store::Transformers {
         let secrets = Arc::new(KeyGuard::new(transformers.transformer_for("", "secrets")));
         *self.current.lock() = secrets.clone();
         by_resource(transformers, secrets)
     }
 
     /// Checks the key at startup and whenever it is in conflict. Never returns.
-    pub(super) async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let mut logged = None;
         loop {
             let key = self.key();
@@ -83,7 +83,7 @@ impl Guard {
     }
 
     /// Waits until Secrets can be written.
-    pub(super) async fn cleared(&self) {
+    pub(crate) async fn cleared(&self) {
         while self.key().conflict().is_some() {
             self.clear.notified().await;
         }

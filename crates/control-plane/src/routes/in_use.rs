@@ -14,10 +14,10 @@ use coffer_server::encryption::{ConfigFile, Encryption};
 use coffer_types::Status;
 use futures::future::BoxFuture;
 
-use super::encryption::Watched;
+use crate::encryption::Watched;
 
 /// Where it is served.
-pub(crate) const PATH: &str = "/coffer/v1/encryption";
+pub const PATH: &str = "/coffer/v1/encryption";
 
 /// The route of a server with a configuration.
 pub(crate) fn route(encryption: Arc<Encryption>, watched: &Watched) -> Route {

@@ -17,19 +17,22 @@ use futures::{FutureExt as _, StreamExt as _};
 use serde::{Deserialize, Serialize};
 
 /// POST streams a snapshot. It is not a GET because monitoring roles often may get every non-resource URL.
-pub(crate) const SNAPSHOT: &str = "/coffer/v1/actions/snapshot";
+pub const SNAPSHOT: &str = "/coffer/v1/actions/snapshot";
 /// POST defragments and returns a [`DefragResult`].
-pub(crate) const DEFRAG: &str = "/coffer/v1/actions/defrag";
+pub const DEFRAG: &str = "/coffer/v1/actions/defrag";
 
 /// The body of the response. Its status is sent first, so that the request timeout does not apply.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum DefragResult {
+#[non_exhaustive]
+pub enum DefragResult {
+    /// The store was rewritten.
     Done(Defragmented),
+    /// Why it was not.
     Failed(String),
 }
 
-pub(super) fn routes(clusters: &Clusters) -> [Route; 2] {
+pub(crate) fn routes(clusters: &Clusters) -> [Route; 2] {
     let kv = clusters.of(StoredResource::SECRETS);
     let (saved, defragmented) = (kv.clone(), kv.clone());
     [

@@ -1,6 +1,5 @@
 //! Turns the admission and serving flags of `coffer apiserver` into settings.
 
-use std::net::SocketAddr;
 use std::path::Path;
 
 use coffer_config::admission::AdmissionConfiguration;
@@ -9,18 +8,14 @@ use coffer_server::admission::selection::Selection;
 use coffer_server::flags::Review;
 use coffer_server::serve::options::Options;
 
-use super::store;
 use crate::cli::Apiserver;
 use crate::exit::Failure;
 use crate::{config_files, environment};
 
 /// The settings that only `coffer apiserver` changes.
-#[derive(Default)]
 pub(crate) struct Customization {
     pub(crate) admission: Plugins,
     pub(crate) serving: Options,
-    /// The address to publish in the kubernetes Service.
-    pub(crate) endpoint: Option<SocketAddr>,
 }
 
 impl Customization {
@@ -49,7 +44,7 @@ impl Customization {
         }
         let mut admission = plugins(flags, selection, review)?;
         admission.deny_privileged = !flags.allow_privileged;
-        Ok(Self { admission, serving, endpoint: None })
+        Ok(Self { admission, serving })
     }
 }
 
@@ -58,7 +53,7 @@ fn plugins(flags: &Apiserver, selection: Selection, review: &mut Review) -> Resu
     let config = match &flags.admission_control_config_file {
         None => AdmissionConfiguration::default(),
         Some(file) => {
-            let bytes = store::read(FLAG, file)?;
+            let bytes = config_files::read_for(FLAG, file)?;
             AdmissionConfiguration::load(file, &bytes, &config_files::read, &|name| selection.contains(name))
                 .map_err(|error| invalid(file, error))?
         }
@@ -74,16 +69,17 @@ fn plugins(flags: &Apiserver, selection: Selection, review: &mut Review) -> Resu
 fn check_unused_files(flags: &Apiserver, review: &mut Review) -> Result<(), Failure> {
     const EGRESS: &str = "--egress-selector-config-file";
     if let Some(file) = &flags.egress_selector_config_file
-        && coffer_config::egress::uses_proxy(&store::read(EGRESS, file)?, &config_files::stat).map_err(
-            |error| invalid(file, format!("failed to validate egress selector configuration: {error}")),
-        )?
+        && coffer_config::egress::uses_proxy(&config_files::read_for(EGRESS, file)?, &config_files::stat)
+            .map_err(|error| {
+                invalid(file, format!("failed to validate egress selector configuration: {error}"))
+            })?
     {
         review
             .rejected
             .push(format!("{EGRESS}: connections would bypass the proxy; only Direct is supported"));
     }
     let Some(file) = &flags.unhonoured.tracing_config_file else { return Ok(()) };
-    coffer_config::tracing::validate(&store::read("--tracing-config-file", file)?)
+    coffer_config::tracing::validate(&config_files::read_for("--tracing-config-file", file)?)
         .map_err(|error| invalid(file, format!("failed to validate tracing configuration: {error}")))
 }
 

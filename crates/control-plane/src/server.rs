@@ -1,38 +1,23 @@
-//! Puts the parts together: what `up`, `apiserver` and `demo` start.
+//! Starts and stops an API server with its controllers.
 
-pub(crate) mod access;
-pub(crate) mod at_rest;
-pub(crate) mod audit;
-pub(crate) mod audit_log;
-pub(crate) mod backup;
-pub(crate) mod certificate;
-pub(crate) mod customization;
-pub(crate) mod data_dir;
-pub(crate) mod encryption;
-pub(crate) mod identity;
-pub(crate) mod in_use;
-mod key_guard;
-pub(crate) mod listen;
-pub(crate) mod policy;
-#[cfg(test)]
-mod slow_store;
-pub(crate) mod store;
-pub(crate) mod stored;
-
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use coffer_runtime::clock::SystemClock;
 use coffer_runtime::metrics::Registry as MetricsRegistry;
+use coffer_runtime::random::SystemRandom;
 use coffer_server::access::Access;
-use coffer_server::admission::Dependencies;
+use coffer_server::admission::{Dependencies, Plugins};
 use coffer_server::api::{ApiServer, ApiServerConfig, Foundation};
 use coffer_server::audit_log::{AuditLog, Sink};
 use coffer_server::controllers;
 use coffer_server::endpoints::Reconciler;
 use coffer_server::kubelet::Kubelets;
 use coffer_server::ports::Objects;
-use coffer_server::security::{Security, SecurityConfig, SecurityError};
+use coffer_server::security::{Security, SecurityConfig};
+use coffer_server::serve::options::Options;
 use coffer_store::clusters::Clusters;
 use coffer_store::stored_resource::StoredResource;
 use coffer_store::{Storage, StorageConfig};
@@ -41,61 +26,85 @@ use coffer_types::time::Clock;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::exit::Failure;
-use customization::Customization;
-use encryption::Configured;
+use crate::encryption::Configured;
+use crate::error::{Error, ErrorKind};
+use crate::key_guard;
+use crate::policy::{self, CheckTimeouts};
+use crate::routes::{at_rest, audit, backup, in_use, stored};
+use crate::store::StorageSettings;
 
 /// How long the server may take until every cache is filled.
 const READY_LIMIT: Duration = Duration::from_secs(60);
 
 /// What an API server is started with.
-pub(crate) struct ServerOptions {
-    pub(crate) clusters: Clusters,
-    /// `--etcd-prefix`.
-    pub(crate) prefix: String,
-    pub(crate) encryption: Configured,
-    pub(crate) security: SecurityConfig,
-    pub(crate) access: Access,
-    pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) random: Arc<dyn Random>,
-    pub(crate) settings: store::Settings,
-    /// Who asks kubelets for logs.
-    pub(crate) kubelets: Option<Kubelets>,
+#[non_exhaustive]
+pub struct ServerOptions {
+    clusters: Clusters,
+    encryption: Configured,
+    security: SecurityConfig,
+    /// The prefix of all keys in the store.
+    pub prefix: String,
+    /// How the store is used.
+    pub storage: StorageSettings,
+    /// Authenticators and authorizers in addition to those of the security configuration.
+    pub access: Access,
+    /// The admission plugins.
+    pub admission: Plugins,
+    /// The limits and other settings of the HTTP server.
+    pub serving: Options,
+    /// The address to publish in the kubernetes Service.
+    pub endpoint: Option<SocketAddr>,
+    /// The client that requests logs from kubelets.
+    pub kubelets: Option<Kubelets>,
     /// Which requests are logged, and where.
-    pub(crate) audit_log: Option<(coffer_config::audit::Policy, Sink)>,
+    pub audit_log: Option<(coffer_config::audit::Policy, Sink)>,
+    /// The source of time.
+    pub clock: Arc<dyn Clock>,
+    /// The source of randomness.
+    pub random: Arc<dyn Random>,
 }
 
-/// Why an API server cannot be started; whoever named the files knows which one it is.
-pub(crate) enum StartError {
-    /// `--etcd-prefix` cannot be one.
-    Prefix(String),
-    /// Keys, certificates or tokens that cannot be used.
-    Security(SecurityError),
+impl ServerOptions {
+    /// Uses the prefix `/registry`, the system's clock and randomness, and the default of every other setting.
+    pub fn new(clusters: Clusters, encryption: Configured, security: SecurityConfig) -> Self {
+        Self {
+            clusters,
+            encryption,
+            security,
+            prefix: "/registry".to_owned(),
+            storage: StorageSettings::default(),
+            access: Access::default(),
+            admission: Plugins::default(),
+            serving: Options::default(),
+            endpoint: None,
+            kubelets: None,
+            audit_log: None,
+            clock: Arc::new(SystemClock::new()),
+            random: Arc::new(SystemRandom::new()),
+        }
+    }
 }
 
 /// A running API server with its controllers.
-pub(crate) struct ControlPlane {
-    pub(crate) server: ApiServer,
+#[non_exhaustive]
+pub struct ControlPlane {
+    /// The server, which serves a listener or clients in this process.
+    pub server: ApiServer,
     /// What `/metrics` shows.
-    pub(crate) metrics: Arc<MetricsRegistry>,
-    objects: Arc<dyn Objects>,
+    pub metrics: Arc<MetricsRegistry>,
+    pub(crate) objects: Arc<dyn Objects>,
     tasks: JoinSet<()>,
     guard: Arc<key_guard::Guard>,
     endpoints: Option<Reconciler>,
     stop: CancellationToken,
     /// Set when the policy is known to the authorizer, and when the bootstrap policy is stored.
     policy: [Arc<AtomicBool>; 2],
-    clock: Arc<dyn Clock>,
+    pub(crate) clock: Arc<dyn Clock>,
 }
 
 impl ControlPlane {
-    /// Opens the stored resources and starts the controllers. Serves nobody yet.
-    pub(crate) fn start(options: ServerOptions) -> Result<Self, StartError> {
-        Self::start_with(options, Customization::default())
-    }
-
-    /// As [`ControlPlane::start`], with other admission and serving settings.
-    pub(crate) fn start_with(options: ServerOptions, custom: Customization) -> Result<Self, StartError> {
+    /// Opens the stored resources and starts the controllers. It does not listen yet.
+    pub fn start(options: ServerOptions) -> Result<Self, Error> {
         let ServerOptions {
             clusters,
             prefix,
@@ -104,7 +113,10 @@ impl ControlPlane {
             access,
             clock,
             random,
-            settings,
+            storage: settings,
+            admission,
+            serving,
+            endpoint,
             kubelets,
             audit_log,
         } = options;
@@ -126,13 +138,13 @@ impl ControlPlane {
             service_range: security.service_range,
             writing: settings.writing,
         })
-        .map_err(|error| StartError::Prefix(error.to_string()))?;
+        .map_err(|error| Error::from_source(ErrorKind::InvalidPrefix, error))?;
         let objects = foundation.objects();
         let security = Security::with(security, &access, objects.clone(), clock.clone(), random.clone())
-            .map_err(StartError::Security)?;
+            .map_err(|error| Error::from_source(ErrorKind::Security, error))?;
         let mut policy = policy::policy(&security);
         policy.kubelets = kubelets;
-        policy.admission = custom.admission.chain(Dependencies {
+        policy.admission = admission.chain(Dependencies {
             objects: objects.clone(),
             clock: clock.clone(),
             random,
@@ -154,14 +166,15 @@ impl ControlPlane {
             policy.routes.push(in_use::route(encryption.clone(), watched));
             policy.health_checks.push(guard.clone());
         }
-        policy.health_checks.extend(policy::store_checks(&clusters, &clock, &prefix, settings.timeouts));
+        let timeouts = CheckTimeouts::new(settings.health_timeout, settings.ready_timeout);
+        policy.health_checks.extend(policy::store_checks(&clusters, &clock, &prefix, timeouts));
         policy.health_checks.extend(encryption.health_checks());
-        let server = foundation.build_with(policy, custom.serving);
+        let server = foundation.build_with(policy, serving);
         let leases = clusters.of(StoredResource::of("", "masterleases")).clone();
-        let endpoints = custom
-            .endpoint
-            .map(|address| Reconciler::new(address, leases, &prefix, objects.clone(), clock.clone()));
-        let endpoints = endpoints.transpose().map_err(|error| StartError::Prefix(error.to_string()))?;
+        let endpoints =
+            endpoint.map(|address| Reconciler::new(address, leases, &prefix, objects.clone(), clock.clone()));
+        let endpoints =
+            endpoints.transpose().map_err(|error| Error::from_source(ErrorKind::InvalidPrefix, error))?;
 
         let stop = CancellationToken::new();
         let mut tasks = JoinSet::new();
@@ -191,16 +204,13 @@ impl ControlPlane {
     }
 
     /// Waits until every cache is filled and the policy is known.
-    pub(crate) async fn wait_ready(&self) -> Result<(), Failure> {
+    pub async fn wait_ready(&self) -> Result<(), Error> {
         let until = self.clock.monotonic() + READY_LIMIT;
         let policy = || self.policy.iter().all(|ready| ready.load(Ordering::Acquire));
         while !(self.server.ready() && policy()) {
             if self.clock.monotonic() > until {
-                return Err(Failure::timed_out(format!(
-                    "the store did not respond within {} s",
-                    READY_LIMIT.as_secs()
-                ))
-                .next("see its log; run this command with -v for details"));
+                let message = format!("the store did not respond within {} s", READY_LIMIT.as_secs());
+                return Err(Error::new(ErrorKind::NotReady, message));
             }
             self.clock.sleep(Duration::from_millis(2)).await;
         }
@@ -209,14 +219,14 @@ impl ControlPlane {
     }
 
     /// Keeps this server in the endpoints of the kubernetes Service until it stops.
-    pub(crate) fn publish_endpoint(&mut self) {
+    pub fn publish_endpoint(&mut self) {
         if let Some(endpoints) = self.endpoints.clone() {
             self.tasks.spawn(endpoints.run());
         }
     }
 
     /// Ends controllers, then watches: a controller whose watches end would only start them again.
-    pub(crate) async fn stop(mut self) {
+    pub async fn stop(mut self) {
         self.stop.cancel();
         self.tasks.shutdown().await;
         if let Some(endpoints) = &self.endpoints {

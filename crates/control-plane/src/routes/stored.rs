@@ -17,7 +17,7 @@ use serde::Serialize;
 use tokio::runtime::Handle;
 
 /// Where one value is explained.
-pub(crate) const INSPECT: &str = "/coffer/v1/inspect";
+pub const INSPECT: &str = "/coffer/v1/inspect";
 
 /// The route.
 pub(crate) fn route(clusters: &Clusters, prefix: &str, encryption: &Arc<Encryption>) -> Route {

@@ -1,0 +1,143 @@
+//! Loads the encryption configuration with its KMS plugins, and reloads it.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use coffer_config::encryption::{Reload, Transformers};
+use coffer_runtime::clock::SystemClock;
+use coffer_runtime::metrics::Registry;
+use coffer_server::encryption::{Encryption, InUse, Loader, LoaderParts, Reloader, Vet};
+use coffer_store::Storage;
+use coffer_types::SecretBytes;
+use coffer_types::random::Random;
+use coffer_types::time::Clock;
+
+use crate::error::{Error, ErrorKind, InputFile};
+use crate::key_guard::Guard;
+use crate::watched_file::WatchedFile;
+
+/// How an encryption configuration is loaded.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct EncryptionSettings {
+    /// The EncryptionConfiguration.
+    pub file: PathBuf,
+    /// Whether a changed file is loaded.
+    pub reload: Reload,
+    /// Whether KMS v1 providers are accepted.
+    pub kms_v1: bool,
+}
+
+impl EncryptionSettings {
+    /// Rejects KMS v1 providers.
+    pub fn new(file: impl Into<PathBuf>, reload: Reload) -> Self {
+        Self { file: file.into(), reload, kms_v1: false }
+    }
+}
+
+/// The encryption that a server starts with, and the file from which it is reloaded.
+#[non_exhaustive]
+pub struct Configured {
+    pub(crate) encryption: Arc<Encryption>,
+    /// `None` without a configuration.
+    pub(crate) watched: Option<Watched>,
+    /// The metrics of the plugins and of the server.
+    pub metrics: Arc<Registry>,
+}
+
+/// A configuration's file and what loads it again.
+pub(crate) struct Watched {
+    loader: Loader,
+    pub(crate) reload: Reload,
+    pub(crate) file: Arc<WatchedFile>,
+    vet: Option<Vet>,
+}
+
+impl Configured {
+    /// Nothing is encrypted.
+    pub fn none() -> Self {
+        Self { encryption: Encryption::none(), watched: None, metrics: Arc::default() }
+    }
+
+    /// Loads the file and probes each plugin once. One that does not respond is no error, since it may start later.
+    pub async fn load(
+        settings: &EncryptionSettings,
+        clock: &Arc<dyn Clock>,
+        random: &Arc<dyn Random>,
+    ) -> Result<Self, Error> {
+        let (file, reload) = (&settings.file, settings.reload);
+        let loader = loader(settings, clock, random);
+        // Before it is read, so that no change is missed.
+        let watched = WatchedFile::new(file);
+        let loaded = load(InputFile::ServerKeys, file, &loader).await?;
+        crate::identity::publish_start(loader.metrics(), clock);
+        Ok(Self {
+            encryption: Encryption::start(&loader, loaded),
+            metrics: loader.metrics().clone(),
+            watched: Some(Watched { loader, reload, file: Arc::new(watched), vet: None }),
+        })
+    }
+
+    /// Uses no later file that `vet` refuses.
+    pub(crate) fn vet(&mut self, vet: Vet) {
+        if let Some(watched) = &mut self.watched {
+            watched.vet = Some(vet);
+        }
+    }
+}
+
+impl Watched {
+    /// What the file is called.
+    pub(crate) fn name(&self) -> String {
+        self.loader.file().to_owned()
+    }
+
+    /// Keeps `storage` and the file the same, or tells that they are not.
+    pub(crate) fn reloader(
+        self,
+        encryption: Arc<Encryption>,
+        storage: Arc<Storage>,
+        guard: Arc<Guard>,
+    ) -> Reloader {
+        let vet = Some(guard.clone().vet(self.vet));
+        let swap = Box::new(move |transformers| storage.set_transformers(guard.replace(transformers)));
+        Reloader { loader: self.loader, file: self.file, encryption, swap, vet }
+    }
+}
+
+fn loader(settings: &EncryptionSettings, clock: &Arc<dyn Clock>, random: &Arc<dyn Random>) -> Loader {
+    Loader::new(LoaderParts {
+        file: settings.file.display().to_string(),
+        reload: settings.reload,
+        clock: clock.clone(),
+        random: random.clone(),
+        metrics: Arc::default(),
+        allow_kms_v1: settings.kms_v1,
+    })
+}
+
+async fn load(input: InputFile, file: &Path, loader: &Loader) -> Result<InUse, Error> {
+    let text = SecretBytes::new(input.read(file)?);
+    loader
+        .load(text.expose())
+        .await
+        .map_err(|error| Error::with_context(ErrorKind::InvalidEncryption, file.display(), error))
+}
+
+/// Fails when a plugin is not well: else every value of it would be called undecryptable.
+pub(crate) async fn require_plugins(loaded: &InUse, file: &Path) -> Result<(), Error> {
+    loaded.check_plugins().await.map_err(|why| {
+        let context = format!("a KMS plugin of {} is unhealthy", file.display());
+        Error::with_context(ErrorKind::PluginUnhealthy, context, why)
+    })
+}
+
+/// Loads the keys of `file`, and its KMS plugins of both versions, for a command that only decrypts.
+pub async fn readers(file: Option<&Path>, random: &Arc<dyn Random>) -> Result<Option<Transformers>, Error> {
+    let Some(file) = file else { return Ok(None) };
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+    let settings = EncryptionSettings { kms_v1: true, ..EncryptionSettings::new(file, Reload::Never) };
+    let loaded = load(InputFile::ReaderKeys, file, &loader(&settings, &clock, random)).await?;
+    require_plugins(&loaded, file).await?;
+    Ok(Some(Transformers::clone(&loaded.transformers())))
+}

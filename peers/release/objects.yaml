@@ -158,3 +158,55 @@ items:
   spec:
     secretStoreRef: {name: fake}
     data: [{secretKey: password, remoteRef: {key: db}}]
+- apiVersion: generators.external-secrets.io/v1alpha1
+  kind: Password
+  metadata: {name: token, labels: {fixture: "true"}}
+  spec: {length: 16, noUpper: false, allowRepeat: true}
+# An upgrade must not generate this value again.
+- apiVersion: external-secrets.io/v1
+  kind: ExternalSecret
+  metadata: {name: generated, labels: {fixture: "true"}}
+  spec:
+    refreshInterval: "0"
+    target: {template: {metadata: {labels: {fixture: "true"}}, data: {token: "t-{{ .password }}"}}}
+    dataFrom: [{sourceRef: {generatorRef: {apiVersion: generators.external-secrets.io/v1alpha1, kind: Password, name: token}}}]
+- apiVersion: external-secrets.io/v1
+  kind: ExternalSecret
+  metadata: {name: broken, labels: {fixture: "true"}}
+  spec:
+    secretStoreRef: {name: fake, kind: ClusterSecretStore}
+    data: [{secretKey: password, remoteRef: {key: absent}}]
+- apiVersion: external-secrets.io/v1
+  kind: SecretStore
+  metadata: {name: unhealthy, labels: {fixture: "true"}}
+  spec: {provider: {fake: {data: [], validationResult: 2}}}
+# The certificate is valid for more than 7,000 years.
+- apiVersion: v1
+  kind: Secret
+  metadata: {name: tls, labels: {fixture: "true"}}
+  type: kubernetes.io/tls
+  stringData:
+    tls.key: ""
+    tls.crt: |
+      -----BEGIN CERTIFICATE-----
+      MIIBWzCCAQ2gAwIBAgIUVCbeVPUl9SZuqv6aYyRrDNVaApEwBQYDK2VwMBYxFDAS
+      BgNVBAMMC3dlYi5leGFtcGxlMCAXDTI2MTIyNzA1MDYwN1oYDzk5NjYxMjAyMDUw
+      NjA3WjAWMRQwEgYDVQQDDAt3ZWIuZXhhbXBsZTAqMAUGAytlcAMhAFfAzQzMsofO
+      CbNRi1pZmIXYDRcN5U5dTWWyOuMFyLh0o2swaTAdBgNVHQ4EFgQUIeN/cR1Pc6qm
+      sTbOFQdo++2qyQIwHwYDVR0jBBgwFoAUIeN/cR1Pc6qmsTbOFQdo++2qyQIwDwYD
+      VR0TAQH/BAUwAwEB/zAWBgNVHREEDzANggt3ZWIuZXhhbXBsZTAFBgMrZXADQQD6
+      zY3HUh6Xa2gCtMJzN3ozjdSauMxRHzUkgtDIaX0SFthOuF/TQEKuPk+lq+ygvonN
+      um3wDLTqoF1C90EEbRcD
+      -----END CERTIFICATE-----
+- apiVersion: networking.k8s.io/v1
+  kind: Ingress
+  metadata: {name: tls, labels: {fixture: "true"}}
+  spec: {tls: [{hosts: [web.example], secretName: tls}], defaultBackend: {service: {name: web, port: {number: 80}}}}
+- apiVersion: apps/v1
+  kind: Deployment
+  metadata: {name: worker, labels: {fixture: "true"}}
+  spec:
+    selector: {matchLabels: {app: worker}}
+    template:
+      metadata: {labels: {app: worker}}
+      spec: {containers: [{name: app, image: app, envFrom: [{secretRef: {name: generated}}]}]}

@@ -1,19 +1,24 @@
 #!/usr/bin/env python3
 """Records what a release stores and prints, for crates/coffer/tests/peers/release.rs.
 
-Usage: record.py COFFER KUBECTL ARCHIVE.tar.gz
+Usage: record.py COFFER PEERS ARCHIVE.tar.gz
 
+COFFER is the released binary, and PEERS the directory with kubectl, etcd and etcdctl.
 The archive holds a data directory with throwaway keys, the input files of the commands, and recorded.json.
+Add it to RELEASES in release.rs.
 """
 
 import base64
+import contextlib
 import json
 import re
+import socket
 import subprocess
 import sys
 import tarfile
 import tempfile
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -27,6 +32,14 @@ OFFLINE = [
     f"inspect {SECRET} --data-dir=data --config=other.yaml",
     f"inspect {SECRET} --file=envelope",
     f"keys derive --root-file=root --seed={'ab' * 32} --group=g --revision=1",
+    "audit --data-dir=data --encryption-provider-config=data/encryption.yaml",
+    "keys recover --snapshot=data/store/store.db --history=data/encryption-history.bak --dry-run",
+    "keys root check --offline --root-file=root --group=g",
+    "providers",
+    "sync check --source-etcd-servers=SOURCE --target-etcd-servers=TARGET --no-api-server --assume-same-keys",
+    "sync explain --no-api-server",
+    "sync explain /registry/secrets/team/db --no-api-server",
+    "template --filename=template.yaml --data=values.yaml",
 ]
 ONLINE = [
     "trace secret/db",
@@ -34,7 +47,32 @@ ONLINE = [
     "audit --api-server",
     f"inspect {SECRET} --api-server",
     "keys migrate secrets widgets.example.com",
+    "keys history",
+    "keys init --dry-run",
+    "keys plan",
+    "keys rollback --dry-run",
+    "keys root create --root-file=root --dry-run",
+    "keys rotate --dry-run",
+    "keys status",
+    "operator plan",
+    "restart secret/db",
+    "restart secret/generated --dry-run",
+    "store check css/fake",
+    "store check unhealthy",
+    "trace --all",
+    "trace -A",
+    "trace es/broken",
+    "trace pod/web",
+    "trace secret/db --api-server",
+    "trace secret/db secret/generated --skip-source",
+    "trace secret/generated",
+    "trace secret/tls",
 ]
+# The contents of the etcds that a command names as SOURCE and TARGET.
+ETCDS = {
+    "SOURCE": {"/registry/configmaps/team/missed": "a", "/registry/configmaps/team/different": "a"},
+    "TARGET": {"/registry/configmaps/team/surplus": "b", "/registry/configmaps/team/different": "b"},
+}
 ROUTES = [
     "/coffer/v1/at-rest?resource=secrets&namespace=default&name=db",
     "/coffer/v1/audit",
@@ -47,20 +85,37 @@ OTHER_CONFIG = {
     "kind": "EncryptionConfiguration",
     "resources": [{"resources": ["secrets", "configmaps"], "providers": [OTHER_KEY, {"identity": {}}]}],
 }
+TEMPLATE = {
+    "apiVersion": "external-secrets.io/v1",
+    "kind": "ExternalSecret",
+    "metadata": {"name": "db"},
+    "spec": {"target": {"template": {"data": {"url": "db://{{ .password }}"}}}},
+}
 INPUTS = {
+    "template.yaml": json.dumps(TEMPLATE).encode(),
+    "values.yaml": b"password: a",
     "root": b"r" * 32,
     "other.yaml": json.dumps(OTHER_CONFIG).encode(),
     # A KMS v2 EncryptedObject: data, key ID, encrypted seed and source type.
     "envelope": b"k8s:enc:kms:v2:plugin:\x0a\x40" + b"d" * 64 + b"\x12\x02id\x1a\x04seed\x28\x01",
 }
+# The node's volumes are in memory, and the kubeconfig names a port that changes.
+NOT_ARCHIVED = ["data/node", "data/kubeconfig", "data/lock"]
+
+
+def free_url() -> str:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return f"http://127.0.0.1:{listener.getsockname()[1]}"
 
 
 class Recorder:
     """Runs the released binary and kubectl in one directory."""
 
-    def __init__(self, coffer: Path, kubectl: Path, directory: Path) -> None:
+    def __init__(self, coffer: Path, peers: Path, directory: Path) -> None:
         self.coffer = [str(coffer)]
-        self.kubectl = [str(kubectl), KUBECONFIG, "--cache-dir=cache"]
+        self.kubectl = [str(peers / "kubectl"), KUBECONFIG, "--cache-dir=cache"]
+        self.peers = peers
+        self.urls: dict[str, str] = {}
         self.directory = directory
 
     def run(self, *command: str) -> subprocess.CompletedProcess[str]:
@@ -88,8 +143,45 @@ class Recorder:
         return pages
 
     def outputs(self, commands: list[str], *flags: str) -> dict[str, Any]:
-        results = {command: self.run(*self.coffer, *command.split(), *flags, "-ojson") for command in commands}
-        return {command: [done.returncode, json.loads(done.stdout)] for command, done in results.items()}
+        """Returns the exit code and JSON of each command, run in the same order as in the test."""
+        results = {}
+        for command in sorted(commands):
+            line = re.sub("|".join(ETCDS), lambda name: self.urls[name[0]], command)
+            done = self.run(*self.coffer, *line.split(), *flags, "-ojson")
+            if not done.stdout:
+                sys.exit(f"{command} printed nothing: {done.stderr}")
+            results[command] = [done.returncode, json.loads(done.stdout)]
+        return results
+
+    @contextlib.contextmanager
+    def etcd(self, name: str) -> Iterator[None]:
+        url = self.urls[name] = free_url()
+        flags = [f"--listen-client-urls={url}", f"--advertise-client-urls={url}", f"--listen-peer-urls={free_url()}"]
+        with (
+            tempfile.TemporaryDirectory() as directory,
+            subprocess.Popen([self.peers / "etcd", "--log-level=fatal", *flags], cwd=directory) as server,
+        ):
+            try:
+                for key, value in ETCDS[name].items():
+                    self.retry(str(self.peers / "etcdctl"), f"--endpoints={url}", "put", key, value)
+                yield
+            finally:
+                server.terminate()
+
+    def populate(self) -> None:
+        """Stores the objects, changes a synced value, and rotates the key twice."""
+        # The custom resource is rejected until its CRD is established.
+        self.retry(*self.kubectl, "apply", "-f", str(Path(__file__).resolve().with_name("objects.yaml")))
+        self.retry(*self.kubectl, "wait", "--for=condition=Ready", "es/db", "es/generated")
+        store = {"spec": {"provider": {"fake": {"data": [{"key": "db", "value": "changed"}]}}}}
+        self.retry(*self.kubectl, "patch", "secretstore/fake", "--type=merge", "-p", json.dumps(store))
+        self.retry(*self.kubectl, "annotate", "es/db", "force-sync=1")
+        for _ in range(2):
+            self.retry(*self.coffer, "keys", "rotate", "--wait", KUBECONFIG)
+        # Otherwise a rotation would start by itself once the recording is a week old.
+        self.retry(*self.coffer, "keys", "init", "--rotation-interval=876000h", KUBECONFIG)
+        self.retry(*self.kubectl, "label", "etcdencryptionconfig/default", "fixture=true")
+        self.retry(*self.coffer, "trace", "secret/db", KUBECONFIG)
 
     def objects(self) -> dict[str, Any]:
         """Returns the objects of each collection. Events expire, so they are left out."""
@@ -106,14 +198,13 @@ class Recorder:
         for name, content in INPUTS.items():
             (self.directory / name).touch(mode=0o600)
             (self.directory / name).write_bytes(content)
-        up = [*self.coffer, "up", "--data-dir=data", "--listen=127.0.0.1:0"]
+        # The node stores the absolute paths of its volumes, which would otherwise name a directory of this machine.
+        up = [*self.coffer, "up", "--data-dir=/proc/self/cwd/data", "--listen=127.0.0.1:0"]
         with subprocess.Popen(up, cwd=self.directory, stdout=subprocess.PIPE) as server:
             try:
                 if not (server.stdout and server.stdout.readline()):
                     sys.exit("the server did not start")
-                # The custom resource is rejected until its CRD is established.
-                self.retry(*self.kubectl, "apply", "-f", str(Path(__file__).resolve().with_name("objects.yaml")))
-                self.retry(*self.coffer, "trace", "secret/db", KUBECONFIG)
+                self.populate()
                 recorded = {
                     "objects": self.objects(),
                     "online": self.outputs(ONLINE, KUBECONFIG),
@@ -121,21 +212,29 @@ class Recorder:
                 }
             finally:
                 server.terminate()
-        return recorded | {"offline": self.outputs(OFFLINE), "help": self.help()}
+        with self.etcd("SOURCE"), self.etcd("TARGET"):
+            offline = self.outputs(OFFLINE)
+        completion = self.retry(*self.coffer, "completion", "fish")
+        return recorded | {"offline": offline, "etcds": ETCDS, "help": self.help(), "completion": completion}
+
+
+def archived(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
+    """Leaves out what belongs to this machine."""
+    member.uid, member.gid, member.uname, member.gname = 0, 0, "", ""
+    return None if member.name in NOT_ARCHIVED else member
 
 
 def main() -> None:
     if len(sys.argv) != 4:
         sys.exit(__doc__)
-    coffer, kubectl, archive = (Path(argument).absolute() for argument in sys.argv[1:])
+    coffer, peers, archive = (Path(argument).absolute() for argument in sys.argv[1:])
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
-        recorded = Recorder(coffer, kubectl, directory).record()
+        recorded = Recorder(coffer, peers, directory).record()
         (directory / "recorded.json").write_text(json.dumps(recorded | {"time": int(time.time())}))
         with tarfile.open(archive, "w:gz") as tar:
-            # The node's directory holds volumes in memory, which a reboot discards.
-            for member in ["data/store", "data/pki", "data/encryption.yaml", "recorded.json", *INPUTS]:
-                tar.add(directory / member, member)
+            for member in ["data", "recorded.json", *INPUTS]:
+                tar.add(directory / member, member, filter=archived)
 
 
 if __name__ == "__main__":

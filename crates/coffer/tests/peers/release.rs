@@ -1,11 +1,11 @@
-//! Compatibility with commit 16dbd9f: its data opens, and its commands, flags and JSON fields still exist.
+//! Compatibility with each release: its data opens, and its commands, flags and JSON fields still exist.
 //!
-//! `peers/release/record.py` wrote the archive with that commit's binary. `COFFER_UPDATE` never rewrites it.
+//! `peers/release/record.py` wrote each archive with that release's binary. `COFFER_UPDATE` never rewrites one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
-use coffer_sim::peers::{Output, Process, run, until};
+use coffer_sim::peers::{Etcd, Output, Process, run, until};
 use regex::Regex;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -15,7 +15,18 @@ use crate::quiet;
 use crate::requests::client;
 use crate::upstream::block_on;
 
-const ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/peers/recordings/release-16dbd9f.tar.gz");
+/// The commit of each archive, and key commands that run in turn on its data, each with the keys that it leaves.
+const RELEASES: [(&str, &[(&str, &str)]); 2] = [
+    (
+        "16dbd9f",
+        &[
+            ("rotate", "key_1 aesgcm/key1"),
+            ("rotate", "key_2 key_1 aesgcm/key1"),
+            ("rollback", "key_1 key_2 aesgcm/key1"),
+        ],
+    ),
+    ("df2d590", &[("rotate", "key_3 key_2 key_1"), ("rollback", "key_2 key_3 key_1")]),
+];
 
 /// For how many seconds the recorded CA is used. It expires after ten years; without one, the server creates its own.
 const CA_IN_USE: i64 = 9 * 365 * 24 * 3600;
@@ -26,6 +37,12 @@ struct Recorded {
     /// The items of each collection, by its path.
     objects: BTreeMap<String, Vec<Value>>,
     help: BTreeMap<String, String>,
+    /// The completion script for fish, which also lists hidden flags.
+    #[serde(default)]
+    completion: String,
+    /// The contents of each etcd, by the word that stands for its URL in a command.
+    #[serde(default)]
+    etcds: BTreeMap<String, BTreeMap<String, String>>,
     /// The exit code and output of each command, without and with a running server.
     offline: BTreeMap<String, (i32, Value)>,
     online: BTreeMap<String, (i32, Value)>,
@@ -34,43 +51,55 @@ struct Recorded {
 
 #[test]
 fn every_object_of_the_released_data_directory_is_read() {
-    let (release, recorded) = Release::unpack();
-    let _server = release.start();
-    let mut count = 0;
-    for (path, objects) in &recorded.objects {
-        let list = last_document(&release.get(path));
-        for old in objects {
-            let name = format!("{path} {}", old["metadata"]["name"]);
-            let mut items = list["items"].as_array().expect("items").iter();
-            let new = items.find(|new| new["metadata"]["uid"] == old["metadata"]["uid"]);
-            let new = new.unwrap_or_else(|| panic!("{name} is lost"));
-            assert!(contains(new, &lasting_part(old, new)), "{name} has changed");
-            count += 1;
+    each_release(|release, recorded| {
+        release.assert_clean_audit("--data-dir=data --config=data/encryption.yaml");
+        let _server = release.start();
+        let mut count = 0;
+        for (path, objects) in &recorded.objects {
+            let list = last_document(&release.get(path));
+            for old in objects {
+                let name = format!("{path} {}", old["metadata"]["name"]);
+                let mut items = list["items"].as_array().expect("items").iter();
+                let new = items.find(|new| new["metadata"]["uid"] == old["metadata"]["uid"]);
+                let new = new.unwrap_or_else(|| panic!("{name} is lost"));
+                assert!(contains(new, &lasting_part(old, new)), "{name} has changed");
+                count += 1;
+            }
         }
-    }
-    assert!(150 < count, "only {count} objects");
+        assert!(150 < count, "only {count} objects");
+    });
 }
 
 #[test]
 fn one_command_rotates_the_keys_of_the_released_data_directory() {
-    let (release, _) = Release::unpack();
-    let mut server = release.start();
-    let values = || {
-        let list = last_document(&release.get("/api/v1/secrets?labelSelector=fixture"));
-        Vec::from_iter(list["items"].as_array().expect("items").iter().map(|secret| secret["data"].clone()))
-    };
-    let before = values();
-    for (command, keys) in
-        [("rotate", "key_1\n"), ("rotate", "key_2\nkey_1\n"), ("rollback", "key_1\nkey_2\n")]
-    {
-        let (output, keys) =
-            (release.run(&format!("keys {command} --wait -o name")), format!("{keys}aesgcm/key1\n"));
-        assert_eq!((output.code, output.stdout), (0, keys), "{}{}", output.stderr, server.log());
-    }
-    server.terminate();
-    std::fs::remove_file(release.0.path().join("up.log")).expect("removed");
-    let _server = release.start();
-    assert!(!before.is_empty() && values() == before, "a Secret has changed");
+    each_release(|release, recorded| {
+        let mut server = release.start();
+        let values = || {
+            let list = last_document(&release.get("/api/v1/secrets?labelSelector=fixture"));
+            Vec::from_iter(
+                list["items"].as_array().expect("items").iter().map(|secret| secret["data"].clone()),
+            )
+        };
+        let before = values();
+        for (command, keys) in release.key_commands {
+            let output = release.run(&format!("keys {command} --wait -o name"));
+            let keys = keys.replace(' ', "\n") + "\n";
+            assert_eq!((output.code, output.stdout), (0, keys), "{}{}", output.stderr, server.log());
+        }
+        if let Some((_, Value::Array(old))) = recorded.online.get("keys history") {
+            let new: Vec<Value> =
+                serde_json::from_str(&release.run("keys history -o json").stdout).expect("JSON");
+            assert!(
+                new.len() > old.len() && new.iter().zip(old).all(|(new, old)| contains(new, old)),
+                "{new:?}"
+            );
+        }
+        server.terminate();
+        std::fs::remove_file(release.directory.path().join("up.log")).expect("removed");
+        let _server = release.start();
+        assert!(!before.is_empty() && values() == before, "a Secret has changed");
+        release.assert_clean_audit("--api-server");
+    });
 }
 
 /// The server may upgrade its own objects, such as CRDs and roles, and update the status of a user's.
@@ -85,6 +114,9 @@ fn lasting_part(old: &Value, new: &Value) -> Value {
         return json!({});
     }
     lasting["metadata"] = json!({"name": metadata["name"], "labels": metadata["labels"]});
+    if is_secret {
+        lasting["metadata"]["annotations"] = metadata["annotations"].clone();
+    }
     lasting.as_object_mut().expect("an object").remove("status");
     lasting
 }
@@ -102,65 +134,108 @@ fn contains(new: &Value, old: &Value) -> bool {
 
 #[test]
 fn released_commands_and_flags_still_exist() {
-    let (release, recorded) = Release::unpack();
-    let mut count = 0;
-    for (command, help) in &recorded.help {
-        let output = release.run(&format!("{command} -h"));
-        assert_eq!(output.code, 0, "{command}: {}", output.stderr);
-        let released = flags(help);
-        let mut current = flags(&output.stdout);
-        // A value need not be listed, as long as it is accepted.
-        let unlisted = (&released - &current).into_iter().filter(|entry| entry.contains(" possible "));
-        current.extend(unlisted.filter(|entry| {
-            release.run(&format!("{command} {} -h", entry.replace(" possible ", "="))).code == 0
-        }));
-        assert_kept(command, &released, &current);
-        count += released.len();
-    }
-    assert!(200 < count, "only {count} flags and values");
+    each_release(|release, recorded| {
+        let mut count = 0;
+        for (command, help) in &recorded.help {
+            let output = release.run(&format!("{command} -h"));
+            assert_eq!(output.code, 0, "{command}: {}", output.stderr);
+            let released = flags(help);
+            let mut current = flags(&output.stdout);
+            // A value need not be listed, as long as it is accepted.
+            let unlisted = (&released - &current).into_iter().filter(|entry| entry.contains(" possible "));
+            current.extend(unlisted.filter(|entry| {
+                release.run(&format!("{command} {} -h", entry.replace(" possible ", "="))).code == 0
+            }));
+            assert_kept(command, &released, &current);
+            count += released.len();
+        }
+        assert!(200 < count, "only {count} flags and values");
+        let completion = release.run("completion fish").stdout;
+        assert_kept("completion", &completed_flags(&recorded.completion), &completed_flags(&completion));
+    });
 }
 
-/// Each flag of a help page, and its short form, default and possible values.
+/// Each flag of a help page, and its short form, arity, default and possible values.
 fn flags(help: &str) -> BTreeSet<String> {
-    let pattern = r"(?m)^ {2,6}(?:(?<short>-\w), )?(?<flag>--?\w[\w-]*)|\[(?<kind>default|possible)(?:\s+values)?:(?<values>[^\]]*)";
-    let (mut found, mut flag) = (BTreeSet::new(), "argument");
+    let pattern = concat!(
+        r"(?m)^ {2,6}(?:(?<short>-\w), )?(?<flag>--?\w[\w-]*)(?<value> <\S+>|\[=<\S+>\]| \[<\S+>\]|=<\S+>)?",
+        r"(?<repeated>\.\.\.)?|^  (?<argument>[<\[]\S+)",
+        r"|\[(?<kind>default|possible)(?:\s+values)?:(?<values>[^\]]*)",
+    );
+    let (mut found, mut flag) = (BTreeSet::new(), String::new());
+    let mut positions = 1..;
     for part in Regex::new(pattern).expect("a pattern").captures_iter(help) {
-        if let Some(name) = part.name("flag") {
-            flag = name.as_str();
-            found.insert(flag.to_owned());
-            found.extend(part.name("short").map(|short| short.as_str().to_owned()));
+        let text = |name| part.name(name).map_or("", |found| found.as_str());
+        let mut properties = Vec::new();
+        if !text("flag").is_empty() {
+            flag = text("flag").to_owned();
+            let value = text("value");
+            properties.extend([
+                ("exists", true),
+                (text("short"), !text("short").is_empty()),
+                ("works without a value", value.is_empty() || value.contains('[')),
+                ("takes =VALUE", !value.is_empty()),
+                ("takes a separate value", value.starts_with(' ')),
+                ("repeats", !text("repeated").is_empty()),
+            ]);
+        } else if !text("argument").is_empty() {
+            flag = format!("argument {}", positions.next().expect("a number"));
+            properties.extend([
+                ("exists", true),
+                ("is optional", text("argument").starts_with('[')),
+                ("repeats", text("argument").ends_with("...")),
+            ]);
         } else {
-            found.extend(
-                part["values"].split(',').map(|value| format!("{flag} {} {}", &part["kind"], value.trim())),
-            );
+            let values = text("values").split(',');
+            found.extend(values.map(|value| format!("{flag} {} {}", text("kind"), value.trim())));
         }
+        found.extend(properties.iter().filter(|(_, holds)| *holds).map(|(name, _)| format!("{flag} {name}")));
     }
     found
 }
 
+/// Each flag of a completion script for fish, with its command.
+fn completed_flags(script: &str) -> BTreeSet<String> {
+    let pattern = r#"using_subcommand ([\w-]+)(?:; and __fish_seen_subcommand_from( [\w-]+))?[^"]*"(?: -s \w)? -l (\S+)"#;
+    let flags = Regex::new(pattern).expect("a pattern");
+    let subcommand = |part: &regex::Captures| part.get(2).map_or("", |name| name.as_str()).to_owned();
+    flags
+        .captures_iter(script)
+        .map(|part| format!("{}{} --{}", &part[1], subcommand(&part), &part[3]))
+        .collect()
+}
+
 #[test]
 fn released_json_fields_and_exit_codes_still_exist() {
-    let (release, recorded) = Release::unpack();
-    let check = |command: &str, (code, old): &(i32, Value)| {
-        let output = release.run(&format!("{command} -o json"));
-        assert_eq!(output.code, *code, "{command}: {}", output.stderr);
-        assert_kept(
-            command,
-            &fields("", old),
-            &fields("", &serde_json::from_str(&output.stdout).expect("JSON")),
-        );
-    };
-    recorded.offline.iter().for_each(|(command, old)| check(command, old));
-    let _server = release.start();
-    until("the node's heartbeat", || (release.run("trace secret/db").code == 0).then_some(()));
-    recorded.online.iter().for_each(|(command, old)| check(command, old));
-    for (route, old) in &recorded.routes {
-        assert_kept(
-            route,
-            &fields("", &last_document(old)),
-            &fields("", &last_document(&release.get(route))),
-        );
-    }
+    each_release(|release, recorded| {
+        let etcds = Vec::from_iter(recorded.etcds.iter().map(|(word, contents)| {
+            let etcd = Etcd::start();
+            contents.iter().for_each(|(key, value)| etcd.put(key, value.as_bytes()));
+            (word, etcd)
+        }));
+        let check = |command: &str, (code, old): &(i32, Value)| {
+            let line =
+                etcds.iter().fold(command.to_owned(), |line, (word, etcd)| line.replace(*word, etcd.url()));
+            let output = release.run(&format!("{line} -o json"));
+            assert_eq!(output.code, *code, "{command}: {}", output.stderr);
+            assert_kept(
+                command,
+                &fields("", old),
+                &fields("", &serde_json::from_str(&output.stdout).expect("JSON")),
+            );
+        };
+        recorded.offline.iter().for_each(|(command, old)| check(command, old));
+        let _server = release.start();
+        until("the node's heartbeat", || (release.run("trace secret/db").code == 0).then_some(()));
+        recorded.online.iter().for_each(|(command, old)| check(command, old));
+        for (route, old) in &recorded.routes {
+            assert_kept(
+                route,
+                &fields("", &last_document(old)),
+                &fields("", &last_document(&release.get(route))),
+            );
+        }
+    });
 }
 
 /// The result in a response body. An audit streams its progress first.
@@ -200,31 +275,75 @@ fn removals_are_noticed_and_additions_are_not() {
         assert_eq!([contains(&new, &old), fields("", &old).is_subset(&fields("", &new))], [kept; 2], "{new}");
     }
     let help = "  -o, --out <F>  Unlike\n          --other [default: a] [possible\n          values: a, b]";
-    assert_eq!(
-        Vec::from_iter(flags(help)),
-        ["--out", "--out default a", "--out possible a", "--out possible b", "-o"]
-    );
+    let expected = [
+        "--out -o",
+        "--out default a",
+        "--out exists",
+        "--out possible a",
+        "--out possible b",
+        "--out takes =VALUE",
+        "--out takes a separate value",
+    ];
+    assert_eq!(Vec::from_iter(flags(help)), expected);
+    for (old, new, kept) in [
+        ("  -a, --all", "  -a, --all[=<BOOL>]", true),
+        ("  -a, --all", "  -a, --all <BOOL>", false),
+        ("  -a, --all", "      --all\n  -a, --any", false),
+        ("      --to <X>", "      --to[=<X>]", false),
+        ("      --to <X>...", "      --to <X>", false),
+        ("  <NAME>", "  [KEY]...", true),
+        ("  [NAME]", "  <NAME>", false),
+        ("  <NAME>...", "  <NAME>", false),
+    ] {
+        assert_eq!(flags(old).is_subset(&flags(new)), kept, "{old} -> {new}");
+    }
+    let script = r#"
+        complete -n "__fish_coffer_using_subcommand operator; and not __fish_seen_subcommand_from plan" -l a -r
+        complete -n "__fish_coffer_using_subcommand keys; and __fish_seen_subcommand_from init" -s o -l b"#;
+    assert_eq!(Vec::from_iter(completed_flags(script)), ["keys init --b", "operator --a"]);
+}
+
+/// Runs `check` for all releases at once. A failure names its release as the thread.
+fn each_release(check: impl Fn(&Release, &Recorded) + Sync) {
+    std::thread::scope(|scope| {
+        for (commit, key_commands) in RELEASES {
+            let check = &check;
+            let thread = std::thread::Builder::new().name(commit.to_owned());
+            let body = move || {
+                let (directory, recorded) = unpack(commit);
+                check(&Release { directory, key_commands }, &recorded);
+            };
+            thread.spawn_scoped(scope, body).expect("a thread");
+        }
+    });
+}
+
+fn unpack(commit: &str) -> (TempDir, Recorded) {
+    let directory = tempfile::tempdir().expect("a directory");
+    let archive = format!("{}/tests/peers/recordings/release-{commit}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    let tar = run(Command::new("tar").args(["-xzf", &archive]).current_dir(&directory));
+    assert_eq!(tar.code, 0, "{}", tar.stderr);
+    let json = std::fs::read(directory.path().join("recorded.json")).expect("the recording");
+    let recorded: Recorded = serde_json::from_slice(&json).expect("JSON");
+    if !(0..CA_IN_USE).contains(&(jiff::Timestamp::now().as_second() - recorded.time)) {
+        std::fs::remove_dir_all(directory.path().join("data/pki")).expect("removed");
+    }
+    (directory, recorded)
 }
 
 /// The unpacked archive, in which the current binary runs.
-struct Release(TempDir);
+struct Release {
+    directory: TempDir,
+    key_commands: &'static [(&'static str, &'static str)],
+}
 
 impl Release {
-    fn unpack() -> (Self, Recorded) {
-        let directory = tempfile::tempdir().expect("a directory");
-        let tar = run(Command::new("tar").args(["-xzf", ARCHIVE]).current_dir(&directory));
-        assert_eq!(tar.code, 0, "{}", tar.stderr);
-        let json = std::fs::read(directory.path().join("recorded.json")).expect("the recording");
-        let recorded: Recorded = serde_json::from_slice(&json).expect("JSON");
-        if !(0..CA_IN_USE).contains(&(jiff::Timestamp::now().as_second() - recorded.time)) {
-            std::fs::remove_dir_all(directory.path().join("data/pki")).expect("removed");
-        }
-        (Self(directory), recorded)
-    }
-
     fn command(&self, line: &str) -> Command {
         let mut command = quiet();
-        command.args(line.split_whitespace()).current_dir(&self.0).env("KUBECONFIG", "data/kubeconfig");
+        command
+            .args(line.split_whitespace())
+            .current_dir(&self.directory)
+            .env("KUBECONFIG", "data/kubeconfig");
         command
     }
 
@@ -232,17 +351,26 @@ impl Release {
         run(&mut self.command(line))
     }
 
+    /// Every stored value decrypts and decodes, and none is left under an older key.
+    fn assert_clean_audit(&self, flags: &str) {
+        let output = self.run(&format!("audit {flags}"));
+        assert_eq!(output.code, 0, "{}{}", output.stdout, output.stderr);
+    }
+
     fn start(&self) -> Process {
-        let mut server =
-            Process::start("up", &mut self.command("up --data-dir=data --listen=127.0.0.1:0"), self.0.path());
-        let log = self.0.path().join("up.log");
+        let mut server = Process::start(
+            "up",
+            &mut self.command("up --data-dir=data --listen=127.0.0.1:0"),
+            self.directory.path(),
+        );
+        let log = self.directory.path().join("up.log");
         server
             .wait_until(|| std::fs::read_to_string(&log).is_ok_and(|log| log.contains("export KUBECONFIG=")));
         server
     }
 
     fn get(&self, path: &str) -> String {
-        let kubeconfig = self.0.path().join("data/kubeconfig");
+        let kubeconfig = self.directory.path().join("data/kubeconfig");
         until(path, || {
             let request = http::Request::get(path).body(Vec::new()).expect("a request");
             match block_on(async { client(&kubeconfig).await.request_text(request).await }) {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use serde_json::Value;
 
+use crate::cycles;
 use crate::peers::{cargo, root};
 
 /// What each crate may use inside. The same table stands in ARCHITECTURE.md.
@@ -29,11 +30,11 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("node", &["types", "http", "runtime", "model"]),
     ("keys", &["types", "crypto", "http", "config", "store", "runtime"]),
     ("providers", &["types", "lang", "template", "http"]),
-    ("control-plane", &["types", "crypto", "http", "config", "store", "runtime", "server", "keys"]),
+    ("control-plane", &["types", "crypto", "config", "store", "runtime", "server", "keys"]),
     ("resolver", &["types", "lang", "template", "http", "runtime", "model", "providers"]),
     ("operator", &["types", "lang", "template", "http", "runtime", "model", "providers", "resolver"]),
-    ("trace", &["types", "http", "runtime", "model", "node", "providers", "resolver", "operator"]),
-    ("ui", &["types", "http", "runtime", "keys", "trace"]),
+    ("trace", &["types", "lang", "http", "runtime", "model", "providers", "resolver"]),
+    ("ui", &["types", "runtime", "keys", "trace"]),
     ("coffer", LIBRARIES),
     ("sim", LIBRARIES),
 ];
@@ -64,7 +65,7 @@ const LIBRARIES: &[&str] = &[
 ];
 
 /// Crates without an async runtime, files, clock, network or logging.
-const PURE: &[&str] = &["types", "crypto", "lang", "template"];
+const PURE: &[&str] = &["types", "crypto", "lang", "template", "model"];
 
 /// Dependencies that would bring those in.
 const IMPURE: &[&str] = &[
@@ -116,6 +117,7 @@ pub(crate) fn check() -> anyhow::Result<()> {
     let document = root().join("ARCHITECTURE.md");
     wrong.extend(documented(&std::fs::read_to_string(&document).context("ARCHITECTURE.md")?));
     wrong.extend(habits()?);
+    wrong.extend(cycles::around(&root().join("crates/operator/src"), "shared")?);
     for line in &wrong {
         eprintln!("check-arrows: {line}");
     }
@@ -230,7 +232,7 @@ fn habits() -> anyhow::Result<Vec<String>> {
 
 /// The text without its unit tests, which stand at the end of a file and may do as they like.
 /// A declaration, `mod tests;`, says nothing of the lines after it.
-fn code(text: &str) -> &str {
+pub(crate) fn code(text: &str) -> &str {
     const TESTS: &str = "#[cfg(test)]\nmod ";
     let inline = text.match_indices(TESTS).find(|(start, _)| {
         text[start + TESTS.len()..].lines().next().is_some_and(|declaration| declaration.ends_with('{'))
@@ -238,7 +240,7 @@ fn code(text: &str) -> &str {
     inline.map_or(text, |(start, _)| &text[..start])
 }
 
-fn rust_files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
+pub(crate) fn rust_files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(folder).with_context(|| folder.display().to_string())? {
         let path = entry?.path();

@@ -11,6 +11,7 @@ mod cluster;
 mod conformance;
 mod control_plane;
 mod crds;
+mod cycles;
 mod deny;
 mod dist;
 mod files;

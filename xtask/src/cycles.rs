@@ -1,0 +1,85 @@
+//! Finds an import cycle among the top-level modules of a crate.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::path::Path;
+
+use crate::arrows::{code, rust_files};
+
+type Imports = BTreeMap<String, BTreeSet<String>>;
+
+/// Describes the shortest cycle through `module` in the crate whose sources are in `source`, if there is one.
+pub(crate) fn around(source: &Path, module: &str) -> anyhow::Result<Option<String>> {
+    let mut imports = Imports::new();
+    for file in rust_files(source)? {
+        let top = file.strip_prefix(source)?.iter().next().unwrap_or_default().to_string_lossy();
+        let text = std::fs::read_to_string(&file)?;
+        imports.entry(top.trim_end_matches(".rs").to_owned()).or_default().extend(named_modules(code(&text)));
+    }
+    anyhow::ensure!(imports.contains_key(module), "{} has no module {module}", source.display());
+    let cycle = shortest_cycle(&imports, module);
+    Ok(cycle.map(|cycle| format!("{} has the import cycle {}", source.display(), cycle.join(" -> "))))
+}
+
+/// The names that follow `crate::`, also in braces. An item of the crate's root counts as the module `lib`.
+fn named_modules(code: &str) -> BTreeSet<String> {
+    let code: String = code.lines().flat_map(|line| line.split("//").next()).collect();
+    let mut names = BTreeSet::new();
+    for rest in code.split("crate::").skip(1) {
+        let paths = rest.strip_prefix('{').map_or_else(
+            || vec![rest],
+            |group| group.split(';').next().unwrap_or_default().split(',').collect(),
+        );
+        for path in paths {
+            let name: String = path.trim().chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
+            names.insert(if name.starts_with(char::is_uppercase) { "lib".to_owned() } else { name });
+        }
+    }
+    names
+}
+
+fn shortest_cycle<'a>(imports: &'a Imports, module: &'a str) -> Option<Vec<&'a str>> {
+    let (mut paths, mut seen) = (VecDeque::from([vec![module]]), BTreeSet::new());
+    while let Some(path) = paths.pop_front() {
+        let last = *path.last()?;
+        // The root declares every module.
+        let used: Vec<&String> = match last {
+            "lib" => imports.keys().collect(),
+            _ => imports.get(last).into_iter().flatten().collect(),
+        };
+        for next in used.into_iter().filter(|next| *next != last && seen.insert(*next)) {
+            let longer = [&path[..], &[next]].concat();
+            if next == module {
+                return Some(longer);
+            }
+            paths.push_back(longer);
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cycle_is_found_through_any_form_of_import() {
+        for (view, expected) in [
+            ("use crate::wire;\n// crate::store is only mentioned", None),
+            ("use crate::store::Key;", Some("shared -> view -> store -> shared")),
+            ("use crate::{wire,\n    store};", Some("shared -> view -> store -> shared")),
+            ("struct View(crate::Options);", Some("shared -> view -> lib -> shared")),
+        ] {
+            let source = tempfile::tempdir().unwrap();
+            std::fs::create_dir(source.path().join("store")).unwrap();
+            for (file, text) in [
+                ("shared.rs", "use crate::view::View;"),
+                ("view.rs", view),
+                ("store/controller.rs", "use crate::shared::Shared;"),
+            ] {
+                std::fs::write(source.path().join(file), text).unwrap();
+            }
+            let found = around(source.path(), "shared").unwrap();
+            assert_eq!(found.as_deref().and_then(|text| text.split("cycle ").nth(1)), expected, "{view}");
+        }
+    }
+}

@@ -1,6 +1,27 @@
 //! Admission: plugins that change or refuse objects before they are stored, one a file.
 //!
 //! Webhooks and policies stand at the end of the chain in rooms of their own.
+//!
+//! This example passes a new Node, in the context of its request, through the plugin that taints it.
+//!
+//! ```
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # use coffer_auth::testing::{ContextParts, OneForm};
+//! # let (parts, forms) = (ContextParts::default(), OneForm::default());
+//! # let context = &parts.context(&forms);
+//! use coffer_auth::ports::{Admission, Admit, Attributes, Operation};
+//!
+//! let attributes = &Attributes { resource: "nodes".into(), ..Attributes::default() };
+//! let operation = Operation::Create;
+//! let request = Admission { attributes, operation, kind: "Node", old: None, dry_run: false, context };
+//! let mut node = coffer_types::Value::object();
+//! coffer_admission::NodeTaint.mutate(&request, Some(&mut node), &mut Vec::new()).await?;
+//!
+//! assert_eq!(node.items_at(&["spec", "taints"])[0].str_at(&["key"]), "node.kubernetes.io/not-ready");
+//! # Ok(())
+//! # }
+//! ```
 
 pub mod certificate_signers;
 mod event_rate_limit;

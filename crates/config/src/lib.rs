@@ -6,6 +6,26 @@
 //!
 //! Absent on purpose: files. Callers bring bytes; when new bytes replace old ones is a table
 //! ([`encryption::reload`]) that callers act on.
+//!
+//! This example loads an EncryptionConfiguration and finds the key that encrypts Secrets.
+//!
+//! ```
+//! # let random = std::sync::Arc::new(coffer_sim::SeededRandom::new(1));
+//! use coffer_config::encryption::{Reload, Transformers, parse};
+//!
+//! let file = b"
+//! apiVersion: apiserver.config.k8s.io/v1
+//! kind: EncryptionConfiguration
+//! resources:
+//! - resources: [secrets]
+//!   providers: [aesgcm: {keys: [{name: key1, secret: MDEyMzQ1Njc4OWFiY2RlZg==}]}]
+//! ";
+//! let config = parse("encryption.yaml", file, Reload::Never)?;
+//! let transformers = Transformers::build("encryption.yaml", &config, random)?;
+//!
+//! assert_eq!(transformers.transformer_for("", "secrets").writes_under(), "k8s:enc:aesgcm:v1:key1:");
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 pub mod admission;
 pub mod audit;

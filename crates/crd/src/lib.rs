@@ -6,6 +6,23 @@
 //! rules of [`resource`], [`validate`], [`list_type`], and the expressions of [`validations`].
 //!
 //! Absent on purpose: requests and storage.
+//!
+//! This example prunes, defaults and validates a custom resource against its schema.
+//!
+//! ```
+//! use coffer_crd::{defaults, prune::prune, schema::Schema, validate::validate};
+//! use coffer_types::{Value, codec::yaml};
+//!
+//! let tree = b"{type: object, properties: {replicas: {type: integer, default: 1, maximum: 5}}}";
+//! let schema = Schema::parse(&yaml::decode_untyped(tree)?.object);
+//! let mut object = Value::from([("colour", "red")]);
+//!
+//! assert_eq!(prune(&mut object, &schema), ["colour"]);
+//! defaults::apply(&mut object, &schema);
+//! assert_eq!(object, Value::from([("replicas", 1)]));
+//! assert_eq!(validate(&Value::from([("replicas", 9)]), None, &schema)[0].field, "replicas");
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 mod ca_bundle;
 pub mod columns;

@@ -7,6 +7,25 @@
 //!
 //! Absent on purpose: async, clocks, files, network, logging, and any source of
 //! randomness but the injected one.
+//!
+//! This example encrypts a value with AES-GCM, which binds it to its etcd key.
+//!
+//! ```
+//! # use coffer_types::random::{Random, RandomError};
+//! # struct Fixed;
+//! # impl Random for Fixed {
+//! #     fn fill(&self, buffer: &mut [u8]) -> Result<(), RandomError> { buffer.fill(1); Ok(()) }
+//! # }
+//! # let (key, random) = ([7; 32], std::sync::Arc::new(Fixed));
+//! use coffer_crypto::{AesGcm, Transformer};
+//!
+//! let gcm = AesGcm::new(&key, random)?;
+//! let stored = gcm.to_storage(b"hunter2", b"/registry/secrets/shop/db")?;
+//!
+//! assert_eq!(gcm.from_storage(&stored, b"/registry/secrets/shop/db")?.bytes.expose(), b"hunter2");
+//! assert!(gcm.from_storage(&stored, b"/registry/secrets/shop/other").is_err());
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 mod aescbc;
 mod aesgcm;

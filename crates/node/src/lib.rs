@@ -3,6 +3,23 @@
 //! Absent on purpose: eviction, devices, CSI, resource managers, any use of the server,
 //! a disk for secret bytes, and a timer between a change and its file: the watch
 //! event moves it, and a periodic pass only makes up for events that were lost.
+//!
+//! This example turns a Secret into the files of a volume.
+//!
+//! ```
+//! use coffer_node::{data_object::DataObject, volume::payload::secret_payload};
+//! use k8s_openapi::api::core::v1::{Secret, SecretVolumeSource};
+//!
+//! let data = [("password".to_owned(), k8s_openapi::ByteString(b"hunter2".to_vec()))].into();
+//! let secret = Secret { data: Some(data), ..Secret::default() };
+//! let secret = DataObject::from_secret(secret, std::time::Duration::ZERO);
+//! let volume = SecretVolumeSource { default_mode: Some(0o400), ..SecretVolumeSource::default() };
+//! let files = secret_payload(&volume, Some(&secret))?;
+//!
+//! assert_eq!(files["password"].content.expose(), b"hunter2");
+//! assert_eq!(files["password"].mode, 0o400);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 mod agent;
 mod containers;

@@ -1,6 +1,51 @@
 //! The API server: HTTP, discovery, authentication, authorization, admission, resource strategies and in-process controllers.
 //!
 //! Absent on purpose: printing, arguments, environment, and any use of `node`, `keys` or `operator`.
+//!
+//! This example builds a server from its storage and policy, and creates a Namespace in process.
+//!
+//! ```
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # use std::sync::Arc;
+//! # use coffer_runtime::{clock::SystemClock, random::SystemRandom};
+//! # use coffer_server::api::{ApiServerConfig, Policy};
+//! # use coffer_server::security::{Security, SecurityConfig};
+//! # use coffer_server::{access::Access, pki};
+//! # use coffer_store::embedded::{Embedded, EmbeddedOptions};
+//! # use coffer_types::time::Clock;
+//! # let (clock, random) = (Arc::new(SystemClock::new()), Arc::new(SystemRandom::new()));
+//! # let kv = Arc::new(Embedded::in_memory(EmbeddedOptions::new(clock.clone())).await?);
+//! # let plain: coffer_store::Transformers = Box::new(|_, _| Arc::new(coffer_crypto::Identity));
+//! # let config = ApiServerConfig {
+//! #     storage: coffer_store::Storage::new(kv, clock.clone(), "/registry", plain),
+//! #     clock: clock.clone(), random: random.clone(), metrics: Arc::default(),
+//! #     service_range: Default::default(), writing: Default::default(),
+//! # };
+//! use coffer_server::{api::Foundation, ports::UserInfo, serve::options::Options};
+//! use tower::Service;
+//!
+//! let foundation = Foundation::open(config)?;
+//! # let mut files = pki::Files::new();
+//! # pki::complete(&mut files, &pki::Wanted::default(), clock.now())?;
+//! # let (ca, key) = (files["ca.crt"].expose(), files["service-account.key"].expose());
+//! # let config = SecurityConfig::of(ca, key, "https://kubernetes.default.svc", "127.0.0.1:6443");
+//! # let security = Security::with(config, &Access::default(), foundation.objects(), clock, random)?;
+//! # let policy = Policy {
+//! #     authenticator: security.authn, authorizer: security.authorizer, admission: Vec::new(),
+//! #     create_only: security.create_only, routes: Vec::new(), health_checks: Vec::new(),
+//! #     kubelets: None, audit_log: None,
+//! # };
+//! let server = foundation.build_with(policy, Options::default());
+//! let admin = UserInfo { groups: vec!["system:masters".into()], ..UserInfo::default() };
+//! let create = http::Request::post("/api/v1/namespaces")
+//!     .header("content-type", "application/json")
+//!     .body(r#"{"metadata": {"name": "shop"}}"#.to_owned())?;
+//!
+//! assert_eq!(server.in_process(admin).call(create).await?.status(), 201);
+//! # Ok(())
+//! # }
+//! ```
 
 pub mod access;
 pub mod api;

@@ -1,6 +1,28 @@
 //! etcd's data model with two engines, the generic registry store and its watch cache.
 //!
 //! Absent on purpose: knowledge of any kind's rules, HTTP, and a clock of its own.
+//!
+//! This example creates a key in the embedded engine with a transaction that succeeds only once.
+//!
+//! ```
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let clock = std::sync::Arc::new(coffer_runtime::clock::SystemClock::new());
+//! use coffer_store::embedded::{Embedded, EmbeddedOptions};
+//! use coffer_store::kv::{Compare, Kv, Op, RangeRequest, SharedValue, Txn};
+//!
+//! let kv = Embedded::in_memory(EmbeddedOptions::new(clock)).await?;
+//! let put = Op::Put { key: "/a".into(), value: SharedValue("one".into()), lease: 0 };
+//! let absent = Compare::ModRevision("/a".into(), 0);
+//! let create = Txn { compare: vec![absent], success: vec![put], failure: Vec::new() };
+//!
+//! assert!(kv.txn(create.clone()).await?.succeeded);
+//! assert!(!kv.txn(create).await?.succeeded);
+//! let found = kv.range(RangeRequest { start: "/a".into(), ..RangeRequest::default() }).await?;
+//! assert_eq!(found.items[0].value, "one");
+//! # Ok(())
+//! # }
+//! ```
 
 pub mod cache;
 pub mod clusters;

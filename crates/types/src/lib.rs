@@ -3,6 +3,20 @@
 //! Absent on purpose: an async runtime, a clock, files, the network, and logging.
 //! One dynamic tree ([`Value`]) and one set of tables ([`schema`]) serve all
 //! built-in kinds; there is no struct and no code per kind for encoding.
+//!
+//! This example decodes a Secret from JSON and round-trips it through the protobuf form that etcd holds.
+//!
+//! ```
+//! use coffer_types::codec::{json, proto, stored};
+//!
+//! let kind = coffer_types::schema::lookup("", "v1", "Secret").expect("a built-in kind");
+//! let secret = json::decode(kind.message, br#"{"data": {"password": "aHVudGVyMg=="}}"#)?.object;
+//! let read = stored::decode(kind, &proto::encode_enveloped(kind, &secret))?;
+//!
+//! let password = read.at(&["data", "password"]).and_then(|value| value.as_bytes()).expect("bytes");
+//! assert_eq!(password.expose(), b"hunter2");
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 pub mod codec;
 pub mod defaults;

@@ -111,6 +111,7 @@ impl Enabled {
     ///
     /// # Errors
     /// The first name that no plugin here has, in upstream's words.
+    #[deprecated(note = "use `selection::Selection::parse`")]
     pub fn parse<'n>(names: impl IntoIterator<Item = &'n str>) -> Result<Self, String> {
         let mut enabled = Self::default();
         for name in names {
@@ -128,6 +129,7 @@ impl Enabled {
 }
 
 /// Returns the default plugins, without configuration. See [`Plugins`] for other chains.
+#[deprecated(note = "use `Plugins::chain`")]
 pub fn chain(dependencies: Dependencies) -> AdmissionChain {
     Plugins::default().chain(dependencies)
 }

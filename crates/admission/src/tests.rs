@@ -354,7 +354,7 @@ fn rbac_escalation_is_checked_on_writes() {
 #[test]
 fn the_chain_is_in_order() {
     let rbac = Arc::new(rbac(""));
-    let chain = chain(Dependencies {
+    let chain = Plugins::default().chain(Dependencies {
         objects: namespaces(),
         clock: TestClock::at(NOW),
         random: Arc::new(FixedRandom(0)),

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 
 use coffer_node::files::RealFiles;
 use coffer_node::report::{ANNOTATION, CONDITION, ConsumerKind, ConsumerState, Report};
+use coffer_node::settings::Settings;
 use coffer_node::volume::mounter::{Mounter, RealMounter};
 use coffer_node::volume::tmpfs;
-use coffer_node::{NodeConfig, run};
+use coffer_node::{NodeConfig, run_with};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use coffer_sim::peers::{ApiserverOptions, Etcd, KubeApiserver, Kubectl};
@@ -70,7 +71,7 @@ async fn start_node(server: &KubeApiserver, root: &Path) -> Running {
     };
     let task = tokio::spawn({
         let stop = stop.clone();
-        async move { run(node, stop).await.expect("the node runs") }
+        async move { run_with(node, Settings::default(), stop).await.expect("the node runs") }
     });
     Running { stop, task }
 }

@@ -151,11 +151,13 @@ impl Foundation {
     }
 
     /// Builds the server and starts to serve custom resources as their definitions come and go.
+    #[deprecated(note = "use `Foundation::build_with`")]
     pub fn build(self, policy: Policy) -> ApiServer {
         self.build_with(policy, Options::default())
     }
 
-    /// As [`Foundation::build`], with other TLS settings and request limits.
+    /// Builds the server with the TLS settings and request limits of `options`, and starts to serve custom
+    /// resources as their definitions come and go.
     pub fn build_with(self, policy: Policy, options: Options) -> ApiServer {
         let Self { config, registries, objects, stop } = self;
         let resources: Vec<Arc<Resource>> = builtin::all()

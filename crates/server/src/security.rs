@@ -140,6 +140,7 @@ impl Security {
     ///
     /// # Errors
     /// When a file or flag cannot be used.
+    #[deprecated(note = "use `Security::with`")]
     pub fn new(
         config: SecurityConfig,
         objects: Arc<dyn Objects>,
@@ -149,7 +150,7 @@ impl Security {
         Self::with(config, &Access::default(), objects, clock, random)
     }
 
-    /// Like [`Security::new`]; the settings of `access` take precedence over those of `config`.
+    /// Builds it over the stored objects. The settings of `access` take precedence over those of `config`.
     ///
     /// # Errors
     /// When a file or flag cannot be used.
@@ -183,7 +184,7 @@ impl Security {
             Some(current) => Chain::reloadable(current.clone(), rbac.clone(), node.clone()),
             None => Chain::new(config.modes.clone(), rbac.clone(), node.clone()),
         });
-        let admission = admission::chain(admission::Dependencies {
+        let admission = admission::Plugins::default().chain(admission::Dependencies {
             objects: objects.clone(),
             clock: clock.clone(),
             random: random.clone(),
@@ -350,7 +351,13 @@ mod tests {
         account.set_meta_str("name", "robot");
         account.set_meta_str("uid", "robot-uid");
         let objects = MemoryObjects::with(&[("", "serviceaccounts", account)]);
-        let security = Security::new(config(files), objects, TestClock::at(NOW), Arc::new(FixedRandom(0)));
+        let security = Security::with(
+            config(files),
+            &Access::default(),
+            objects,
+            TestClock::at(NOW),
+            Arc::new(FixedRandom(0)),
+        );
         security.expect("put together")
     }
 
@@ -468,7 +475,13 @@ mod tests {
             let mut config = config(&files);
             change(&mut config);
             let objects = Arc::new(MemoryObjects::default());
-            let made = Security::new(config, objects, TestClock::at(NOW), Arc::new(FixedRandom(0)));
+            let made = Security::with(
+                config,
+                &Access::default(),
+                objects,
+                TestClock::at(NOW),
+                Arc::new(FixedRandom(0)),
+            );
             assert_eq!(made.err().map(|error| error.to_string()), Some(expected.to_owned()));
         }
     }

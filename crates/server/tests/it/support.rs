@@ -9,6 +9,7 @@ use bytes::Bytes;
 use coffer_crypto::Identity;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
+use coffer_server::access::Access;
 use coffer_server::api::{ApiServer, ApiServerConfig, Foundation, Policy, Route};
 use coffer_server::controllers::{self, Controller, Settings};
 use coffer_server::health::HealthCheck;
@@ -19,6 +20,7 @@ use coffer_server::ports::{
 };
 use coffer_server::security::{Security, SecurityConfig};
 use coffer_server::serve::Body;
+use coffer_server::serve::options::Options;
 use coffer_server::service_addresses::Range;
 use coffer_store::embedded::{Embedded, EmbeddedOptions};
 use coffer_store::kv::Kv;
@@ -133,7 +135,7 @@ pub(crate) async fn server_of(
     })
     .expect("stores");
     let objects = foundation.objects();
-    let api = foundation.build(Policy {
+    let policy = Policy {
         authenticator: Arc::new(ByHeader),
         authorizer: Arc::new(NotNobody),
         admission,
@@ -146,7 +148,8 @@ pub(crate) async fn server_of(
         health_checks,
         kubelets: None,
         audit_log: None,
-    });
+    };
+    let api = foundation.build_with(policy, Options::default());
     let settings = Settings {
         root_ca: String::new(),
         policy_ready: Arc::default(),
@@ -232,8 +235,9 @@ pub(crate) async fn secured_over(
         root_ca: "PEM".to_owned(),
         ..SecurityConfig::of(ca, key, "https://kubernetes.default.svc", "127.0.0.1:6443")
     };
-    let security = Security::new(config, objects.clone(), clock.clone(), random).expect("put together");
-    let api = foundation.build(Policy {
+    let security = Security::with(config, &Access::default(), objects.clone(), clock.clone(), random)
+        .expect("put together");
+    let policy = Policy {
         authenticator: security.authn,
         authorizer: security.authorizer,
         admission: security.admission,
@@ -242,7 +246,8 @@ pub(crate) async fn secured_over(
         health_checks: Vec::new(),
         kubelets,
         audit_log: None,
-    });
+    };
+    let api = foundation.build_with(policy, Options::default());
     let fed = Arc::default();
     tokio::spawn(controllers::feed_policy(security.rbac, objects.clone(), Arc::clone(&fed)));
     tokio::spawn(controllers::feed_node_graph(security.node, objects.clone()));

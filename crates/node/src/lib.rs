@@ -39,7 +39,9 @@ pub mod server;
 pub mod settings;
 pub mod volume;
 
-pub use agent::{NodeConfig, NodeError, run, run_with};
+#[expect(deprecated, reason = "it stays at its released path")]
+pub use agent::run;
+pub use agent::{NodeConfig, NodeError, run_with};
 pub use coffer_model::annotations::report;
 pub use containers::Runtime;
 pub use machine::default_address;

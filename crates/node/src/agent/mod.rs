@@ -100,6 +100,7 @@ pub enum NodeError {
 }
 
 /// Runs a node without a container runtime until `stop`.
+#[deprecated(note = "use `run_with`")]
 pub async fn run(config: NodeConfig, stop: CancellationToken) -> Result<(), NodeError> {
     run_with(config, Settings::default(), stop).await
 }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use anyhow::Context as _;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 /// The `crate_id` of a document's own items.
 const LOCAL: u64 = 0;
@@ -45,8 +45,10 @@ impl Crates {
             let mut elsewhere = HashMap::new();
             for (id, mut summary) in paths {
                 if summary["crate_id"] != LOCAL {
-                    if let Some(definition) = definitions.get(&key(&summary)) {
-                        elsewhere.insert(id, *definition);
+                    // Outside the workspace, the first reference stands for the definition.
+                    let definition = *definitions.entry(key(&summary)).or_insert(unique(number, id));
+                    if definition != unique(number, id) {
+                        elsewhere.insert(id, definition);
                         continue;
                     }
                     summary["crate_id"] = FOREIGN.into();
@@ -73,6 +75,9 @@ impl Crates {
         let mut document = self.headers.get(name).with_context(|| format!("{name} has no document"))?.clone();
         let (mut items, mut paths) = (Map::new(), Map::new());
         let (mut seen, mut pending) = (HashSet::new(), Vec::from_iter(document["root"].as_u64()));
+        // The tool needs this trait even if nothing refers to it.
+        let sized = json!(["core", "marker", "Sized"]);
+        pending.extend(self.paths.iter().filter(|(_, summary)| summary["path"] == sized).map(|(id, _)| id));
         while let Some(id) = pending.pop() {
             if !seen.insert(id) {
                 continue;

@@ -17,6 +17,8 @@ use crate::peers::{cargo, install, root, run, stdout};
 /// The commit whose API must keep working.
 const RELEASED: &str = "df2d590";
 const TOOL: &str = "cargo-semver-checks";
+/// The tool's exit code when it has found a break.
+const BROKEN: i32 = 100;
 
 /// What the tool passes when it runs rustdoc itself.
 const RUSTDOCFLAGS: &str = "-Zunstable-options --output-format=json --document-private-items \
@@ -70,11 +72,11 @@ fn breaks(released: &Api, current: &Api) -> anyhow::Result<BTreeMap<String, Stri
             continue;
         };
         // The tool sees no manifest, so it cannot compare features.
-        let mut report: String =
+        let report: String =
             features.difference(kept).map(|feature| format!("the feature {feature} is missing\n")).collect();
-        report.extend(compare(&released.crates.inlined(name)?, &current.crates.inlined(name)?)?);
-        if !report.is_empty() {
-            breaks.insert(name.clone(), report);
+        let found = compare(&released.crates.inlined(name)?, &current.crates.inlined(name)?)?;
+        if found.is_some() || !report.is_empty() {
+            breaks.insert(name.clone(), report + &found.unwrap_or_default());
         }
     }
     Ok(breaks)
@@ -92,12 +94,13 @@ fn compare(released: &Value, current: &Value) -> anyhow::Result<Option<String>> 
         .current_dir(&directory)
         .output()
         .with_context(|| format!("cannot start {TOOL}"))?;
-    if output.status.success() {
-        return Ok(None);
+    match output.status.code() {
+        Some(0) => Ok(None),
+        Some(BROKEN) => Ok(Some(String::from_utf8_lossy(&output.stdout).into_owned())),
+        _ => {
+            anyhow::bail!("{TOOL} ended with {}:\n{}", output.status, String::from_utf8_lossy(&output.stderr))
+        }
     }
-    let (report, log) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    anyhow::ensure!(!report.is_empty(), "{TOOL} ended with {}:\n{log}", output.status);
-    Ok(Some(report.into_owned()))
 }
 
 #[derive(Clone, Copy, PartialEq)]

@@ -93,6 +93,22 @@ impl Crates {
     }
 }
 
+/// Removes the copies of blanket implementations that rustdoc adds to every type. They are most of a document, and
+/// the tool does not report their loss.
+pub(super) fn remove_blanket_copies(document: &mut Value) {
+    let Some(items) = document["index"].as_object_mut() else { return };
+    items.retain(|_, item| item["inner"]["impl"]["blanket_impl"].is_null());
+    let kept: HashSet<_> = items.values().map(|item| item["id"].as_u64()).collect();
+    for inner in items.values_mut().filter_map(|item| item["inner"].as_object_mut()).flat_map(Map::values_mut)
+    {
+        for list in ["impls", "implementations"] {
+            if let Some(Value::Array(ids)) = inner.get_mut(list) {
+                ids.retain(|id| kept.contains(&id.as_u64()));
+            }
+        }
+    }
+}
+
 /// Takes a table whose keys are IDs out of a document.
 fn table(document: &mut Value, name: &str) -> anyhow::Result<Vec<(u64, Value)>> {
     let table = document[name].as_object_mut().with_context(|| format!("rustdoc wrote no {name}"))?;

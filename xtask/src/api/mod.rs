@@ -138,7 +138,9 @@ impl Api {
         for library in libraries {
             let path = output.join(&library.name).with_extension("json");
             let json = std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
-            documents.insert(library.name.clone(), serde_json::from_slice(&json)?);
+            let mut document = serde_json::from_slice(&json)?;
+            inline::remove_blanket_copies(&mut document);
+            documents.insert(library.name.clone(), document);
             features.insert(library.name, library.features);
         }
         Ok(Self { features, crates: Crates::link(documents)? })

@@ -1,6 +1,5 @@
 //! The real transport, over reqwest.
 
-use std::error::Error;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -11,7 +10,9 @@ use http::{Method, Request};
 use http_body_util::BodyExt as _;
 
 use crate::tls::{Trust, client_config};
-use crate::{Answer, HttpsError, Network, Options, Proxies, Tls, Transport, request_url};
+use crate::{
+    Answer, ErrorKind, HttpsError, Network, Options, Proxies, Tls, Transport, TransportError, request_url,
+};
 
 /// The time limit of opening a connection, including the proxy and TLS handshakes.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -104,29 +105,35 @@ pub struct Https {
 }
 
 impl Https {
-    /// Creates a client with direct connections of its own. For proxies, use [`SystemNetwork::client`].
+    /// Creates a client with direct connections of its own.
+    #[deprecated(note = "use `SystemNetwork::client`, which also supports proxies and all options")]
     pub fn new(tls: Tls, clock: Arc<dyn Clock>) -> Result<Self, HttpsError> {
         SystemNetwork::new(Proxies::default(), clock).client(tls.into())
     }
 
     /// Sends one request. A redirect is an error.
     pub async fn send(&self, request: Request<Vec<u8>>) -> Result<Answer, HttpsError> {
-        let response = self.round_trip(request).await?;
+        let response = self.exchange(request).await?;
         match response.status {
             300..=303 | 305..=399 => Err(HttpsError::Redirect(response.status)),
             _ => Ok(response),
         }
     }
 
-    async fn exchange(&self, request: Request<Vec<u8>>) -> Result<Answer, HttpsError> {
+    async fn without_deadline(&self, request: Request<Vec<u8>>) -> Result<Answer, TransportError> {
         let (mut head, body) = request.into_parts();
         let url = request_url(&head.uri.to_string())?;
-        self.proxies.select(&url)?;
+        let proxy =
+            self.proxies.select(&url).map_err(|error| TransportError::new(ErrorKind::InvalidProxy, error))?;
         // Go announces an empty body, and some servers respond with 411 otherwise.
         if body.is_empty() && matches!(head.method, Method::POST | Method::PUT | Method::PATCH) {
             head.headers.insert(http::header::CONTENT_LENGTH, 0.into());
         }
-        let response = self.client.request(head.method, url).headers(head.headers).body(body).send().await?;
+        let response = self.client.request(head.method, url).headers(head.headers).body(body).send().await;
+        let response = response.map_err(|error| match proxy {
+            Some(_) => TransportError::from(error).through_proxy(),
+            None => error.into(),
+        })?;
         let (mut head, mut frames) = http::Response::<reqwest::Body>::from(response).into_parts();
         let mut body = Vec::new();
         while let Some(frame) = frames.frame().await.transpose()? {
@@ -135,7 +142,7 @@ impl Https {
             }
             let Some(chunk) = frame.data_ref() else { continue };
             if self.body_limit < body.len() + chunk.len() {
-                return Err(HttpsError::TooLarge);
+                return Err(HttpsError::TooLarge.into());
             }
             body.extend_from_slice(chunk);
         }
@@ -146,20 +153,13 @@ impl Https {
 #[async_trait]
 impl Transport for Https {
     async fn round_trip(&self, request: Request<Vec<u8>>) -> Result<Answer, HttpsError> {
-        tokio::select! {
-            response = self.exchange(request) => response,
-            () = self.clock.sleep(self.timeout) => Err(HttpsError::TimedOut(self.timeout.as_secs())),
-        }
+        Ok(self.exchange(request).await?)
     }
-}
 
-impl From<reqwest::Error> for HttpsError {
-    fn from(error: reqwest::Error) -> Self {
-        // Only the outermost error has the URL. Its causes name addresses and TLS alerts, never content.
-        let error = error.without_url();
-        let first = error.source().unwrap_or(&error);
-        let causes = std::iter::successors(Some(first), |&cause| cause.source()).map(ToString::to_string);
-        let message = causes.collect::<Vec<_>>().join(": ");
-        if error.is_builder() { Self::Invalid(message) } else { Self::Unreachable(message) }
+    async fn exchange(&self, request: Request<Vec<u8>>) -> Result<Answer, TransportError> {
+        tokio::select! {
+            response = self.without_deadline(request) => response,
+            () = self.clock.sleep(self.timeout) => Err(HttpsError::TimedOut(self.timeout.as_secs()).into()),
+        }
     }
 }

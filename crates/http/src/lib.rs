@@ -2,8 +2,23 @@
 //!
 //! No redirect is followed, every response has a size limit and a deadline, and
 //! errors never contain a body, a header, a query or a password.
+//!
+//! ```
+//! use coffer_http::{Proxies, redact_url, request_url};
+//!
+//! let proxies = Proxies::from_variables(|name| match name {
+//!     "HTTPS_PROXY" => Some("proxy.example.com:3128".to_owned()),
+//!     "NO_PROXY" => Some(".svc".to_owned()),
+//!     _ => None,
+//! });
+//! assert!(proxies.select(&request_url("https://vault.example.com")?)?.is_some());
+//! assert!(proxies.select(&request_url("https://vault.vault.svc")?)?.is_none());
+//! assert_eq!(redact_url("https://ann:pw@vault.example.com/v1?token=t"), "https://vault.example.com/v1");
+//! # Ok::<(), coffer_http::HttpsError>(())
+//! ```
 
 mod client;
+mod error;
 mod proxy;
 pub mod tls;
 mod url;
@@ -16,6 +31,7 @@ use coffer_types::SecretBytes;
 use http::{HeaderMap, Request};
 
 pub use client::{Https, SystemNetwork, client_builder};
+pub use error::{CertificateFailure, ErrorKind, TlsFailure, TransportError};
 pub use proxy::Proxies;
 pub use url::{redact_url, request_url};
 
@@ -27,8 +43,19 @@ pub const DEADLINE: Duration = Duration::from_secs(30);
 /// Sends single requests.
 #[async_trait]
 pub trait Transport: Send + Sync {
-    /// Sends `request` and reads the whole response. A redirect is returned, not followed.
+    /// Like [`Transport::exchange`], whose default calls it. A transport that overrides that method converts its
+    /// result here.
+    #[deprecated(note = "call `Transport::exchange`, whose error has a kind")]
     async fn round_trip(&self, request: Request<Vec<u8>>) -> Result<Answer, HttpsError>;
+
+    /// Sends `request` and reads the whole response. A redirect is returned, not followed.
+    ///
+    /// By default, every connection failure is [`ErrorKind::Connection`]. A transport that wraps another one
+    /// overrides this method to keep the kind.
+    async fn exchange(&self, request: Request<Vec<u8>>) -> Result<Answer, TransportError> {
+        #[expect(deprecated, reason = "the bridge to transports that implement only the older method")]
+        Ok(self.round_trip(request).await?)
+    }
 }
 
 /// Creates transports. [`SystemNetwork`] is the real one.
@@ -83,7 +110,7 @@ impl From<Tls> for Options {
     }
 }
 
-/// Why there was no response. Never contains a body, a header or a query.
+/// Why there was no response. Never contains a body, a header or a query. [`TransportError`] adds the cause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HttpsError {
     /// The request or the TLS material is invalid.

@@ -1,6 +1,6 @@
 //! Limits, redirects and errors.
 
-use coffer_http::{Answer, BODY_LIMIT, DEADLINE, HttpsError, Tls, Transport, redact_url, request_url};
+use coffer_http::{Answer, BODY_LIMIT, DEADLINE, ErrorKind, HttpsError, Transport, redact_url, request_url};
 use coffer_sim::mocks::MockServer;
 
 use super::*;
@@ -21,17 +21,19 @@ async fn a_body_may_reach_the_limit_but_not_exceed_it() {
 async fn a_silent_server_times_out() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let clock = SimClock::new(Timestamp::UNIX_EPOCH);
-    let client = Https::new(Tls::default(), Arc::new(clock.clone())).unwrap();
+    let client =
+        SystemNetwork::new(Proxies::default(), Arc::new(clock.clone())).client(Options::default()).unwrap();
     let request = get(&format!("http://{}", listener.local_addr().unwrap()));
-    let (result, ()) = tokio::join!(biased; client.send(request), async { clock.advance(DEADLINE) });
-    assert_eq!(result.err(), Some(HttpsError::TimedOut(30)));
+    let (result, ()) = tokio::join!(biased; client.exchange(request), async { clock.advance(DEADLINE) });
+    let error = result.err().unwrap();
+    assert_eq!((error.kind(), error.into()), (ErrorKind::Deadline, HttpsError::TimedOut(30)));
 }
 
 #[tokio::test]
 async fn a_redirect_is_visible_but_not_followed() {
     let server = MockServer::http(always(Response::new(307, "").header("location", "/next")));
     assert_eq!(direct().send(get(server.url())).await.err(), Some(HttpsError::Redirect(307)));
-    let response = direct().round_trip(get(server.url())).await.unwrap();
+    let response = direct().exchange(get(server.url())).await.unwrap();
     let target = response.redirect(get(server.url()).uri()).unwrap().unwrap();
     assert_eq!(target.to_string(), format!("{}/next", server.url()));
     assert_eq!(server.requests().len(), 2);

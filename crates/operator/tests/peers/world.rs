@@ -7,9 +7,9 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
+use coffer_http::{Https, Proxies, SystemNetwork, Tls};
 use coffer_operator::{OperatorConfig, Options};
 use coffer_providers::contract::{Ambient, ProviderError};
-use coffer_providers::https::{Https, Tls};
 use coffer_runtime::api::{Api, ObjectKey, Preconditions, Resource, SECRETS};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::metrics::Registry;
@@ -129,7 +129,9 @@ impl World {
         let plane = tokio::task::spawn_blocking(plane).await.unwrap();
         let namespace = format!("{name}-{}", std::process::id());
         let api = Api::new(client(&plane, &namespace, &Requests::default()));
-        let bao = Https::new(Tls::default(), Arc::new(SystemClock::new())).unwrap();
+        let bao = SystemNetwork::new(Proxies::default(), Arc::new(SystemClock::new()))
+            .client(Tls::default().into())
+            .unwrap();
         let world = Self {
             plane,
             api,

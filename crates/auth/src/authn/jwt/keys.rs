@@ -50,7 +50,7 @@ impl Fetcher {
                 request = request.header(AUTHORIZATION, format!("Bearer {bearer}"));
             }
             let request = request.body(Vec::new()).map_err(|error| error.to_string())?;
-            let response = self.transport.round_trip(request).await.map_err(|error| error.to_string())?;
+            let response = self.transport.exchange(request).await.map_err(|error| error.to_string())?;
             let location =
                 response.headers.get(LOCATION).and_then(|value| url.join(value.to_str().ok()?).ok());
             match (response.status, location) {

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::sync::{Arc, LazyLock};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use coffer_http::{Https, Tls};
+use coffer_http::{Https, Proxies, SystemNetwork, Tls};
 use coffer_runtime::clock::SystemClock;
 use coffer_sim::mocks::{Mock, MockServer};
 use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, Pki, until};
@@ -72,7 +72,9 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn new(url: &str, tls: Tls) -> Self {
-        let https = Https::new(tls, Arc::new(SystemClock::new())).expect("a client");
+        let https = SystemNetwork::new(Proxies::default(), Arc::new(SystemClock::new()))
+            .client(tls.into())
+            .expect("a client");
         Self { https: Arc::new(https), url: url.to_owned(), headers: Vec::new() }
     }
 

@@ -3,6 +3,19 @@
 //! [`contract`] is the interface to the operator, and [`registry`] lists what is built in. Providers
 //! share one HTTP [`client`] and the [`credentials`] code. No error contains a secret value, and only
 //! a service's own "not found" response counts as absent.
+//!
+//! ```
+//! use coffer_providers::contract::Scope;
+//! use coffer_providers::registry;
+//!
+//! let spec = serde_json::json!({"server": "https://vault.example.com", "path": "kv"});
+//! let scope = Scope { cluster: false, store: "vault".to_owned(), namespace: "shop".to_owned() };
+//! let vault = registry::store("vault").expect("the feature `vault` is enabled");
+//! let warnings = vault.check(&spec, &scope)?;
+//! assert!(warnings.is_empty());
+//! assert_eq!(registry::address("vault", &spec).as_deref(), Some("https://vault.example.com"));
+//! # Ok::<(), coffer_providers::contract::ProviderError>(())
+//! ```
 
 // Providers share helpers, of which a smaller build uses only some. The default build finds those that none uses.
 #![cfg_attr(not(feature = "default"), allow(dead_code, unused_imports))]

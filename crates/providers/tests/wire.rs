@@ -73,6 +73,7 @@ async fn connect(key: &str, server: &str, owner: &str) -> Arc<dyn SecretsClient>
         calls: Arc::new(Uncounted),
         retry: None,
     };
+    #[expect(deprecated, reason = "the released method must keep working")]
     provider(key).connect(&spec(key, server, owner), &scope, &context).await.unwrap()
 }
 

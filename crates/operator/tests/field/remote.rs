@@ -196,6 +196,7 @@ impl<P: Provider> Provider for Counted<P> {
         scope: &Scope,
         context: &Context,
     ) -> Result<Arc<dyn SecretsClient>, ProviderError> {
+        #[expect(deprecated, reason = "it implements the older method")]
         let client = self.provider.connect(spec, scope, context).await?;
         Ok(Arc::new(CountedClient { client, calls: self.calls.clone(), clock: context.clock.clone() }))
     }

@@ -132,6 +132,7 @@ impl Provider for Writable {
         scope: &Scope,
         context: &Context,
     ) -> Result<Arc<dyn SecretsClient>, ProviderError> {
+        #[expect(deprecated, reason = "it implements the older method")]
         crate::remote::Store(Arc::default()).connect(&Json::Null, scope, context).await
     }
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use coffer_http::{ErrorKind, TlsFailure};
+
 /// The cause of the TLS alert `HandshakeFailure`, and the way around it.
 pub const HANDSHAKE_ADVICE: &str = "the server may need a client certificate, or TLS 1.2 renegotiation, a CBC or \
     RSA key exchange cipher suite or the curve P-521, which Coffer does not support; enable TLS 1.3, or ECDHE with \
@@ -60,20 +62,26 @@ pub fn ignored_variables(variables: &BTreeMap<String, String>) -> Vec<String> {
     IGNORED.iter().flat_map(|ignored| ignored.messages(variables, |_| true)).collect()
 }
 
-/// The `failure` of one of `provider`'s connections, with advice if it is a TLS failure.
-pub(super) fn explain(failure: String, provider: &str, variables: &BTreeMap<String, String>) -> String {
+/// The advice for a failure of one of `provider`'s connections. Only TLS failures have any.
+pub(super) fn for_failure(
+    kind: ErrorKind,
+    provider: &str,
+    variables: &BTreeMap<String, String>,
+) -> Vec<String> {
     let mut parts = Vec::new();
-    if failure.contains("HandshakeFailure") {
+    if kind == ErrorKind::Tls(TlsFailure::HandshakeAlert) {
         parts.push(HANDSHAKE_ADVICE.to_owned());
     }
-    if failure.contains("invalid peer certificate") || failure.contains("fatal alert") {
+    if matches!(
+        kind,
+        ErrorKind::Certificate(_) | ErrorKind::Tls(TlsFailure::HandshakeAlert | TlsFailure::Alert)
+    ) {
         let reads =
             |prefix: &str| READERS.iter().any(|(label, own)| provider.starts_with(label) && *own == prefix);
         let ignored = IGNORED.iter().filter(|ignored| ignored.affects_tls);
         parts.extend(ignored.flat_map(|ignored| ignored.messages(variables, reads)));
     }
-    parts.insert(0, failure);
-    parts.join("; ")
+    parts
 }
 
 impl Ignored {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use advice::{HANDSHAKE_ADVICE, ignored_variables};
-use coffer_http::{Answer, HttpsError, Transport};
+use coffer_http::{Answer, ErrorKind, HttpsError, Transport, TransportError};
 pub use coffer_http::{Options, Tls};
 pub use http::Method;
 pub use pause::Pauses;
@@ -26,12 +26,10 @@ use request::{Redirect, Repeat};
 pub use response::Response;
 pub(crate) use retry::MAX_TIMEOUT;
 
-use crate::contract::{Ambient, Context, Environment, ProviderError, Result, config};
+use crate::contract::{Ambient, Cause, CauseObserver, Context, Environment, ProviderError, Result, config};
 
 /// The most pages that one listing may have. It stops a server whose page tokens never end.
 pub const PAGE_LIMIT: usize = 10_000;
-/// How the HTTP library starts the error of a connection that was never established.
-const NOT_CONNECTED: &str = "client error (Connect)";
 
 /// Sends a provider's requests. Create one with [`crate::contract::ProviderContext::http`].
 #[derive(Clone)]
@@ -41,6 +39,8 @@ pub struct HttpClient {
     context: Context,
     environment: Arc<dyn Environment>,
     pauses: Pauses,
+    causes: CauseObserver,
+    certificate_advice: Option<String>,
     is_success: fn(&Answer) -> bool,
     is_transient: fn(&Answer) -> bool,
     is_unexecuted: fn(&Answer) -> bool,
@@ -53,6 +53,7 @@ impl HttpClient {
         context: Context,
         ambient: &Ambient,
         pauses: Pauses,
+        causes: CauseObserver,
     ) -> Result<Self> {
         options.timeout = options.timeout.min(MAX_TIMEOUT);
         Ok(Self {
@@ -61,6 +62,8 @@ impl HttpClient {
             context,
             environment: ambient.environment.clone(),
             pauses,
+            causes,
+            certificate_advice: None,
             is_success: |answer| answer.status < 300,
             is_transient: |_| false,
             is_unexecuted: |_| false,
@@ -79,13 +82,29 @@ impl HttpClient {
         Self { is_unexecuted, ..self }
     }
 
+    /// Ends the error for a rejected server certificate with `advice`.
+    #[must_use]
+    pub(crate) fn with_certificate_advice(self, advice: Option<String>) -> Self {
+        Self { certificate_advice: advice, ..self }
+    }
+
+    /// Reports `cause` and returns `error`.
+    pub(crate) fn caused_by(&self, cause: Cause, error: ProviderError) -> ProviderError {
+        self.causes.caused_by(cause, error)
+    }
+
+    /// Like [`Request::build`], and reports an invalid URL as the cause.
+    pub(crate) fn build(&self, request: &Request) -> Result<http::Request<Vec<u8>>> {
+        request.build_observed(&self.causes)
+    }
+
     /// Sends `request` and returns the last response, whatever its status. A request that may have been executed
     /// is retried only if it is idempotent. `call` labels the call metric. It ends within ten minutes.
     pub async fn send(&self, call: &'static str, request: Request) -> Result<Response> {
         let last_start = self.context.clock.monotonic().saturating_add(retry::START_WINDOW);
         let mut attempt = 0;
         loop {
-            let built = request.build()?;
+            let built = self.build(&request)?;
             let server = server(built.uri());
             self.wait_for(&server, &request, last_start).await?;
             let result = self.round_trip(&request, built, last_start).await;
@@ -96,8 +115,7 @@ impl HttpClient {
                     answer.status == 429 || (self.is_unexecuted)(answer),
                     matches!(answer.status, 500 | 502..=599) || (self.is_transient)(answer),
                 ),
-                Err(HttpsError::Unreachable(cause)) => (cause.starts_with(NOT_CONNECTED), true),
-                Err(_) => (false, false),
+                Err(error) => (error.is_unsent(), retry::is_transient(error.kind())),
             };
             // GitHub sends `Retry-After` with 403, so every failure counts.
             let failed =
@@ -121,14 +139,21 @@ impl HttpClient {
             }
             return match result {
                 Ok(answer) => Ok(Response::new(answer, request)),
-                Err(HttpsError::Invalid(message)) => Err(config(message)),
-                Err(error) => {
-                    let cause =
-                        advice::explain(error.to_string(), self.provider, self.environment.variables());
-                    Err(ProviderError::Retryable(format!("{}: {cause}", request.describe())))
-                }
+                Err(error) => Err(self.explain(&request, &error)),
             };
         }
+    }
+
+    fn explain(&self, request: &Request, error: &TransportError) -> ProviderError {
+        let own = match error.kind() {
+            ErrorKind::InvalidRequest | ErrorKind::InvalidProxy => return config(error.to_string()),
+            ErrorKind::Certificate(_) => self.certificate_advice.clone(),
+            _ => None,
+        };
+        let mut parts = vec![format!("{}: {error}", request.describe())];
+        parts.extend(advice::for_failure(error.kind(), self.provider, self.environment.variables()));
+        parts.extend(own);
+        ProviderError::Retryable(parts.join("; "))
     }
 
     /// Waits for the end of a short pause. A long one is an error, so that it occupies no worker.
@@ -152,23 +177,24 @@ impl HttpClient {
         request: &Request,
         mut built: http::Request<Vec<u8>>,
         last_start: Duration,
-    ) -> Result<Answer, HttpsError> {
+    ) -> Result<Answer, TransportError> {
         if request.redirect != Redirect::Never {
-            let answer = self.transport.round_trip(built.clone()).await?;
+            let answer = self.transport.exchange(built.clone()).await?;
             let Some(location) = answer.redirect(built.uri())? else { return Ok(answer) };
             if request.redirect == Redirect::SameOrigin && server(&location) != server(built.uri()) {
                 return Err(HttpsError::Invalid(format!(
                     "{}: the server redirects to another origin, which gets no credentials; \
                      put the current address into the store",
                     request.describe()
-                )));
+                ))
+                .into());
             }
             if last_start < self.context.clock.monotonic() {
-                return Err(HttpsError::TimedOut(retry::START_WINDOW.as_secs()));
+                return Err(HttpsError::TimedOut(retry::START_WINDOW.as_secs()).into());
             }
             *built.uri_mut() = location;
         }
-        self.transport.round_trip(built).await
+        self.transport.exchange(built).await
     }
 }
 

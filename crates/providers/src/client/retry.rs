@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coffer_http::Answer;
+use coffer_http::{Answer, ErrorKind};
 use jiff::Timestamp;
 
 use crate::contract::Context;
@@ -35,6 +35,20 @@ pub(super) fn delay(context: &Context, attempt: u32, requested: Duration) -> Opt
         backoff - backoff * jitter / 512
     });
     Some(delay.max(requested))
+}
+
+/// Whether the connection failed, so that another one may succeed.
+pub(super) fn is_transient(kind: ErrorKind) -> bool {
+    matches!(
+        kind,
+        ErrorKind::Dns
+            | ErrorKind::ConnectionRefused
+            | ErrorKind::ConnectionTimeout
+            | ErrorKind::Proxy
+            | ErrorKind::Certificate(_)
+            | ErrorKind::Tls(_)
+            | ErrorKind::Connection
+    )
 }
 
 /// `Retry-After`, given in seconds or as a date.

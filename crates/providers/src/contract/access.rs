@@ -31,7 +31,7 @@ pub struct RetrySettings {
     pub interval: Option<Duration>,
 }
 
-/// What a provider gets from outside.
+/// What a caller supplies to [`super::ProviderContext::new`].
 #[derive(Clone)]
 pub struct Context {
     /// Secrets, ConfigMaps and tokens of the cluster.

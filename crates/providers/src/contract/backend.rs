@@ -10,8 +10,9 @@ use serde_json::Value as Json;
 
 use super::context::namespace_required;
 use super::{
-    Ambient, Capabilities, Clients, Context, Document, Find, Maintenance, Provider, ProviderContext,
-    RemoteKey, RemoteRef, Result, Scope, SecretMap, SecretsClient, Validation, parse,
+    Address, Ambient, Capabilities, Clients, Context, Destination, Diagnosis, Document, EventSource, Find,
+    Maintenance, NameFilter, Provider, ProviderContext, Read, Rejection, RemoteKey, RemoteRef, Result, Scope,
+    SecretMap, SecretsClient, Validation, parse,
 };
 
 /// A kind of external store. Every backend is also a [`Provider`].
@@ -23,6 +24,10 @@ pub trait StoreBackend: Send + Sync + 'static {
     const CAPABILITIES: Capabilities;
     /// Whether the External Secrets Operator maintains this provider.
     const MAINTENANCE: Maintenance = Maintenance::Maintained;
+    /// Whether there is a server to connect to.
+    const HAS_SERVER: bool = true;
+    /// Whether a push writes a Kubernetes Secret, which may be its own source.
+    const WRITES_KUBERNETES_SECRETS: bool = false;
 
     /// The spec. Its schema and doc comments become the CRD and the reference page.
     type Spec: DeserializeOwned + JsonSchema + Send + Sync;
@@ -38,6 +43,44 @@ pub trait StoreBackend: Send + Sync + 'static {
     /// Creates the clients. Resolve every credential here at least once: what was resolved decides
     /// which namespaces share the clients and which Secrets invalidate them.
     async fn build(spec: Self::Spec, context: &ProviderContext) -> Result<Clients>;
+
+    /// What a response during a store check means, where the general rules do not suffice.
+    fn diagnose(_rejection: Rejection) -> Option<Diagnosis> {
+        None
+    }
+
+    /// What to check when the server rejects a token of `account`, if there is more to say than for any store.
+    fn advise_on_account(_account: &str) -> Option<String> {
+        None
+    }
+
+    /// The names that `find` may return. Stores give `path` and `name` meanings of their own, so the default admits
+    /// every name.
+    fn filter_names(_find: &Find) -> NameFilter<'_> {
+        NameFilter::default()
+    }
+
+    /// The names under which the store may see the secret that `source` calls `id`. There are none if the store
+    /// does not read from `source`.
+    fn changed_names<'a>(_spec: &Self::Spec, _source: &EventSource, _id: &'a str) -> Vec<&'a str> {
+        Vec::new()
+    }
+
+    /// Whether the remote key `key` is a spelling of `name`, which is one of [`StoreBackend::changed_names`].
+    fn is_changed_key(_spec: &Self::Spec, _source: &EventSource, name: &str, key: &str) -> bool {
+        key == name
+    }
+
+    /// Whether a write to a secret without the ownership marker at `address` is rejected, whatever the PushSecret
+    /// permits.
+    fn is_guarded(_address: &Address) -> bool {
+        false
+    }
+
+    /// The namespace and name of the Kubernetes Secret that a push to `destination` writes, in whichever cluster.
+    fn target_secret(_spec: &Self::Spec, _destination: &Destination) -> Option<(String, String)> {
+        None
+    }
 }
 
 #[async_trait]
@@ -77,6 +120,47 @@ impl<B: StoreBackend> Provider for B {
 
     fn address(&self, spec: &Json) -> Option<String> {
         B::endpoint(&parse_spec::<B>(spec).ok()?).map(|address| coffer_http::redact_url(&address))
+    }
+
+    fn has_server(&self) -> bool {
+        B::HAS_SERVER
+    }
+
+    fn diagnosis(&self, rejection: Rejection) -> Option<Diagnosis> {
+        B::diagnose(rejection)
+    }
+
+    fn account_advice(&self, account: &str) -> Option<String> {
+        B::advise_on_account(account)
+    }
+
+    fn name_filter<'a>(&self, find: &'a Find) -> NameFilter<'a> {
+        B::filter_names(find)
+    }
+
+    fn is_changed(&self, spec: &Json, read: Read<'_>, changes: &[(&EventSource, &str)]) -> bool {
+        let Ok(spec) = parse_spec::<B>(spec) else { return false };
+        let mut names = changes.iter().flat_map(|&(source, id)| {
+            B::changed_names(&spec, source, id).into_iter().map(move |name| (source, name))
+        });
+        match read {
+            Read::Key(key) => names.any(|(source, name)| B::is_changed_key(&spec, source, name, key)),
+            Read::Find(find) => {
+                B::filter_names(find).admits_any(&Vec::from_iter(names.map(|(_, name)| name)))
+            }
+        }
+    }
+
+    fn requires_marker(&self, address: &Address) -> bool {
+        B::is_guarded(address)
+    }
+
+    fn writes_kubernetes_secrets(&self) -> bool {
+        B::WRITES_KUBERNETES_SECRETS
+    }
+
+    fn kubernetes_secret(&self, spec: &Json, destination: &Destination) -> Option<(String, String)> {
+        B::target_secret(&parse_spec::<B>(spec).ok()?, destination)
     }
 }
 

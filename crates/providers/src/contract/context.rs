@@ -10,7 +10,8 @@ use coffer_types::time::Clock;
 use parking_lot::Mutex;
 
 use super::{
-    Ambient, Calls, Context, ProviderError, Result, RetrySettings, Scope, SecretMap, ServiceAccount, config,
+    Ambient, Calls, Cause, CauseObserver, Context, ProviderError, Result, RetrySettings, Scope, SecretMap,
+    ServiceAccount, config,
 };
 use crate::client::{HttpClient, Pauses};
 use crate::references::{SecretKeySelector, ServiceAccountSelector};
@@ -29,6 +30,7 @@ struct Inner {
     ambient: Ambient,
     usage: Arc<Mutex<Usage>>,
     pauses: Pauses,
+    causes: CauseObserver,
 }
 
 #[derive(Default)]
@@ -40,13 +42,25 @@ struct Usage {
 impl ProviderContext {
     /// Binds `base` and `ambient` to `scope`.
     pub fn new(scope: Scope, base: Context, ambient: Ambient) -> Self {
-        Self(Arc::new(Inner { scope, base, ambient, usage: Arc::default(), pauses: Pauses::default() }))
+        let (usage, pauses, causes) = Default::default();
+        Self(Arc::new(Inner { scope, base, ambient, usage, pauses, causes }))
     }
 
     /// The same context, whose requests obey the `Retry-After` that any other holder of `pauses` received.
     #[must_use]
     pub fn with_pauses(&self, pauses: Pauses) -> Self {
         Self(Arc::new(Inner { pauses, ..Inner::clone(&self.0) }))
+    }
+
+    /// The same context, which passes the causes of errors to `observer`.
+    #[must_use]
+    pub fn with_cause_observer(&self, observer: impl Fn(Cause) + Send + Sync + 'static) -> Self {
+        Self(Arc::new(Inner { causes: CauseObserver(Some(Arc::new(observer))), ..Inner::clone(&self.0) }))
+    }
+
+    /// Reports `cause` and returns `error`.
+    pub(crate) fn caused_by(&self, cause: Cause, error: ProviderError) -> ProviderError {
+        self.0.causes.caused_by(cause, error)
     }
 
     /// The name of the store.
@@ -89,7 +103,8 @@ impl ProviderContext {
 
     /// Creates an HTTP client. `provider` is the label of its call metrics.
     pub fn http(&self, provider: &'static str, options: Options) -> Result<HttpClient> {
-        HttpClient::new(provider, options, self.0.base.clone(), &self.0.ambient, self.0.pauses.clone())
+        let Inner { base, ambient, pauses, causes, .. } = &*self.0;
+        HttpClient::new(provider, options, base.clone(), ambient, pauses.clone(), causes.clone())
     }
 
     /// All environment variables of the operator.

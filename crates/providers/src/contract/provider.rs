@@ -5,9 +5,15 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use serde_json::Value as Json;
 
-use super::{Context, ProviderContext, ProviderError, Scope, SecretWriter, SecretsClient};
+use super::{
+    Address, Context, Destination, Diagnosis, EventSource, Find, NameFilter, ProviderContext, ProviderError,
+    Read, Rejection, Scope, SecretWriter, SecretsClient,
+};
 
 /// One kind of external store.
+///
+/// The store check, notifications and PushSecrets take their rules from the built-in provider with the same key, so
+/// a wrapper around one need not forward the methods after [`Provider::address`].
 #[async_trait]
 pub trait Provider: Send + Sync {
     /// Its key in `spec.provider`.
@@ -29,7 +35,8 @@ pub trait Provider: Send + Sync {
         false
     }
 
-    /// Connects.
+    /// Connects for reading. The default of [`Provider::open`] calls it.
+    #[deprecated(note = "call `Provider::open`, which also returns the writer and uses the caller's network")]
     async fn connect(
         &self,
         spec: &Json,
@@ -40,11 +47,52 @@ pub trait Provider: Send + Sync {
     /// Connects for reading and writing, through the caller's network and environment.
     async fn open(&self, spec: &Json, context: &ProviderContext) -> Result<Clients, ProviderError> {
         let (scope, base) = context.unchecked();
+        #[expect(deprecated, reason = "the bridge to providers that implement only the older method")]
         Ok(Clients { reader: self.connect(spec, scope, base).await?, writer: None })
     }
 
     /// The store's address for display, without credentials.
     fn address(&self, _spec: &Json) -> Option<String> {
+        None
+    }
+
+    /// See [`super::StoreBackend::HAS_SERVER`].
+    fn has_server(&self) -> bool {
+        true
+    }
+
+    /// See [`super::StoreBackend::diagnose`].
+    fn diagnosis(&self, _rejection: Rejection) -> Option<Diagnosis> {
+        None
+    }
+
+    /// See [`super::StoreBackend::advise_on_account`].
+    fn account_advice(&self, _account: &str) -> Option<String> {
+        None
+    }
+
+    /// See [`super::StoreBackend::filter_names`].
+    fn name_filter<'a>(&self, _find: &'a Find) -> NameFilter<'a> {
+        NameFilter::default()
+    }
+
+    /// Whether `read` may return a changed secret. Each change has its source, and the secret's name there.
+    fn is_changed(&self, _spec: &Json, _read: Read<'_>, _changes: &[(&EventSource, &str)]) -> bool {
+        false
+    }
+
+    /// See [`super::StoreBackend::is_guarded`].
+    fn requires_marker(&self, _address: &Address) -> bool {
+        false
+    }
+
+    /// See [`super::StoreBackend::WRITES_KUBERNETES_SECRETS`].
+    fn writes_kubernetes_secrets(&self) -> bool {
+        false
+    }
+
+    /// See [`super::StoreBackend::target_secret`].
+    fn kubernetes_secret(&self, _spec: &Json, _destination: &Destination) -> Option<(String, String)> {
         None
     }
 }

@@ -11,7 +11,7 @@ use serde_json::json;
 use super::jwt::RsaKey;
 use super::oauth::{self, Grant, SUBJECT_TOKEN_SECONDS, metadata_client, text};
 use crate::client::{Options, Request};
-use crate::contract::{ProviderContext, ProviderError, Result, config};
+use crate::contract::{Cause, ProviderContext, ProviderError, Result, config};
 use crate::https::segment;
 use crate::references::ServiceAccountSelector;
 
@@ -54,9 +54,10 @@ impl Application {
     pub(crate) async fn of_operator(context: &ProviderContext) -> Result<Self> {
         let names = ["AZURE_CLIENT_ID", "AZURE_TENANT_ID", "AZURE_FEDERATED_TOKEN_FILE"];
         let [Some(client_id), Some(tenant), Some(path)] = names.map(|name| context.variable(name)) else {
-            return Err(config(
+            let error = config(
                 "missing environment variables. AZURE_CLIENT_ID, AZURE_TENANT_ID and AZURE_FEDERATED_TOKEN_FILE must be set",
-            ));
+            );
+            return Err(context.caused_by(Cause::NoIdentity, error));
         };
         let proof = Proof::Federated(context.read_file(path).await?);
         Ok(Self { tenant: tenant.to_owned(), client_id: client_id.to_owned(), proof })

@@ -6,7 +6,9 @@ use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 
 use crate::client::{HttpClient, Options, Request, Response};
-use crate::contract::{METADATA_DISABLED, METADATA_DISABLED_ERROR, ProviderContext, ProviderError, Result};
+use crate::contract::{
+    Cause, METADATA_DISABLED, METADATA_DISABLED_ERROR, ProviderContext, ProviderError, Result,
+};
 
 /// The lifetime of a credential that states none.
 const DEFAULT_LIFETIME: Duration = Duration::from_secs(600);
@@ -58,7 +60,9 @@ fn lifetime(seconds: Option<i64>) -> Duration {
 /// A client for an instance's metadata service. Every such login uses it, so that one variable disables all.
 pub(crate) fn metadata_client(context: &ProviderContext, provider: &'static str) -> Result<HttpClient> {
     if context.variable(METADATA_DISABLED) == Some("true") {
-        return Err(ProviderError::Auth(METADATA_DISABLED_ERROR.to_owned()));
+        return Err(
+            context.caused_by(Cause::NoIdentity, ProviderError::Auth(METADATA_DISABLED_ERROR.to_owned()))
+        );
     }
     let mut options = Options::default();
     options.timeout = METADATA_TIMEOUT;

@@ -1,4 +1,4 @@
-//! Rules that the AWS, Google Cloud and Azure stores share.
+//! Helpers that most stores share: ownership tags, fields of JSON responses, properties and searches.
 
 use std::collections::BTreeMap;
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use coffer_http::{Answer, HttpsError, Network, Options, Proxies, SystemNetwork, Transport};
+use coffer_http::{Answer, HttpsError, Network, Options, Proxies, SystemNetwork, Transport, TransportError};
 use coffer_runtime::clock::SystemClock;
 use coffer_sim::mocks::Response;
 use parking_lot::Mutex;
@@ -110,19 +110,23 @@ struct TestTransport {
 #[async_trait]
 impl Transport for TestTransport {
     async fn round_trip(&self, request: Request) -> Result<Answer, HttpsError> {
+        Ok(self.exchange(request).await?)
+    }
+
+    async fn exchange(&self, request: Request) -> Result<Answer, TransportError> {
         let result = match self.network.intercept(&request) {
-            Some(result) => result,
+            Some(result) => result.map_err(TransportError::from),
             None if matches!(request.uri().host(), Some("127.0.0.1" | "localhost")) => {
-                let answer = self.system.round_trip(request.clone()).await;
+                let answer = self.system.exchange(request.clone()).await;
                 answer.map(|Answer { status, headers, body }| Response {
                     status,
                     headers,
                     body: body.expose().to_vec(),
                 })
             }
-            None => Err(HttpsError::Unreachable("tests reach only loopback".to_owned())),
+            None => Err(HttpsError::Unreachable("tests reach only loopback".to_owned()).into()),
         };
-        self.network.state.lock().recorded.push((request, result.clone()));
+        self.network.state.lock().recorded.push((request, result.clone().map_err(HttpsError::from)));
         result.map(|Response { status, headers, body }| Answer { status, headers, body: body.into() })
     }
 }

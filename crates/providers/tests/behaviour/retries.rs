@@ -43,6 +43,7 @@ async fn a_write_is_repeated_only_if_it_was_not_executed() {
         (Ok(Response::new(500, "")), 1),
         (Ok(Response::new(503, "").header("retry-after", "1")), 1),
         (unreachable("client error (SendRequest): connection closed before message completed"), 1),
+        (unreachable("client error (Connect): only the wording of an unopened connection"), 1),
         (Err(HttpsError::TimedOut(30)), 1),
     ] {
         let world = World::default();

@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 
 use super::{Service, Session};
 use crate::client::{HttpClient, PAGE_LIMIT, Request, Response, Tls};
-use crate::contract::{ProviderError, Result, Validation};
+use crate::contract::{Cause, ProviderError, Result, Validation};
 
 /// Codes that AWS sends with status 400 for a request that it did not execute, and that may succeed later.
 const TRANSIENT: [&str; 6] = [
@@ -75,7 +75,11 @@ impl Api {
         if response.is_success() {
             return Ok(response);
         }
-        let failure = Failure::of(&response);
+        let mut failure = Failure::of(&response);
+        // AWS authorizes only requests whose signature is valid.
+        if failure.code.starts_with("AccessDenied") {
+            failure.error = self.http.caused_by(Cause::Forbidden, failure.error);
+        }
         if STALE_KEY.contains(&failure.code.as_str()) {
             self.session.keys.invalidate(&key).await;
         }

@@ -7,7 +7,7 @@ use reqsign_core::SignRequest as _;
 use super::instance::Instance;
 use super::{SecretRef, Service};
 use crate::client::Request;
-use crate::contract::{ProviderContext, ProviderError, Result, config};
+use crate::contract::{Cause, ProviderContext, ProviderError, Result, config};
 use crate::credentials::oauth::{metadata_client, text};
 use crate::credentials::reqsign;
 
@@ -46,8 +46,12 @@ impl AccessKey {
 
     pub(super) async fn from_instance(context: &ProviderContext) -> Result<Self> {
         let key = async { Instance::connect(context).await?.key().await };
-        key.await
-            .map_err(|error| error.context("the spec has no auth and the operator has no AWS credentials"))
+        key.await.map_err(|error| {
+            context.caused_by(
+                Cause::NoIdentity,
+                error.context("the spec has no auth and the operator has no AWS credentials"),
+            )
+        })
     }
 
     /// The key of the container endpoint (EKS Pod Identity), or `None` if there is no such endpoint.

@@ -9,7 +9,7 @@ use super::instance::Instance;
 use super::service::default_region;
 use super::{AccessKey, Identity, Service, Session, check_region, sts};
 use crate::client::Request;
-use crate::contract::{ProviderContext, Result};
+use crate::contract::{Cause, ProviderContext, Result};
 use crate::https::escape;
 
 const ACTION: (&str, &str) = ("Action", "GetCallerIdentity");
@@ -86,7 +86,7 @@ async fn instance_region(context: &ProviderContext) -> Result<String> {
         return Ok(region.to_owned());
     }
     let region = async { Instance::connect(context).await?.region().await };
-    region.await.map_err(|error| error.context("AWS_REGION is not set"))
+    region.await.map_err(|error| context.caused_by(Cause::NoIdentity, error.context("AWS_REGION is not set")))
 }
 
 /// The headers, with names capitalised as Go's clients send them.

@@ -5,7 +5,7 @@ use coffer_types::SecretBytes;
 use super::profile::{Base, Chain, Role};
 use super::service::default_region;
 use super::{AccessKey, Auth, JwtAuth, SecretRef, check_region, sts};
-use crate::contract::{ProviderContext, Result, RetrySettings, config};
+use crate::contract::{Cause, ProviderContext, Result, RetrySettings, config};
 use crate::credentials::TokenCache;
 use crate::credentials::oauth::{SUBJECT_TOKEN_SECONDS, lifetime_until, text};
 
@@ -41,8 +41,9 @@ impl Session {
     /// Resolves the identity's references and obtains the first key.
     pub(crate) async fn open(context: &ProviderContext, mut identity: Identity) -> Result<Self> {
         if identity.region.is_empty() {
-            let region =
-                default_region(context).ok_or_else(|| config("region is empty and AWS_REGION is not set"));
+            let region = default_region(context).ok_or_else(|| {
+                context.caused_by(Cause::NoIdentity, config("region is empty and AWS_REGION is not set"))
+            });
             identity.region = region?.to_owned();
         }
         check_region(&identity.region)?;

@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 
 use super::{Auth, SecretRef, WorkloadIdentity};
 use crate::client::{HttpClient, Options, Request};
-use crate::contract::{ProviderContext, ProviderError, Result, config, parse};
+use crate::contract::{Cause, ProviderContext, ProviderError, Result, config, parse};
 use crate::credentials::jwt::RsaKey;
 use crate::credentials::oauth::{
     self, Grant, SUBJECT_TOKEN_SECONDS, is_host_label, lifetime_until, metadata_client, text,
@@ -182,7 +182,9 @@ impl Login {
             let request =
                 self.metadata_request("instance/service-accounts/default/token").query("scopes", SCOPE);
             let grant = oauth::grant(&metadata_client(context, LABEL)?, "GetMetadata", request).await;
-            return grant.map_err(|error| error.context("could not find default credentials"));
+            return grant.map_err(|error| {
+                context.caused_by(Cause::NoIdentity, error.context("could not find default credentials"))
+            });
         };
         let file = credential_file(content.expose())?;
         match file["type"].as_str() {

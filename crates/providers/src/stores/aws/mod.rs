@@ -1,6 +1,7 @@
 //! AWS Secrets Manager, Parameter Store and Certificate Manager.
 
 mod certificate_manager;
+mod events;
 mod names;
 mod parameter_store;
 mod secrets_manager;
@@ -20,8 +21,8 @@ use spec::{Deletion, SessionTagsPolicy, StoreService};
 
 use super::cloud::{self, Tags};
 use crate::contract::{
-    Capabilities, Clients, Document, ProviderContext, RemoteRef, Result, Scope, SecretMap, StoreBackend,
-    config,
+    Address, Capabilities, Clients, Document, EventSource, Find, NameFilter, ProviderContext, RemoteRef,
+    Result, Scope, SecretMap, StoreBackend, config,
 };
 use crate::credentials::aws::{Api, Auth, Identity, Service, Session, check_region};
 
@@ -75,6 +76,22 @@ impl StoreBackend for Aws {
                 Clients::read_write(CertificateManager::new(api, tagging, names, context))
             }
         })
+    }
+
+    fn filter_names(find: &Find) -> NameFilter<'_> {
+        NameFilter::of(find)
+    }
+
+    fn changed_names<'a>(spec: &Spec, source: &EventSource, id: &'a str) -> Vec<&'a str> {
+        events::changed_names(spec, source, id)
+    }
+
+    fn is_changed_key(spec: &Spec, _: &EventSource, name: &str, key: &str) -> bool {
+        events::is_changed_key(spec, name, key)
+    }
+
+    fn is_guarded(_: &Address) -> bool {
+        true
     }
 }
 

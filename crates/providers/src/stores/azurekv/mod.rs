@@ -12,7 +12,10 @@ pub(crate) use spec::Cloud;
 pub use spec::Spec;
 
 use super::cloud;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Address, Capabilities, Clients, Diagnosis, EventSource, Find, NameFilter, ProviderContext, Rejection,
+    Result, Scope, StoreBackend, config,
+};
 
 /// The `azurekv` provider.
 pub struct AzureKeyVault;
@@ -63,5 +66,33 @@ impl StoreBackend for AzureKeyVault {
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
         Ok(Clients::read_write(client::Client::connect(spec, context).await?))
+    }
+
+    /// A token endpoint has accepted the credentials before any read.
+    fn diagnose(rejection: Rejection) -> Option<Diagnosis> {
+        (rejection.is_probe && rejection.status == 403).then_some(Diagnosis::KeyDenied)
+    }
+
+    fn filter_names(find: &Find) -> NameFilter<'_> {
+        NameFilter { path: None, ..NameFilter::of(find) }
+    }
+
+    fn changed_names<'a>(spec: &Spec, source: &EventSource, id: &'a str) -> Vec<&'a str> {
+        let EventSource::KeyVault { vault, .. } = source else { return Vec::new() };
+        let host = spec.vault_url.split_once("://").unwrap_or_default().1;
+        let own = host.split(['.', ':', '/']).next().unwrap_or_default();
+        Vec::from_iter((vault.is_empty() || vault.eq_ignore_ascii_case(own)).then_some(id))
+    }
+
+    fn is_changed_key(_: &Spec, source: &EventSource, name: &str, key: &str) -> bool {
+        let EventSource::KeyVault { kind, .. } = source else { return false };
+        let mut parts = key.split('/');
+        let (own_kind, own_name) = parts.next().zip(parts.next()).unwrap_or(("secret", key));
+        // A certificate is also readable as a secret and as a key.
+        (own_kind == *kind || *kind == "cert") && own_name.eq_ignore_ascii_case(name)
+    }
+
+    fn is_guarded(_: &Address) -> bool {
+        true
     }
 }

@@ -8,7 +8,8 @@ use serde_json::Value as Json;
 use super::keystone::Api;
 use crate::client::PAGE_LIMIT;
 use crate::contract::{
-    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+    Cause, Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation,
+    config,
 };
 use crate::https::segment;
 use crate::json;
@@ -38,7 +39,11 @@ impl Api {
             let body: Json = response.json().unwrap_or_default();
             let error = response.error(body["description"].as_str().unwrap_or_default());
             // Not `NotFound`: upstream applies no deletion policy to this provider.
-            return Err(if body["code"] == 404 { error.context("no secret found") } else { error });
+            return Err(if body["code"] == 404 {
+                self.http.caused_by(Cause::NoSuchSecret, error.context("no secret found"))
+            } else {
+                error
+            });
         }
         // A payload has no structure, so only its type tells it from a proxy's page.
         if response.status != 200

@@ -14,7 +14,7 @@ use crate::credentials::TokenCache;
 use crate::stores::cloud::{string, utf8};
 
 pub(super) struct Api {
-    http: HttpClient,
+    pub(super) http: HttpClient,
     login: Request,
     region: String,
     session: TokenCache<Session>,

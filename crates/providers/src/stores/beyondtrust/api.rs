@@ -51,8 +51,9 @@ impl Api {
             let certificate = certificate.resolve_text(context).await?.expose().to_vec();
             options.tls.identity = Some((certificate, key.resolve_text(context).await?));
         }
+        let advice = server.unverified().map(unverified::notice);
         Ok(Self {
-            http: context.http("BeyondTrust", options)?,
+            http: context.http("BeyondTrust", options)?.with_certificate_advice(advice),
             login,
             cookies: TokenCache::new(context.clock().clone()),
             server,
@@ -96,10 +97,6 @@ impl Api {
     }
 
     async fn sign_in(&self) -> Result<Grant> {
-        self.open_session().await.map_err(|error| unverified::explain(error, self.server.unverified()))
-    }
-
-    async fn open_session(&self) -> Result<Grant> {
         // IIS rejects a POST without a length.
         let request = self.request(Method::POST, "Auth/SignAppIn").header("content-length", "0");
         let request = match &self.login {

@@ -8,8 +8,9 @@ use serde_json::{Value as Json, json};
 use super::{Spec, extract};
 use crate::client::{HttpClient, Method, Request, Response, Tls};
 use crate::contract::{
-    Address, Destination, Document, Find, Found, Leftover, ProviderContext, ProviderError, Push, PushRef,
-    Receipt, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
+    Address, Cause, Destination, Document, Find, Found, Leftover, ProviderContext, ProviderError, Push,
+    PushRef, Receipt, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation,
+    config,
 };
 use crate::credentials::Trust;
 use crate::stores::cloud::{or, utf8};
@@ -155,10 +156,8 @@ impl SecretsClient for Client {
     async fn fetch(&self, RemoteKey { key, .. }: &RemoteKey) -> Result<Document> {
         // Not `NotFound`: upstream applies no deletion policy to this provider.
         let secret = self.lookup(key).await?.ok_or_else(|| {
-            ProviderError::Retryable(format!(
-                "no secret found for project id {} and name {key}",
-                self.spec.project
-            ))
+            let message = format!("no secret found for project id {} and name {key}", self.spec.project);
+            self.http.caused_by(Cause::NoSuchSecret, ProviderError::Retryable(message))
         })?;
         Ok(Document::new(secret.value.into()).with_version(secret.revision_date))
     }

@@ -36,8 +36,9 @@ impl Client {
     /// Signs with version 1.3 of Chef's protocol, the only one that uses SHA-256.
     fn request(&self, path: &str) -> Result<Request> {
         let (user, request) = (&self.spec.username, Request::get(format!("{}{path}", self.spec.server_url)));
-        let path: String = request
-            .build()?
+        let path: String = self
+            .http
+            .build(&request)?
             .uri()
             .path()
             .split('/')

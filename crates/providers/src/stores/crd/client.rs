@@ -8,8 +8,8 @@ use super::Spec;
 use super::whitelist::Whitelist;
 use crate::client::Method;
 use crate::contract::{
-    Document, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
-    Validation, config,
+    Cause, Document, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
+    SecretsClient, Validation, config,
 };
 use crate::json::{self, Numbers};
 use crate::stores::cloud::{list, members, name_pattern, or, read_all, string};
@@ -48,7 +48,8 @@ impl Client {
                 && resource["name"].as_str().is_some_and(|name| !name.contains('/'))
         });
         let resource = resource.ok_or_else(|| {
-            ProviderError::Retryable(format!("kind {kind:?} is not registered in {prefix}"))
+            let error = ProviderError::Retryable(format!("kind {kind:?} is not registered in {prefix}"));
+            context.caused_by(Cause::NoSuchResource, error)
         })?;
         api.resource = string(resource, "name")?.to_owned();
         Ok(Self {
@@ -165,6 +166,8 @@ impl SecretsClient for Client {
         if review.await?["status"]["allowed"] == true {
             return Ok(Validation::Ready);
         }
-        Err(ProviderError::Auth(format!("not allowed to get resource {resource:?} in apiGroup {group:?}")))
+        let error =
+            ProviderError::Auth(format!("not allowed to get resource {resource:?} in apiGroup {group:?}"));
+        Err(self.api.context.caused_by(Cause::Forbidden, error))
     }
 }

@@ -8,8 +8,10 @@ use async_trait::async_trait;
 pub use spec::Spec;
 use whitelist::Whitelist;
 
-use super::kubernetes::check_connection;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use super::kubernetes::{Kubernetes, check_connection};
+use crate::contract::{
+    Capabilities, Cause, Clients, Diagnosis, ProviderContext, Rejection, Result, Scope, StoreBackend, config,
+};
 
 /// The `crd` provider.
 pub struct Crd;
@@ -36,6 +38,14 @@ impl StoreBackend for Crd {
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
         check_resource(&spec.resource)?;
         client::Client::new(spec, context).await.map(Clients::read_only)
+    }
+
+    fn diagnose(rejection: Rejection) -> Option<Diagnosis> {
+        if rejection.status == 404 || rejection.cause == Some(Cause::NoSuchResource) {
+            let fix = "correct the store's resource or server; kubectl api-resources lists the kinds";
+            return Some(Diagnosis::Failed(fix));
+        }
+        Kubernetes::diagnose(rejection)
     }
 }
 

@@ -8,7 +8,9 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use super::support::require_namespace;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, Find, NameFilter, ProviderContext, Result, Scope, StoreBackend, config,
+};
 
 const NO_AUTH: &str = "either auth.secretRef or auth.oidcConfig must be specified";
 
@@ -29,6 +31,10 @@ impl StoreBackend for Doppler {
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
         api::Api::new(spec, context).await.map(Clients::read_write)
+    }
+
+    fn filter_names(find: &Find) -> NameFilter<'_> {
+        NameFilter::of(find)
     }
 }
 

@@ -11,9 +11,9 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::contract::{
-    Address, Calls, Capabilities, Clients, Destination, Document, Find, Found, Maintenance, ProviderContext,
-    ProviderError, Push, PushRef, RemoteKey, RemoteRef, Scope, SecretMap, SecretWriter, SecretsClient,
-    StoreBackend, Validation, config,
+    Address, Calls, Capabilities, Clients, Destination, Document, Find, Found, Maintenance, NameFilter,
+    ProviderContext, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Scope, SecretMap, SecretWriter,
+    SecretsClient, StoreBackend, Validation, config,
 };
 use crate::stores::location::backend;
 use crate::{json, property, strategies};
@@ -51,6 +51,7 @@ impl StoreBackend for Fake {
     const KEY: &'static str = "fake";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
     const MAINTENANCE: Maintenance = Maintenance::NotMaintained;
+    const HAS_SERVER: bool = false;
     type Spec = Spec;
 
     fn validate(spec: &Spec, _: &Scope) -> Result<Vec<String>, ProviderError> {
@@ -78,6 +79,10 @@ impl StoreBackend for Fake {
             validation: spec.validation_result,
             calls: context.calls().clone(),
         }))
+    }
+
+    fn filter_names(find: &Find) -> NameFilter<'_> {
+        NameFilter::of(find)
     }
 }
 

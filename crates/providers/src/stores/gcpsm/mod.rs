@@ -9,7 +9,10 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use super::cloud;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend};
+use crate::contract::{
+    Address, Capabilities, Clients, Diagnosis, EventSource, Find, NameFilter, ProviderContext, Rejection,
+    Result, Scope, StoreBackend, agree,
+};
 
 /// The `gcpsm` provider.
 pub struct GcpSecretManager;
@@ -41,5 +44,27 @@ impl StoreBackend for GcpSecretManager {
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
         Ok(Clients::read_write(client::Client::connect(spec, context).await?))
+    }
+
+    /// A token endpoint has accepted the credentials before any read.
+    fn diagnose(rejection: Rejection) -> Option<Diagnosis> {
+        (rejection.is_probe && rejection.status == 403).then_some(Diagnosis::KeyDenied)
+    }
+
+    fn filter_names(find: &Find) -> NameFilter<'_> {
+        NameFilter::of(find)
+    }
+
+    fn changed_names<'a>(spec: &Spec, source: &EventSource, id: &'a str) -> Vec<&'a str> {
+        let EventSource::Google { project, location } = source else { return Vec::new() };
+        // Events have the project's number, and stores usually its ID.
+        let is_number = |project: &str| project.bytes().all(|byte| byte.is_ascii_digit());
+        let may_be_own =
+            is_number(project) != is_number(&spec.project_id) || agree(project, &spec.project_id);
+        Vec::from_iter((may_be_own && *location == spec.location).then_some(id))
+    }
+
+    fn is_guarded(address: &Address) -> bool {
+        address.part.is_empty()
     }
 }

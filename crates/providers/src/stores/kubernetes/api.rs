@@ -36,7 +36,7 @@ pub(super) enum Bearer {
 pub(crate) struct Api {
     /// The plural name of the resource whose objects can be [`ProviderError::NotFound`].
     pub(crate) resource: String,
-    pub(super) context: ProviderContext,
+    pub(crate) context: ProviderContext,
     http: HttpClient,
     pub(super) base: String,
     bearer: Option<Bearer>,

@@ -8,7 +8,8 @@ use super::api::{Api, Listed, name_segment};
 use super::secret::{Secret, Strings, resource_version};
 use crate::client::Method;
 use crate::contract::{
-    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+    Cause, Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation,
+    config,
 };
 use crate::{go_json, strategies};
 
@@ -76,7 +77,10 @@ impl SecretsClient for Client {
     async fn validate(&self) -> Result<Validation> {
         match self.may_get_secrets().await {
             Ok(true) => Ok(Validation::Ready),
-            Ok(false) => Err(ProviderError::Auth("client is not allowed to get secrets".to_owned())),
+            Ok(false) => {
+                let error = ProviderError::Auth("client is not allowed to get secrets".to_owned());
+                Err(self.api.context.caused_by(Cause::Forbidden, error))
+            }
             Err(error) => {
                 Ok(Validation::Undetermined(format!("could not verify if client is valid: {error}")))
             }

@@ -13,7 +13,11 @@ use client::Client;
 pub use spec::Spec;
 use spec::{Auth, Server};
 
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use super::cloud::or;
+use crate::contract::{
+    Capabilities, Cause, Clients, Destination, Diagnosis, Find, NameFilter, ProviderContext, Rejection,
+    Result, Scope, StoreBackend, config,
+};
 use crate::references::SecretKeySelector;
 
 /// The provider.
@@ -24,6 +28,7 @@ pub struct Kubernetes;
 impl StoreBackend for Kubernetes {
     const KEY: &'static str = "kubernetes";
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
+    const WRITES_KUBERNETES_SECRETS: bool = true;
     type Spec = Spec;
 
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
@@ -35,11 +40,32 @@ impl StoreBackend for Kubernetes {
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
-        let namespace =
-            if spec.remote_namespace.is_empty() { "default" } else { &spec.remote_namespace }.to_owned();
+        let namespace = spec.namespace().to_owned();
         let api = Api::connect(spec.server, spec.auth, spec.auth_ref, context).await;
         let api = api.map_err(|error| error.context("failed to prepare auth"))?;
         Ok(Clients::read_write(Client { api, namespace }))
+    }
+
+    fn diagnose(rejection: Rejection) -> Option<Diagnosis> {
+        let fix = "grant the store's identity the verb get on this resource, with a role and its binding";
+        (rejection.cause == Some(Cause::Forbidden)).then_some(Diagnosis::Failed(fix))
+    }
+
+    fn filter_names(find: &Find) -> NameFilter<'_> {
+        NameFilter { pattern: find.name.as_deref().filter(|_| find.tags.is_empty()), ..NameFilter::default() }
+    }
+
+    /// Invalid metadata fails a push, so it is read leniently here.
+    fn target_secret(spec: &Spec, destination: &Destination) -> Option<(String, String)> {
+        let overridden = destination.metadata.as_ref().and_then(|it| it["spec"]["remoteNamespace"].as_str());
+        let namespace = or(overridden.unwrap_or_default(), spec.namespace());
+        Some((namespace.to_owned(), destination.remote.key.clone()))
+    }
+}
+
+impl Spec {
+    fn namespace(&self) -> &str {
+        or(&self.remote_namespace, "default")
     }
 }
 

@@ -13,7 +13,9 @@ use coffer_types::go::url::Url;
 pub use spec::Spec;
 
 use super::support::require_namespace;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, Find, NameFilter, ProviderContext, Result, Scope, StoreBackend, config,
+};
 
 /// The `onepassword` provider.
 pub struct OnePassword;
@@ -36,6 +38,11 @@ impl StoreBackend for OnePassword {
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
         api::Connect::new(spec, context).await.map(Clients::read_write)
+    }
+
+    /// The pattern selects fields, not items.
+    fn filter_names(find: &Find) -> NameFilter<'_> {
+        NameFilter { pattern: None, ..NameFilter::of(find) }
     }
 }
 

@@ -13,8 +13,9 @@ pub use spec::Spec;
 use super::vault::{self, Api, Leases, Mount, Vault, kv};
 use crate::client::Method;
 use crate::contract::{
-    Capabilities, Clients, Document, Find, ProviderContext, ProviderError, Push, PushRef, RemoteKey,
-    RemoteRef, Result, Scope, SecretMap, SecretWriter, SecretsClient, StoreBackend, Validation, config,
+    Capabilities, Clients, Document, Find, NameFilter, ProviderContext, ProviderError, Push, PushRef,
+    RemoteKey, RemoteRef, Result, Scope, SecretMap, SecretWriter, SecretsClient, StoreBackend, Validation,
+    config,
 };
 use crate::strategies;
 
@@ -42,6 +43,10 @@ impl StoreBackend for OpenBao {
         let engine =
             vault::Client::new(Api::connect("OpenBao", spec, Leases::of(&mount), context).await?, mount);
         Ok(Clients::read_write(Client { engine, server }))
+    }
+
+    fn filter_names(find: &Find) -> NameFilter<'_> {
+        NameFilter { is_relative: true, ..NameFilter::of(find) }
     }
 }
 

@@ -9,7 +9,9 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use crate::client::Tls;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Capabilities, Clients, Diagnosis, ProviderContext, Rejection, Result, Scope, StoreBackend, config,
+};
 
 /// The `passbolt` provider.
 pub struct Passbolt;
@@ -45,6 +47,11 @@ impl StoreBackend for Passbolt {
         api::Api::connect(http, base_url(&spec.host)?, key, context.clock().clone())
             .await
             .map(Clients::read_only)
+    }
+
+    /// The client has logged in already, and rejects a key that is not a UUID without a request.
+    fn diagnose(rejection: Rejection) -> Option<Diagnosis> {
+        (rejection.is_probe && rejection.status == 200).then_some(Diagnosis::Accepted)
     }
 }
 

@@ -30,9 +30,16 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) async fn new(origin: String, auth: Auth, context: &ProviderContext) -> Result<Self> {
+    pub(super) async fn new(
+        origin: String,
+        auth: Auth,
+        certificate_advice: Option<String>,
+        context: &ProviderContext,
+    ) -> Result<Self> {
         let client = Self {
-            http: context.http("Senhasegura", Options::default())?,
+            http: context
+                .http("Senhasegura", Options::default())?
+                .with_certificate_advice(certificate_advice),
             origin,
             secret: context.secret(&auth.client_secret_secret_ref).await?,
             id: auth.client_id,

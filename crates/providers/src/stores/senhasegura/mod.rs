@@ -34,9 +34,8 @@ impl StoreBackend for Senhasegura {
         if spec.module != "DSM" {
             return Err(config(format!("unknown senhasegura Provider Service: {}", spec.module)));
         }
-        let option = spec.unverified();
-        let client = client::Client::new(origin(&spec)?, spec.auth, context).await;
-        client.map(Clients::read_only).map_err(|error| unverified::explain(error, option))
+        let advice = spec.unverified().map(unverified::notice);
+        client::Client::new(origin(&spec)?, spec.auth, advice, context).await.map(Clients::read_only)
     }
 }
 

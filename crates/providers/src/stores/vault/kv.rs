@@ -92,13 +92,18 @@ pub(super) fn metadata(body: &SecretBytes) -> Result<Metadata, ProviderError> {
 
 /// The whole object, one key of it, or what a path names in it.
 pub(crate) fn value(text: &str, property: &str) -> Result<SecretBytes, ProviderError> {
+    find(text, property)?.ok_or_else(|| missing(property))
+}
+
+/// Like [`value`], but a missing property is `None`.
+pub(super) fn find(text: &str, property: &str) -> Result<Option<SecretBytes>, ProviderError> {
     if property.is_empty() {
-        return Ok(SecretBytes::from(text.to_owned()));
+        return Ok(Some(SecretBytes::from(text.to_owned())));
     }
     if let Some(found) = exact(text, property)? {
-        return Ok(found);
+        return Ok(Some(found));
     }
-    property::get(text, property)?.map(SecretBytes::from).ok_or_else(|| missing(property))
+    Ok(property::get(text, property)?.map(SecretBytes::from))
 }
 
 /// One key of the object.

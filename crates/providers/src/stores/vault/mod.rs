@@ -17,7 +17,9 @@ pub(crate) use paths::Mount;
 pub use spec::{Auth, Spec};
 pub(crate) use token::Leases;
 
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
+use crate::contract::{
+    Address, Capabilities, Clients, Find, NameFilter, ProviderContext, Result, Scope, StoreBackend, config,
+};
 use crate::references::SecretKeySelector;
 
 /// The `provider` label of call metrics.
@@ -66,5 +68,20 @@ impl StoreBackend for Vault {
         let mount = Mount::of(&spec);
         let api = Api::connect(METRIC_LABEL, spec, Leases::of(&mount), context).await?;
         Ok(Clients::read_write(Client::new(api, mount)))
+    }
+
+    fn advise_on_account(account: &str) -> Option<String> {
+        Some(format!(
+            "check that the role is bound to {account} and its audience; a Kubernetes login also needs \
+             system:auth-delegator for the server's token reviewer or, without one, for this account"
+        ))
+    }
+
+    fn filter_names(find: &Find) -> NameFilter<'_> {
+        NameFilter::of(find)
+    }
+
+    fn is_guarded(_: &Address) -> bool {
+        true
     }
 }

@@ -111,9 +111,9 @@ impl SecretWriter for Client {
 
     async fn exists(&self, PushRef { key, property }: &PushRef) -> Result<bool> {
         let document = self.fetch(&RemoteKey { key: key.clone(), ..RemoteKey::default() }).await;
-        match document.and_then(|document| kv::value(document.text()?, property)) {
-            Ok(_) => Ok(true),
-            Err(error) if error == ProviderError::NotFound || error == kv::missing(property) => Ok(false),
+        match document.and_then(|document| kv::find(document.text()?, property)) {
+            Ok(found) => Ok(found.is_some()),
+            Err(ProviderError::NotFound) => Ok(false),
             Err(error) => Err(error),
         }
     }

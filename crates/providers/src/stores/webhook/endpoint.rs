@@ -86,7 +86,7 @@ impl Endpoint {
 
     /// Sends a request and returns the response body. `remote` is `.remoteRef` in templates.
     pub(crate) async fn call(&self, operation: Operation<'_>, remote: SecretMap) -> Result<SecretBytes> {
-        let response = self.send(operation, self.request(operation, remote).await?.build()?).await;
+        let response = self.send(operation, self.http.build(&self.request(operation, remote).await?)?).await;
         let response = response.map_err(|error| error.context("failed to call endpoint"))?;
         let can_be_absent = !matches!(operation, Operation::Push(_) | Operation::Generate);
         match response.status {

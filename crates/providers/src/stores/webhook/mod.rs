@@ -11,7 +11,9 @@ use async_trait::async_trait;
 pub use spec::Spec;
 
 use crate::client::MAX_TIMEOUT;
-use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend};
+use crate::contract::{
+    Capabilities, Clients, Diagnosis, ProviderContext, Rejection, Result, Scope, StoreBackend,
+};
 
 /// The `webhook` provider.
 pub struct Webhook;
@@ -43,5 +45,10 @@ impl StoreBackend for Webhook {
             json_path: spec.result.json_path,
             namespace: context.namespace(None)?.to_owned(),
         }))
+    }
+
+    /// The service is arbitrary, so even a 404 does not prove that it checked the credentials.
+    fn diagnose(rejection: Rejection) -> Option<Diagnosis> {
+        rejection.is_probe.then_some(Diagnosis::Inconclusive)
     }
 }

@@ -1,0 +1,84 @@
+//! Comparing the reads of a store with the changes that a cloud announces.
+//!
+//! Where the two cannot be compared, they match: a needless refresh costs one read.
+
+use super::Find;
+use crate::strategies::compile_name;
+
+/// The service that announced a change. An empty region, project or vault matches any store.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum EventSource {
+    /// AWS Secrets Manager.
+    SecretsManager {
+        /// The region.
+        region: String,
+    },
+    /// AWS Parameter Store.
+    ParameterStore {
+        /// The region.
+        region: String,
+    },
+    /// Google Cloud Secret Manager.
+    Google {
+        /// The project's number or ID.
+        project: String,
+        /// The region, or "" for a global secret.
+        location: String,
+    },
+    /// Azure Key Vault.
+    KeyVault {
+        /// The vault's name.
+        vault: String,
+        /// The prefix of a remote key: `secret`, `cert` or `key`.
+        kind: &'static str,
+    },
+}
+
+/// What an entry of an ExternalSecret reads.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub enum Read<'a> {
+    /// One remote key.
+    Key(&'a str),
+    /// A search.
+    Find(&'a Find),
+}
+
+/// The names that a search may return. The default admits every name. Events have no tags, so none are compared.
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct NameFilter<'a> {
+    /// The start of the name. Leading slashes are ignored.
+    pub path: Option<&'a str>,
+    /// A regular expression on the name.
+    pub pattern: Option<&'a str>,
+    /// Whether the pattern sees only what follows the path.
+    pub is_relative: bool,
+}
+
+impl<'a> NameFilter<'a> {
+    /// The filter of a store whose `path` is a prefix, and whose `name` is a pattern on the whole name.
+    pub fn of(find: &'a Find) -> Self {
+        Self { path: find.path.as_deref(), pattern: find.name.as_deref(), is_relative: false }
+    }
+
+    /// Whether the search may return one of `names`. With an invalid pattern, it returns none.
+    pub fn admits_any(&self, names: &[&str]) -> bool {
+        if names.is_empty() {
+            return false;
+        }
+        let path = self.path.unwrap_or_default().trim_start_matches('/');
+        let Ok(pattern) = self.pattern.map(compile_name).transpose() else { return false };
+        names.iter().any(|name| {
+            let Some(rest) = name.trim_start_matches('/').strip_prefix(path) else { return false };
+            let subject = if self.is_relative { rest.trim_start_matches('/') } else { *name };
+            pattern.as_ref().is_none_or(|pattern| pattern.is_match(subject))
+        })
+    }
+}
+
+/// Whether two settings may be the same. An empty one may be anything.
+pub(crate) fn agree(one: &str, other: &str) -> bool {
+    one.is_empty() || other.is_empty() || one == other
+}

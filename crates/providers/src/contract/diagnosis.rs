@@ -1,0 +1,71 @@
+//! What a provider knows about its failures beyond a [`ProviderError`].
+
+use std::sync::Arc;
+
+use super::ProviderError;
+
+/// The cause of the error that a provider is about to return.
+///
+/// [`ProviderError`] has only a message and cannot gain a field, so causes go to the observer of
+/// [`super::ProviderContext::with_cause_observer`]. A later request or lookup means that the provider recovered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Cause {
+    /// The store uses the process's own cloud identity, and none is available.
+    NoIdentity,
+    /// The spec leads to an invalid URL.
+    InvalidUrl,
+    /// The server accepted the credentials and denied the operation.
+    Forbidden,
+    /// The secret does not exist, in a store to which no deletion policy applies.
+    NoSuchSecret,
+    /// The server does not serve the kind of resource that the spec names.
+    NoSuchResource,
+}
+
+/// A response after which a provider returned an error during a store check.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Rejection {
+    /// The HTTP status code.
+    pub status: u16,
+    /// The cause, if the provider reported one.
+    pub cause: Option<Cause>,
+    /// Whether the provider had passed its validation, and was reading a key that need not exist.
+    pub is_probe: bool,
+}
+
+impl Rejection {
+    /// Describes a response.
+    pub fn new(status: u16, cause: Option<Cause>, is_probe: bool) -> Self {
+        Self { status, cause, is_probe }
+    }
+}
+
+/// What a [`Rejection`] shows about the login.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Diagnosis {
+    /// The credentials work.
+    Accepted,
+    /// The credentials work, but not for the key that was read.
+    KeyDenied,
+    /// The status can mean anything.
+    Inconclusive,
+    /// The store cannot work until this fix is applied.
+    Failed(&'static str),
+}
+
+/// Receives the causes of one context, if anybody observes them.
+#[derive(Clone, Default)]
+pub(crate) struct CauseObserver(pub(super) Option<Arc<dyn Fn(Cause) + Send + Sync>>);
+
+impl CauseObserver {
+    /// Reports `cause` and returns `error`.
+    pub(crate) fn caused_by(&self, cause: Cause, error: ProviderError) -> ProviderError {
+        if let Some(observer) = &self.0 {
+            observer(cause);
+        }
+        error
+    }
+}

@@ -5,17 +5,13 @@
 use std::sync::Arc;
 
 use coffer_model::eso::store::StoreKey;
-use coffer_providers::contract::Find;
-use coffer_providers::strategies::compile_name;
+use coffer_providers::contract::Read;
+use coffer_providers::registry;
 use coffer_resolver::spec::{ExternalSecret, Source, Spec};
 use coffer_resolver::stores::Store;
 use coffer_types::time::Timestamp;
-use serde_json::Value as Json;
 
-use super::message::{Change, Origin, text};
-
-/// The length of the hyphen and the random characters that end the ARN of a secret.
-const ARN_SUFFIX: usize = 7;
+use super::message::{Change, Origin};
 
 /// Whether a notification may bring the next refresh forward. It never overrides a refresh policy or a sync
 /// window, and never regenerates a password.
@@ -23,11 +19,6 @@ pub(super) fn may_refresh(spec: &Spec, now: Timestamp) -> bool {
     spec.is_periodic()
         && !spec.has_generators()
         && spec.windows.as_ref().is_none_or(|windows| windows.blocked_for(now).is_none())
-}
-
-enum Read<'a> {
-    Key(&'a str),
-    Find(&'a Find),
 }
 
 /// Whether `object` reads one of the changed secrets.
@@ -46,121 +37,39 @@ pub(super) fn reads(
     });
     data.chain(data_from).any(|(own, read)| {
         let store = own.as_ref().or(spec.store.as_ref()).and_then(|store| stores(&store.key(namespace)));
-        store.is_some_and(|store| is_changed(&read, &store, namespace, changes))
+        store.is_some_and(|store| is_changed(read, &store, namespace, changes))
     })
 }
 
-fn is_changed(read: &Read<'_>, store: &Store, namespace: &str, changes: &[Change]) -> bool {
-    let Ok((provider, settings)) = &store.provider else { return false };
-    let mut changes = changes.iter().filter(|change| match &change.origin {
-        Origin::Generic { store: name, namespace: only } => {
-            agree(name, &store.key.name) && agree(only, namespace)
+fn is_changed(read: Read<'_>, store: &Store, namespace: &str, changes: &[Change]) -> bool {
+    let Ok((key, spec)) = &store.provider else { return false };
+    let allows = |filter: &str, own: &str| filter.is_empty() || filter == own;
+    let (mut keys, mut events) = (Vec::new(), Vec::new());
+    for Change { name, origin } in changes {
+        match origin {
+            Origin::Cloud(source) => events.push((source, name.as_str())),
+            Origin::Generic { store: wanted, namespace: only } => {
+                if allows(wanted, &store.key.name) && allows(only, namespace) {
+                    keys.push(name.as_str());
+                }
+            }
         }
-        origin => is_at(origin, provider, settings),
-    });
-    match read {
-        Read::Key(key) => changes.any(|change| is_key(change, key, settings)),
+    }
+    let provider = registry::store(key);
+    let is_named = match read {
+        Read::Key(key) => keys.contains(&key),
         Read::Find(find) => {
-            let names: Vec<&str> = changes.flat_map(names).collect();
-            !names.is_empty() && finds(find, provider, &names)
+            provider.as_ref().map(|it| it.name_filter(find)).unwrap_or_default().admits_any(&keys)
         }
-    }
-}
-
-/// Whether a store reads from the service that sent an event.
-fn is_at(origin: &Origin, provider: &str, settings: &Json) -> bool {
-    let is_aws = |service: &str, region: &str| {
-        provider == "aws" && settings["service"] == service && agree(region, text(&settings["region"]))
+        _ => !keys.is_empty(),
     };
-    match origin {
-        Origin::Generic { .. } => true,
-        Origin::SecretsManager { region } => is_aws("SecretsManager", region),
-        Origin::ParameterStore { region } => is_aws("ParameterStore", region),
-        Origin::Google { project, location } => {
-            // Events have the project's number, and stores usually its ID.
-            let own = text(&settings["projectID"]);
-            let is_number = |project: &str| project.bytes().all(|byte| byte.is_ascii_digit());
-            provider == "gcpsm"
-                && location == text(&settings["location"])
-                && (is_number(project) != is_number(own) || agree(project, own))
-        }
-        Origin::KeyVault { vault, .. } => {
-            let host = text(&settings["vaultUrl"]).split_once("://").unwrap_or_default().1;
-            let own = host.split(['.', ':', '/']).next().unwrap_or_default();
-            provider == "azurekv" && (vault.is_empty() || vault.eq_ignore_ascii_case(own))
-        }
-    }
-}
-
-fn agree(one: &str, other: &str) -> bool {
-    one.is_empty() || other.is_empty() || one == other
-}
-
-/// Whether the remote key `key` is a spelling of the changed secret.
-fn is_key(change: &Change, key: &str, settings: &Json) -> bool {
-    let prefixed = || format!("{}{key}", text(&settings["prefix"]));
-    match &change.origin {
-        Origin::Generic { .. } | Origin::Google { .. } => key == change.name,
-        Origin::SecretsManager { .. } => {
-            let (key, changed) = (prefixed(), secret_names(&change.name));
-            secret_names(&key).iter().any(|name| changed.contains(name))
-        }
-        Origin::ParameterStore { .. } => parameter_name(&prefixed()) == parameter_name(&change.name),
-        Origin::KeyVault { kind, .. } => {
-            let mut parts = key.split('/');
-            let (own, name) = parts.next().zip(parts.next()).unwrap_or(("secret", key));
-            // A certificate is also readable as a secret and as a key.
-            (own == *kind || *kind == "cert") && name.eq_ignore_ascii_case(&change.name)
-        }
-    }
-}
-
-/// The names under which a search may see the changed secret.
-fn names(change: &Change) -> Vec<&str> {
-    match change.origin {
-        Origin::SecretsManager { .. } => secret_names(&change.name).to_vec(),
-        _ => vec![change.name.as_str()],
-    }
-}
-
-/// The names that a secret's name or ARN may stand for. A partial ARN lacks the random suffix.
-fn secret_names(id: &str) -> [&str; 2] {
-    let Some((_, name)) = id.split_once(":secret:") else { return [id, id] };
-    let split = name.len().checked_sub(ARN_SUFFIX).and_then(|end| name.split_at_checked(end));
-    [name, split.filter(|(_, suffix)| suffix.starts_with('-')).map_or(name, |(short, _)| short)]
-}
-
-/// A parameter's name without ARN, leading slash, version or label.
-fn parameter_name(id: &str) -> &str {
-    let name = id.split_once(":parameter/").map_or(id, |(_, name)| name);
-    name.split(':').next().unwrap_or_default().trim_start_matches('/')
-}
-
-/// Whether a search may return one of `names`. Events have no tags, so those are not compared.
-fn finds(find: &Find, provider: &str, names: &[&str]) -> bool {
-    let (path, pattern) = match provider {
-        // Its pattern selects fields, not items.
-        "onepassword" => (find.path.as_deref(), None),
-        "kubernetes" if !find.tags.is_empty() => (None, None),
-        "azurekv" | "kubernetes" => (None, find.name.as_deref()),
-        "aws" | "doppler" | "fake" | "gcpsm" | "openBao" | "vault" => {
-            (find.path.as_deref(), find.name.as_deref())
-        }
-        // The others give `path` and `name` meanings of their own.
-        _ => (None, None),
-    };
-    let path = path.unwrap_or_default().trim_start_matches('/');
-    let Ok(pattern) = pattern.map(compile_name).transpose() else { return false };
-    names.iter().any(|name| {
-        let Some(rest) = name.trim_start_matches('/').strip_prefix(path) else { return false };
-        let subject = if provider == "openBao" { rest.trim_start_matches('/') } else { *name };
-        pattern.as_ref().is_none_or(|pattern| pattern.is_match(subject))
-    })
+    is_named || (!events.is_empty() && provider.is_some_and(|it| it.is_changed(spec, read, &events)))
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use coffer_providers::contract::EventSource;
+    use serde_json::{Value as Json, json};
 
     use super::*;
 
@@ -210,7 +119,7 @@ mod tests {
     #[test]
     fn aws_keys_match_by_name_or_arn_within_service_and_region() {
         let store = |service: &str, region: &str, prefix: &str| json!({"aws": {"service": service, "region": region, "prefix": prefix}});
-        let secrets = Origin::SecretsManager { region: "eu-west-1".to_owned() };
+        let secrets = Origin::Cloud(EventSource::SecretsManager { region: "eu-west-1".to_owned() });
         let plain = store("SecretsManager", "eu-west-1", "");
         for name in ["prod/db", ARN] {
             for key in ["prod/db", ARN, ARN.strip_suffix("-a1b2c3").unwrap()] {
@@ -222,7 +131,7 @@ mod tests {
             check(&secrets, name, &store("SecretsManager", "us-east-1", ""), json!("prod/db"), false);
             check(&secrets, name, &store("ParameterStore", "eu-west-1", ""), json!("prod/db"), false);
         }
-        let parameters = Origin::ParameterStore { region: "eu-west-1".to_owned() };
+        let parameters = Origin::Cloud(EventSource::ParameterStore { region: "eu-west-1".to_owned() });
         for (key, expected) in [
             ("/a/b", true),
             ("/a/b:live", true),
@@ -235,7 +144,7 @@ mod tests {
 
     #[test]
     fn google_projects_are_compared_only_in_the_same_form() {
-        let origin = Origin::Google { project: "12".to_owned(), location: String::new() };
+        let origin = Origin::Cloud(EventSource::Google { project: "12".to_owned(), location: String::new() });
         for (provider, expected) in [
             (json!({"gcpsm": {"projectID": "12"}}), true),
             (json!({"gcpsm": {"projectID": "shop"}}), true),
@@ -260,7 +169,13 @@ mod tests {
             ("shop", "key", "db", false),
             ("shop2", "secret", "db", false),
         ] {
-            check(&Origin::KeyVault { vault: vault.to_owned(), kind }, "db", &store, json!(key), expected);
+            check(
+                &Origin::Cloud(EventSource::KeyVault { vault: vault.to_owned(), kind }),
+                "db",
+                &store,
+                json!(key),
+                expected,
+            );
         }
     }
 
@@ -274,6 +189,9 @@ mod tests {
             ("vault", json!({"tags": {"a": "b"}}), true),
             ("openBao", json!({"path": "team", "name": {"regexp": "^db$"}}), true),
             ("azurekv", json!({"path": "other", "name": {"regexp": "db"}}), true),
+            ("kubernetes", json!({"name": {"regexp": "^other$"}}), false),
+            ("kubernetes", json!({"name": {"regexp": "^other$"}, "tags": {"a": "b"}}), true),
+            ("acme", json!({"path": "other", "name": {"regexp": "^other$"}}), true),
             ("onepassword", json!({"name": {"regexp": "password"}}), true),
         ] {
             check(&generic("", ""), "team/db", &json!({provider: {}}), find, expected);

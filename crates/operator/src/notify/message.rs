@@ -1,5 +1,6 @@
 //! From a request's body to the remote keys that changed. Pure. No error quotes the body.
 
+use coffer_providers::contract::EventSource;
 use serde_json::Value as Json;
 
 /// The most keys or events in one request.
@@ -64,22 +65,7 @@ pub(super) enum Origin {
         store: String,
         namespace: String,
     },
-    SecretsManager {
-        region: String,
-    },
-    ParameterStore {
-        region: String,
-    },
-    /// `location` is empty for a global secret.
-    Google {
-        project: String,
-        location: String,
-    },
-    /// `kind` is the prefix of a remote key: `secret`, `cert` or `key`.
-    KeyVault {
-        vault: String,
-        kind: &'static str,
-    },
+    Cloud(EventSource),
 }
 
 pub(super) fn parse(body: &[u8]) -> Result<Message> {
@@ -157,13 +143,14 @@ fn event_bridge(event: &Json) -> Result<Option<Change>> {
     let is_write =
         SECRETS_MANAGER_CHANGES.contains(&text(&detail["eventName"])) && detail["errorCode"].is_null();
     match (text(&event["source"]), text(&event["detail-type"])) {
-        ("aws.ssm", "Parameter Store Change") => {
-            Ok(Some(Change { name: name(&detail["name"])?, origin: Origin::ParameterStore { region } }))
-        }
+        ("aws.ssm", "Parameter Store Change") => Ok(Some(Change {
+            name: name(&detail["name"])?,
+            origin: Origin::Cloud(EventSource::ParameterStore { region }),
+        })),
         ("aws.secretsmanager", kind) if is_write || kind == "Secret Label Updated" => {
             let id = SECRET_IDS.iter().find_map(|pointer| event.pointer(pointer).filter(|id| id.is_string()));
             let name = name(id.ok_or("the event names no secret")?)?;
-            Ok(Some(Change { name, origin: Origin::SecretsManager { region } }))
+            Ok(Some(Change { name, origin: Origin::Cloud(EventSource::SecretsManager { region }) }))
         }
         _ => Ok(None),
     }
@@ -182,7 +169,8 @@ fn pub_sub(attributes: &Json) -> Result<Option<Change>> {
         ["projects", project, "locations", location, "secrets", secret] => (project, location, secret),
         _ => return Err("secretId is not the resource name of a secret"),
     };
-    let origin = Origin::Google { project: project.to_owned(), location: location.to_owned() };
+    let origin =
+        Origin::Cloud(EventSource::Google { project: project.to_owned(), location: location.to_owned() });
     Ok(Some(Change { name: secret.to_owned(), origin }))
 }
 
@@ -195,14 +183,17 @@ fn key_vault(event_type: &str, event: &Json) -> Result<Option<Change>> {
     };
     // Azure's documentation has both spellings.
     let vault = event["data"].get("VaultName").map_or(text(&event["data"]["vaultName"]), text).to_owned();
-    Ok(Some(Change { name: name(&event["subject"])?, origin: Origin::KeyVault { vault, kind } }))
+    Ok(Some(Change {
+        name: name(&event["subject"])?,
+        origin: Origin::Cloud(EventSource::KeyVault { vault, kind }),
+    }))
 }
 
 fn name(value: &Json) -> Result<String> {
     value.as_str().filter(|name| (1..=MAX_KEY_LENGTH).contains(&name.len())).map(str::to_owned).ok_or(BAD_KEY)
 }
 
-pub(super) fn text(value: &Json) -> &str {
+fn text(value: &Json) -> &str {
     value.as_str().unwrap_or_default()
 }
 
@@ -238,8 +229,8 @@ mod tests {
 
     #[test]
     fn aws_events_are_read_directly_and_inside_sns() {
-        let secrets = Origin::SecretsManager { region: "us-west-2".to_owned() };
-        let parameters = Origin::ParameterStore { region: "us-west-2".to_owned() };
+        let secrets = Origin::Cloud(EventSource::SecretsManager { region: "us-west-2".to_owned() });
+        let parameters = Origin::Cloud(EventSource::ParameterStore { region: "us-west-2".to_owned() });
         let call = |detail| aws("aws.secretsmanager", "AWS API Call via CloudTrail", detail);
         let label = json!({"name": "db", "labelUpdated": "AWSCURRENT", "versionId": "v"});
         let rotation = json!({"eventName": "RotationSucceeded", "responseElements": null, "additionalEventData": {"SecretId": ARN}});
@@ -276,8 +267,9 @@ mod tests {
     #[test]
     fn google_events_are_read_from_their_attributes() {
         let push = |kind: &str, id: &str| json!({"message": {"attributes": {"eventType": kind, "secretId": id}, "data": "e30="}, "subscription": "s"});
-        let origin =
-            |location: &str| Origin::Google { project: "12".to_owned(), location: location.to_owned() };
+        let origin = |location: &str| {
+            Origin::Cloud(EventSource::Google { project: "12".to_owned(), location: location.to_owned() })
+        };
         check(&push("SECRET_VERSION_ADD", "projects/12/secrets/db"), &[("db", &origin(""))]);
         check(&push("SECRET_DELETE", "projects/12/locations/eu/secrets/db"), &[("db", &origin("eu"))]);
         check(&push("SECRET_ROTATE", "projects/12/secrets/db"), &[]);
@@ -287,7 +279,7 @@ mod tests {
 
     #[test]
     fn azure_events_are_read_in_both_schemas() {
-        let origin = |kind| Origin::KeyVault { vault: "kv".to_owned(), kind };
+        let origin = |kind| Origin::Cloud(EventSource::KeyVault { vault: "kv".to_owned(), kind });
         let grid = |kind: &str| json!({"eventType": format!("Microsoft.KeyVault.{kind}"), "subject": "db", "data": {"VaultName": "kv"}});
         let batch = ["SecretNewVersionCreated", "SecretNearExpiry", "CertificateNewVersionCreated"].map(grid);
         check(&json!(batch), &[("db", &origin("secret")), ("db", &origin("cert"))]);

@@ -164,12 +164,10 @@ impl Remote {
     /// Whether `entry` leads to a Kubernetes Secret with the namespace and name of `source`. A server's URL does
     /// not show whether it is this cluster.
     pub(super) fn is_named_as(&self, entry: &Entry, source: &SourceSecret) -> bool {
-        let overridden = entry.metadata.as_ref().map(|metadata| &metadata["spec"]["remoteNamespace"]);
-        let mut namespaces = overridden.into_iter().chain([&self.spec["remoteNamespace"]]);
-        let namespace = namespaces.find_map(|name| name.as_str().filter(|name| !name.is_empty()));
-        self.provider == KUBERNETES
-            && entry.route.remote_ref.remote_key == source.name
-            && namespace.unwrap_or("default") == source.namespace
+        let provider = coffer_providers::registry::store(self.provider);
+        let target =
+            provider.and_then(|provider| provider.kubernetes_secret(&self.spec, &destination(entry)));
+        target.is_some_and(|(namespace, name)| namespace == source.namespace && name == source.name)
     }
 
     /// Fails if no further call may start.
@@ -199,9 +197,6 @@ impl Remote {
         Location { provider: self.provider.to_owned(), address }
     }
 }
-
-/// The key of the one provider that can reach a source Secret.
-pub(super) const KUBERNETES: &str = "kubernetes";
 
 async fn until<T>(stop: &CancellationToken, read: impl Future<Output = T>) -> Result<T, String> {
     tokio::select! {

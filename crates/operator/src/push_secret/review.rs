@@ -14,7 +14,7 @@ use super::PushSecret;
 use super::entries::Write;
 use super::ledger::{Location, Record};
 use super::ownership::{self, Fate, Holder, Proof, Reason, Standing};
-use super::remote::{KUBERNETES, Remote};
+use super::remote::Remote;
 use super::seed::{self, Seed, Seeds};
 use super::source::{self, Peeked};
 use super::survey::Survey;
@@ -239,7 +239,7 @@ async fn predict<T>(
 /// The sources of a PushSecret that is being deleted, as far as the verdicts on `stale` depend on them.
 pub(super) async fn last_sources(survey: &Survey<'_>, stale: &[Record]) -> Result<Vec<SourceSecret>, String> {
     let (view, meta) = (survey.view, &survey.object.meta);
-    let is_secret = |record: &Record| record.location.as_ref().is_some_and(|at| at.provider == KUBERNETES);
+    let is_secret = |record: &Record| record.location.as_ref().is_some_and(|at| at.is_kubernetes_secret());
     if !stale.iter().any(|record| is_secret(record) || needs_value(record)) {
         return Ok(Vec::new());
     }

@@ -3,34 +3,14 @@
 //! Providers resolve credentials, connect and log in within one call, so the last thing that one did before an
 //! error decides which step failed.
 
-use coffer_http::HttpsError;
+use std::sync::Arc;
+
+use coffer_http::{CertificateFailure, ErrorKind, TlsFailure};
 use coffer_providers::client::HANDSHAKE_ADVICE;
-use coffer_providers::contract::{METADATA_DISABLED_ERROR, ProviderError};
+use coffer_providers::contract::{Cause, Diagnosis, Provider, ProviderError, Rejection};
 
-use super::observe::{Event, POD_TOKEN, Response};
+use super::observe::{Event, Object, Response};
 use super::{PROBE_KEY, Status, Step, StepName};
-
-/// Parts of the errors of providers that found no identity in the environment.
-const NO_IDENTITY: [&str; 5] = [
-    METADATA_DISABLED_ERROR,
-    "the operator has no AWS credentials",
-    "AWS_REGION is not set",
-    "missing environment variables",
-    "could not find default credentials",
-];
-
-/// Parts of TLS errors, and their fixes. The first match counts.
-const TLS_FIXES: [(&str, &str); 9] = [
-    ("UnknownIssuer", "set caBundle or caProvider to the CA that signed the server's certificate"),
-    ("not valid for name", "use a host name that the server's certificate lists"),
-    ("certificate expired", "renew the server's certificate, or correct this machine's clock"),
-    ("invalid peer certificate", "check the server's certificate chain, and caBundle or caProvider"),
-    ("corrupt message", "the port does not serve TLS: correct the port or the scheme"),
-    ("HandshakeFailure", HANDSHAKE_ADVICE),
-    ("fatal alert", "check the client certificate, and that the server allows TLS 1.2 or 1.3"),
-    ("peer is incompatible", "enable TLS 1.2 or 1.3 on the server"),
-    ("tls handshake", "check that the port serves TLS"),
-];
 
 /// How the provider's work ended.
 pub(super) enum Ending {
@@ -46,10 +26,30 @@ pub(super) enum Ending {
 }
 
 pub(super) struct Attempt<'a> {
-    pub(super) provider: &'a str,
+    /// `None` only with [`Ending::InvalidSpec`].
+    pub(super) provider: Option<Arc<dyn Provider>>,
     pub(super) events: &'a [Event],
     pub(super) ending: Ending,
     pub(super) ambient_credentials: bool,
+}
+
+impl Attempt<'_> {
+    fn has_server(&self) -> bool {
+        self.provider.as_ref().is_none_or(|provider| provider.has_server())
+    }
+
+    /// The last thing that the provider asked for.
+    fn last_action(&self) -> Option<&Event> {
+        self.events.iter().rfind(|event| !matches!(event, Event::Cause(_)))
+    }
+
+    /// The cause that the provider reported after that. It has recovered from earlier ones.
+    fn cause(&self) -> Option<Cause> {
+        match self.events.last()? {
+            Event::Cause(cause) => Some(*cause),
+            _ => None,
+        }
+    }
 }
 
 /// Whether the store at `address` has not responded yet. Without an address, any server counts.
@@ -84,13 +84,16 @@ fn earlier_step(name: StepName, attempt: &Attempt<'_>) -> Step {
         })
     };
     let objects = events.iter().filter_map(|event| match event {
-        Event::Lookup { object, result: Some(Ok(())) } => Some(object.as_str()),
+        Event::Lookup { object, result: Some(Ok(())) } => Some(object.to_string()),
         _ => None,
     });
     let hosts = |secure: bool| list(requests().filter(|(https, _)| *https == secure).map(|(_, host)| host));
     let (status, detail) = match name {
-        StepName::Spec => (Status::Passed, format!("valid for the provider {}", attempt.provider)),
-        _ if attempt.provider == "fake" => (Status::Skipped, "the provider has no server".to_owned()),
+        StepName::Spec => {
+            let key = attempt.provider.as_ref().map_or("", |provider| provider.key());
+            (Status::Passed, format!("valid for the provider {key}"))
+        }
+        _ if !attempt.has_server() => (Status::Skipped, "the provider has no server".to_owned()),
         _ if requests().next().is_none() => (Status::NotRun, String::new()),
         StepName::Credentials => match list(objects) {
             objects if objects.is_empty() => (Status::Skipped, "the spec refers to no object".to_owned()),
@@ -112,40 +115,42 @@ fn earlier_step(name: StepName, attempt: &Attempt<'_>) -> Step {
 fn last_step(attempt: &Attempt<'_>) -> Step {
     let error = match &attempt.ending {
         Ending::InvalidSpec(why) => return invalid_spec(why),
-        Ending::Valid | Ending::Probed(None | Some(ProviderError::NotFound))
-            if attempt.provider == "fake" =>
-        {
+        Ending::Valid | Ending::Probed(None | Some(ProviderError::NotFound)) if !attempt.has_server() => {
             return step(StepName::Login, Status::Skipped, "the provider has no server", "");
         }
         Ending::Valid | Ending::Probed(None) => return accepted(""),
         Ending::Undetermined(why) => ProviderError::Retryable(why.clone()),
         Ending::Error(error) | Ending::Probed(Some(error)) => error.clone(),
     };
-    let cause = error.to_string();
+    let message = error.to_string();
     let uses_metadata =
-        matches!(attempt.events.last(), Some(Event::Request { host, .. }) if is_metadata(host));
-    if uses_metadata || NO_IDENTITY.iter().any(|part| cause.contains(part)) {
-        return no_identity(attempt.ambient_credentials, &cause);
+        matches!(attempt.last_action(), Some(Event::Request { host, .. }) if is_metadata(host));
+    if uses_metadata || attempt.cause() == Some(Cause::NoIdentity) {
+        return no_identity(attempt.ambient_credentials, &message);
     }
-    match attempt.events.last() {
+    match attempt.last_action() {
         Some(Event::Request { result: Some(Ok(response)), .. }) => rejected(attempt, &error, *response),
-        Some(Event::Request { host, result: Some(Err(failure)), .. }) => unreachable(host, failure),
-        Some(Event::Request { host, result: None, .. }) => unreachable(host, &HttpsError::Unreachable(cause)),
+        Some(Event::Request { host, result: Some(Err(failure)), .. }) => {
+            unreachable(host, failure.kind(), &failure.to_string())
+        }
+        Some(Event::Request { host, result: None, .. }) => unreachable(host, ErrorKind::Deadline, &message),
         Some(Event::InvalidTls) => step(
             StepName::Tls,
             Status::Failed,
-            &cause,
+            &message,
             "correct the CA bundle, or the client certificate and its key",
         ),
-        Some(Event::Lookup { object, result: Some(Err(why)) }) => unreadable(object, why),
-        Some(Event::Lookup { object, result: None }) => unreadable(object, &cause),
-        _ if matches!(attempt.ending, Ending::Undetermined(_) | Ending::Probed(_)) => unproven(&cause),
-        // The provider stopped by itself: at a missing key of a Secret, for example.
-        Some(Event::Lookup { object, .. }) if !cause.contains("URL") => {
-            let fix = format!("check the keys and the content of {object}, and the spec's reference to it");
-            step(StepName::Credentials, Status::Failed, &cause, &fix)
+        Some(Event::Lookup { object, result: Some(Err(why)) }) => {
+            unreadable(object, why.is_absent, &why.message)
         }
-        _ => invalid_spec(&cause),
+        Some(Event::Lookup { object, result: None }) => unreadable(object, false, &message),
+        _ if matches!(attempt.ending, Ending::Undetermined(_) | Ending::Probed(_)) => unproven(&message),
+        // The provider stopped by itself: at a missing key of a Secret, for example.
+        Some(Event::Lookup { object, .. }) if attempt.cause() != Some(Cause::InvalidUrl) => {
+            let fix = format!("check the keys and the content of {object}, and the spec's reference to it");
+            step(StepName::Credentials, Status::Failed, &message, &fix)
+        }
+        _ => invalid_spec(&message),
     }
 }
 
@@ -168,20 +173,20 @@ fn invalid_spec(cause: &str) -> Step {
 }
 
 /// Only an object's absence is the store's fault. The operator may have permissions that the caller lacks.
-fn unreadable(object: &str, why: &str) -> Step {
+fn unreadable(object: &Object, is_absent: bool, why: &str) -> Step {
     let (status, fix) = match object {
-        POD_TOKEN => (Status::Unknown, "see the store's status, or give it a serviceAccountRef".to_owned()),
-        _ if why.ends_with("not found") => {
-            (Status::Failed, format!("create {object}, or correct the reference"))
+        Object::PodToken => {
+            (Status::Unknown, "see the store's status, or give it a serviceAccountRef".to_owned())
         }
+        _ if is_absent => (Status::Failed, format!("create {object}, or correct the reference")),
         _ => (Status::Unknown, format!("run the check as a user who can use {object}")),
     };
     step(StepName::Credentials, status, &format!("cannot read {object}: {why}"), &fix)
 }
 
-fn unreachable(host: &str, failure: &HttpsError) -> Step {
+fn unreachable(host: &str, kind: ErrorKind, failure: &str) -> Step {
     let cause = format!("{host}: {failure}");
-    if matches!(failure, HttpsError::Invalid(_)) {
+    if matches!(kind, ErrorKind::InvalidRequest | ErrorKind::InvalidProxy) {
         return step(
             StepName::Spec,
             Status::Failed,
@@ -189,23 +194,44 @@ fn unreachable(host: &str, failure: &HttpsError) -> Step {
             "correct the address, or this machine's proxy variables",
         );
     }
-    if let Some((_, fix)) = TLS_FIXES.iter().find(|(part, _)| cause.contains(part)) {
+    if let Some(fix) = tls_fix(kind) {
         return step(StepName::Tls, Status::Failed, &cause, fix);
     }
     // Services resolve only inside the cluster, as NAME, NAME.NAMESPACE or NAME.NAMESPACE.svc.
     let name = host.split(':').next().unwrap_or_default().trim_end_matches('.');
     let may_be_service = name.matches('.').count() < 2 || name.ends_with(".svc") || name.contains(".svc.");
-    let (status, fix) = match cause.contains("dns error") {
-        true if may_be_service => {
+    let (status, fix) = match kind {
+        ErrorKind::Dns if may_be_service => {
             (Status::Unknown, "correct the host name or, for a Service, run the check in a pod")
         }
-        true => (Status::Failed, "correct the host name"),
-        false => (
+        ErrorKind::Dns => (Status::Failed, "correct the host name"),
+        _ => (
             Status::Failed,
             "check the address, that the server runs, and the firewalls and proxies on the way",
         ),
     };
     step(StepName::Connection, status, &cause, fix)
+}
+
+fn tls_fix(kind: ErrorKind) -> Option<&'static str> {
+    Some(match kind {
+        ErrorKind::Certificate(failure) => match failure {
+            CertificateFailure::UnknownIssuer => {
+                "set caBundle or caProvider to the CA that signed the server's certificate"
+            }
+            CertificateFailure::WrongName => "use a host name that the server's certificate lists",
+            CertificateFailure::Expired => "renew the server's certificate, or correct this machine's clock",
+            _ => "check the server's certificate chain, and caBundle or caProvider",
+        },
+        ErrorKind::Tls(failure) => match failure {
+            TlsFailure::NotTls => "the port does not serve TLS: correct the port or the scheme",
+            TlsFailure::HandshakeAlert => HANDSHAKE_ADVICE,
+            TlsFailure::Alert => "check the client certificate, and that the server allows TLS 1.2 or 1.3",
+            TlsFailure::Incompatible => "enable TLS 1.2 or 1.3 on the server",
+            _ => "check that the port serves TLS",
+        },
+        _ => return None,
+    })
 }
 
 /// The server responded, and the provider returned an error.
@@ -225,55 +251,44 @@ fn rejected(attempt: &Attempt<'_>, error: &ProviderError, response: Response) ->
             "check the server's health, then run the check again",
         );
     }
-    let is_auth = matches!(error, ProviderError::Auth(_));
-    match attempt.ending {
+    let rejection = Rejection::new(status, attempt.cause(), matches!(attempt.ending, Ending::Probed(_)));
+    let own = attempt.provider.as_ref().and_then(|provider| provider.diagnosis(rejection));
+    match own.or_else(|| general_diagnosis(rejection, error)) {
         _ if status == 401 => wrong_credentials(),
-        _ if attempt.provider == "crd" && (status == 404 || cause.contains("is not registered")) => {
-            failed("correct the store's resource or server; kubectl api-resources lists the kinds")
-        }
-        _ if matches!(attempt.provider, "crd" | "kubernetes") && cause.contains("not allowed to get") => {
-            failed("grant the store's identity the verb get on this resource, with a role and its binding")
-        }
-        Ending::Undetermined(_) => unproven(&cause),
-        Ending::Probed(_) => {
-            // A token endpoint has accepted the credentials already.
-            let has_token = matches!(attempt.provider, "azurekv" | "gcpsm");
-            let is_absent = *error == ProviderError::NotFound || cause.contains("no secret found");
-            // AWS authorizes only requests whose signature is valid.
-            let is_denied =
-                (has_token && status == 403) || (attempt.provider == "aws" && cause.contains("AccessDenied"));
-            match attempt.provider {
-                "webhook" => unproven(&format!("reading the key {PROBE_KEY} gave status {status}")),
-                // It has logged in already, and rejects a key that is not a UUID without a request.
-                "passbolt" if status == 200 => accepted(""),
-                _ if is_absent => accepted(""),
-                _ if is_denied => accepted(&format!(", but not for the key {PROBE_KEY}: {cause}")),
-                _ if is_auth => wrong_credentials(),
-                _ => unproven(&cause),
-            }
-        }
-        _ if is_auth => wrong_credentials(),
-        _ => failed(
+        Some(Diagnosis::Failed(fix)) => failed(fix),
+        Some(Diagnosis::Accepted) => accepted(""),
+        Some(Diagnosis::KeyDenied) => accepted(&format!(", but not for the key {PROBE_KEY}: {cause}")),
+        Some(_) => unproven(&format!("reading the key {PROBE_KEY} gave status {status}")),
+        None if matches!(error, ProviderError::Auth(_)) => wrong_credentials(),
+        None if matches!(attempt.ending, Ending::Undetermined(_) | Ending::Probed(_)) => unproven(&cause),
+        None => failed(
             "check that the address leads to the right service, and the store's paths and login settings",
         ),
+    }
+}
+
+/// Only a server that has accepted the credentials says whether a key exists or may be read.
+fn general_diagnosis(rejection: Rejection, error: &ProviderError) -> Option<Diagnosis> {
+    match (rejection.cause, error) {
+        _ if !rejection.is_probe => None,
+        (Some(Cause::NoSuchSecret), _) | (_, ProviderError::NotFound) => Some(Diagnosis::Accepted),
+        (Some(Cause::Forbidden), _) => Some(Diagnosis::KeyDenied),
+        _ => None,
     }
 }
 
 /// The advice for rejected credentials. A ServiceAccount's token is new, so renewing it cannot help.
 fn login_fix(attempt: &Attempt<'_>) -> String {
     let account = attempt.events.iter().find_map(|event| match event {
-        Event::Lookup { object, .. } if object.starts_with("ServiceAccount ") => Some(object),
+        Event::Lookup { object: account @ Object::ServiceAccount(_), .. } => Some(account.to_string()),
         _ => None,
     });
     match account {
-        Some(account) if attempt.provider == "vault" => format!(
-            "check that the role is bound to {account} and its audience; a Kubernetes login also needs \
-             system:auth-delegator for the server's token reviewer or, without one, for this account"
-        ),
         Some(account) => {
-            format!(
-                "check that the server trusts this cluster's tokens, and allows {account} and its audience"
-            )
+            let own = attempt.provider.as_ref().and_then(|provider| provider.account_advice(&account));
+            own.unwrap_or_else(|| {
+                format!("check that the server trusts this cluster's tokens, and allows {account} and its audience")
+            })
         }
         None => "renew the credentials, and check the role or policy that the store names".to_owned(),
     }
@@ -293,8 +308,8 @@ fn unproven(cause: &str) -> Step {
 }
 
 /// The distinct items, sorted.
-fn list<'a>(items: impl Iterator<Item = &'a str>) -> String {
-    Vec::from_iter(items.collect::<std::collections::BTreeSet<_>>()).join(", ")
+fn list(items: impl Iterator<Item = impl Into<String>>) -> String {
+    Vec::from_iter(items.map(Into::into).collect::<std::collections::BTreeSet<String>>()).join(", ")
 }
 
 fn step(name: StepName, status: Status, detail: &str, fix: &str) -> Step {

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_providers::contract::{
-    Access, Ambient, Clients, Context, Provider, ProviderContext, ProviderError, RemoteKey, RetrySettings,
-    Scope, Validation,
+    Ambient, Clients, Context, Provider, ProviderContext, ProviderError, RemoteKey, RetrySettings, Scope,
+    Validation,
 };
 use coffer_runtime::api::Resource;
 use coffer_types::random::Random;
@@ -129,7 +129,13 @@ pub fn run(client: kube::Client, config: Config, object: &Json) -> BoxFuture<'st
     async move { Some(check(&config, access, &store?).await) }.boxed()
 }
 
-async fn check(config: &Config, access: Arc<dyn Access>, store: &Store) -> Report {
+impl observe::Objects for Recording {
+    fn take_absence(&self) -> bool {
+        std::mem::take(&mut self.absent.lock())
+    }
+}
+
+async fn check(config: &Config, access: Arc<dyn observe::Objects>, store: &Store) -> Report {
     let key = &store.key;
     let namespace = if key.cluster { &config.namespace } else { &key.namespace };
     let scope = Scope { cluster: key.cluster, store: key.name.clone(), namespace: namespace.clone() };
@@ -145,7 +151,8 @@ async fn check(config: &Config, access: Arc<dyn Access>, store: &Store) -> Repor
                 retry: Some(RetrySettings { max_retries: Some(0), interval: None }),
             };
             let context =
-                ProviderContext::new(scope, base, log.ambient(&config.ambient, config.ambient_credentials));
+                ProviderContext::new(scope, base, log.ambient(&config.ambient, config.ambient_credentials))
+                    .with_cause_observer(log.causes());
             let ending = attempt(&*provider, &spec, &context, &log).await;
             if context.is_per_namespace() {
                 warnings
@@ -156,7 +163,7 @@ async fn check(config: &Config, access: Arc<dyn Access>, store: &Store) -> Repor
     };
     let provider = store.provider.as_ref().map(|(key, _)| key.clone()).unwrap_or_default();
     let attempt = Attempt {
-        provider: &provider,
+        provider: coffer_providers::registry::store(&provider),
         events: &log.events(),
         ending,
         ambient_credentials: config.ambient_credentials,

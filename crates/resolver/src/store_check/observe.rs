@@ -1,11 +1,12 @@
 //! Records what a provider asks of the cluster and the network.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use coffer_http::{Answer, HttpsError, Network, Options, Transport};
-use coffer_providers::contract::{Access, Ambient, SecretMap, ServiceAccount, StaticEnvironment};
+use coffer_http::{Answer, HttpsError, Network, Options, Transport, TransportError};
+use coffer_providers::contract::{Access, Ambient, Cause, SecretMap, ServiceAccount, StaticEnvironment};
 use coffer_types::SecretBytes;
 use parking_lot::Mutex;
 
@@ -18,11 +19,46 @@ const WANTS_TLS: [&str; 2] = ["HTTP request to an HTTPS server", "plain HTTP req
 #[derive(Debug, Clone)]
 pub(super) enum Event {
     /// It read an object of the cluster.
-    Lookup { object: String, result: Option<Result<(), String>> },
+    Lookup { object: Object, result: Option<Result<(), Unreadable>> },
     /// Its CA bundle or client certificate is unusable.
     InvalidTls,
     /// It sent a request to `host`, which includes the port if the URL has one.
-    Request { https: bool, host: String, result: Option<Result<Response, HttpsError>> },
+    Request { https: bool, host: String, result: Option<Result<Response, TransportError>> },
+    /// It reported the cause of an error.
+    Cause(Cause),
+}
+
+/// What a provider reads from the cluster. Names have the form `NAMESPACE/NAME`.
+#[derive(Debug, Clone)]
+pub(super) enum Object {
+    Secret(String),
+    ConfigMap(String),
+    ServiceAccount(String),
+    PodToken,
+}
+
+impl fmt::Display for Object {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Secret(name) => write!(formatter, "Secret {name}"),
+            Self::ConfigMap(name) => write!(formatter, "ConfigMap {name}"),
+            Self::ServiceAccount(name) => write!(formatter, "ServiceAccount {name}"),
+            Self::PodToken => formatter.write_str("the token of the operator's pod"),
+        }
+    }
+}
+
+/// A failed lookup.
+#[derive(Debug, Clone)]
+pub(super) struct Unreadable {
+    pub(super) message: String,
+    pub(super) is_absent: bool,
+}
+
+/// An [`Access`] that can classify its errors, which are only messages.
+pub(super) trait Objects: Access {
+    /// Whether the read that just failed found no object. Each absence is reported once.
+    fn take_absence(&self) -> bool;
 }
 
 /// What is kept of a response.
@@ -51,7 +87,7 @@ struct Observed<T: ?Sized> {
 }
 
 impl Log {
-    pub(super) fn access(&self, inner: Arc<dyn Access>) -> Arc<dyn Access> {
+    pub(super) fn access(&self, inner: Arc<dyn Objects>) -> Arc<dyn Access> {
         Arc::new(Observed { inner, log: self.clone() })
     }
 
@@ -62,6 +98,13 @@ impl Log {
             return Ambient { network, environment: ambient.environment.clone() };
         }
         Ambient { network, environment: Arc::new(StaticEnvironment::without_identity()) }
+    }
+
+    pub(super) fn causes(&self) -> impl Fn(Cause) + use<> {
+        let log = self.clone();
+        move |cause| {
+            log.record(None, Event::Cause(cause));
+        }
     }
 
     pub(super) fn events(&self) -> Vec<Event> {
@@ -95,31 +138,36 @@ impl Log {
         state.events.push((number, event));
         Some(number)
     }
+}
 
+impl Observed<dyn Objects> {
     async fn lookup<T>(
         &self,
-        object: String,
+        object: Object,
         read: impl Future<Output = Result<T, String>>,
     ) -> Result<T, String> {
-        let pending = self.record(None, Event::Lookup { object: object.clone(), result: None });
+        let pending = self.log.record(None, Event::Lookup { object: object.clone(), result: None });
         let found = read.await;
-        let result = Some(found.as_ref().map(|_| ()).map_err(String::clone));
-        self.record(pending, Event::Lookup { object, result });
+        let unreadable =
+            |message: &String| Unreadable { message: message.clone(), is_absent: self.inner.take_absence() };
+        let result = Some(found.as_ref().map(|_| ()).map_err(unreadable));
+        self.log.record(pending, Event::Lookup { object, result });
         found
     }
 }
 
 #[async_trait]
-impl Access for Observed<dyn Access> {
+impl Access for Observed<dyn Objects> {
     async fn secret(&self, namespace: &str, name: &str) -> Result<Arc<SecretMap>, String> {
-        let data =
-            self.log.lookup(format!("Secret {namespace}/{name}"), self.inner.secret(namespace, name)).await?;
+        let object = Object::Secret(format!("{namespace}/{name}"));
+        let data = self.lookup(object, self.inner.secret(namespace, name)).await?;
         self.log.0.lock().credentials.extend(data.values().cloned());
         Ok(data)
     }
 
     async fn config_map(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, String> {
-        self.log.lookup(format!("ConfigMap {namespace}/{name}"), self.inner.config_map(namespace, name)).await
+        let object = Object::ConfigMap(format!("{namespace}/{name}"));
+        self.lookup(object, self.inner.config_map(namespace, name)).await
     }
 
     async fn service_account_token(
@@ -130,28 +178,25 @@ impl Access for Observed<dyn Access> {
         seconds: i64,
     ) -> Result<SecretBytes, String> {
         let request = self.inner.service_account_token(namespace, name, audiences, seconds);
-        let token = self.log.lookup(format!("ServiceAccount {namespace}/{name}"), request).await?;
+        let token = self.lookup(Object::ServiceAccount(format!("{namespace}/{name}")), request).await?;
         self.log.0.lock().credentials.push(token.clone());
         Ok(token)
     }
 
     async fn pod_token(&self) -> Result<SecretBytes, String> {
-        self.log.lookup(POD_TOKEN.to_owned(), self.inner.pod_token()).await
+        self.lookup(Object::PodToken, self.inner.pod_token()).await
     }
 
     async fn secret_labels(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, String> {
-        self.log.lookup(format!("Secret {namespace}/{name}"), self.inner.secret_labels(namespace, name)).await
+        let object = Object::Secret(format!("{namespace}/{name}"));
+        self.lookup(object, self.inner.secret_labels(namespace, name)).await
     }
 
     async fn service_account(&self, namespace: &str, name: &str) -> Result<ServiceAccount, String> {
-        self.log
-            .lookup(format!("ServiceAccount {namespace}/{name}"), self.inner.service_account(namespace, name))
-            .await
+        let object = Object::ServiceAccount(format!("{namespace}/{name}"));
+        self.lookup(object, self.inner.service_account(namespace, name)).await
     }
 }
-
-/// The `object` of a lookup of the operator's own token.
-pub(super) const POD_TOKEN: &str = "the token of the operator's pod";
 
 impl Network for Observed<dyn Network> {
     fn transport(&self, options: Options) -> Result<Arc<dyn Transport>, HttpsError> {
@@ -165,13 +210,17 @@ impl Network for Observed<dyn Network> {
 #[async_trait]
 impl Transport for Observed<dyn Transport> {
     async fn round_trip(&self, request: http::Request<Vec<u8>>) -> Result<Answer, HttpsError> {
+        Ok(self.exchange(request).await?)
+    }
+
+    async fn exchange(&self, request: http::Request<Vec<u8>>) -> Result<Answer, TransportError> {
         let uri = request.uri();
         let https = uri.scheme_str() == Some("https");
         let port = uri.port_u16().map(|port| format!(":{port}")).unwrap_or_default();
         let host = format!("{}{port}", uri.host().unwrap_or_default());
         let pending = self.log.record(None, Event::Request { https, host: host.clone(), result: None });
-        let answer = self.inner.round_trip(request).await;
-        let result = Some(answer.as_ref().map(summary).map_err(HttpsError::clone));
+        let answer = self.inner.exchange(request).await;
+        let result = Some(answer.as_ref().map(summary).map_err(TransportError::clone));
         self.log.record(pending, Event::Request { https, host, result });
         answer
     }

@@ -3,11 +3,16 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
-use coffer_http::{Answer, HttpsError, Network, Options, Transport};
-use coffer_providers::contract::{SecretMap, StaticEnvironment};
+use coffer_http::{
+    Answer, CertificateFailure, ErrorKind, HttpsError, Network, Options, TlsFailure, Transport,
+    TransportError,
+};
+use coffer_providers::contract::{Access, Cause, SecretMap, StaticEnvironment};
+use coffer_providers::registry;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use coffer_types::SecretBytes;
+use parking_lot::Mutex;
 use serde_json::json;
 
 use super::*;
@@ -17,15 +22,27 @@ const KEYSTONE_TOKEN: &str = r#"{"token": {"expires_at": "2100-01-01T00:00:00Z",
     {"type": "key-manager", "endpoints": [{"interface": "public", "url": "https://barbican.example.com"}]}]}}"#;
 
 /// Has the Secret `good`, and forbids the Secret `private`.
-struct Cluster;
+#[derive(Default)]
+struct Cluster {
+    absent: Mutex<bool>,
+}
+
+impl observe::Objects for Cluster {
+    fn take_absence(&self) -> bool {
+        std::mem::take(&mut self.absent.lock())
+    }
+}
 
 #[async_trait]
 impl Access for Cluster {
     async fn secret(&self, _: &str, name: &str) -> Result<Arc<SecretMap>, String> {
         match name {
             "good" => Ok(Arc::new([("k".to_owned(), CREDENTIAL.to_owned().into())].into())),
-            "private" => Err("secrets \"private\" is forbidden".to_owned()),
-            _ => Err(format!("secrets {name:?} not found")),
+            "private" => Err("forbidden: role not found".to_owned()),
+            _ => {
+                *self.absent.lock() = true;
+                Err(format!("there is no {name}"))
+            }
         }
     }
 
@@ -48,7 +65,7 @@ impl Access for Cluster {
     }
 }
 
-/// Gives every request this status and body, or for status 0 this connection error.
+/// Gives every request this status and body.
 /// The logins of Azure and Keystone always succeed, and Kubernetes denies every access review.
 #[derive(Clone, Copy)]
 struct Server(u16, &'static str);
@@ -72,18 +89,46 @@ impl Transport for Server {
         };
         let mut headers = http::HeaderMap::new();
         headers.insert("x-subject-token", http::HeaderValue::from_static("t"));
-        match status {
-            0 => Err(HttpsError::Unreachable(body.to_owned())),
-            _ => Ok(Answer { status, headers, body: body.to_owned().into() }),
+        Ok(Answer { status, headers, body: body.to_owned().into() })
+    }
+}
+
+/// Fails every request with this kind, and with a message that names other kinds.
+#[derive(Clone, Copy)]
+struct Broken(ErrorKind);
+
+impl Network for Broken {
+    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, HttpsError> {
+        Ok(Arc::new(*self))
+    }
+}
+
+#[async_trait]
+impl Transport for Broken {
+    async fn round_trip(&self, request: http::Request<Vec<u8>>) -> Result<Answer, HttpsError> {
+        Ok(self.exchange(request).await?)
+    }
+
+    async fn exchange(&self, request: http::Request<Vec<u8>>) -> Result<Answer, TransportError> {
+        if request.uri().host() == Some("login.microsoftonline.com") {
+            return Server(200, "").exchange(request).await;
         }
+        let message = "dns error: invalid peer certificate: UnknownIssuer".to_owned();
+        Err(TransportError::new(self.0, HttpsError::Unreachable(message)))
     }
 }
 
 /// For providers that must send nothing.
-const UNUSED: Server = Server(0, "unexpected request");
+const UNUSED: Broken = Broken(ErrorKind::Connection);
 
 /// `expected` has a letter for each step: passed, failed, unknown, skipped, or `-` for not run.
-async fn expect(provider: &Json, server: Server, ambient_credentials: bool, expected: &str, text: &str) {
+async fn expect(
+    provider: &Json,
+    server: impl Network + 'static,
+    ambient_credentials: bool,
+    expected: &str,
+    text: &str,
+) {
     let variables =
         ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"].map(|name| (name.to_owned(), "own".to_owned()));
     let environment = StaticEnvironment { variables: variables.into(), ..StaticEnvironment::default() };
@@ -95,7 +140,7 @@ async fn expect(provider: &Json, server: Server, ambient_credentials: bool, expe
         namespace: "ns".to_owned(),
     };
     let store = json!({"metadata": {"name": "s", "namespace": "ns"}, "spec": {"provider": provider}});
-    let report = check(&config, Arc::new(Cluster), &Store::parse(&store, false).unwrap()).await;
+    let report = check(&config, Arc::new(Cluster::default()), &Store::parse(&store, false).unwrap()).await;
     let letters = report.steps.iter().map(|step| match step.status {
         Status::Passed => 'p',
         Status::Failed => 'f',
@@ -132,6 +177,9 @@ async fn spec_and_credentials_are_checked_without_a_request() {
             "pf---",
             "keys and the content of Secret ns/good",
         ),
+        (vault(url, json!({"name": "good", "key": "URL"})), "pf---", "keys and the content"),
+        (vault(url, json!({"name": "good", "key": "missing environment variables"})), "pf---", "keys and"),
+        (vault("https://vault example", reference("good")), "f----", "invalid request URL"),
         (vault(url, reference("private")), "pu---", "as a user who can"),
         (pod, "pu---", "serviceAccountRef"),
     ] {
@@ -141,13 +189,9 @@ async fn spec_and_credentials_are_checked_without_a_request() {
 
 #[tokio::test]
 async fn the_last_exchange_names_the_step() {
-    let dns = Server(0, "dns error: failed to lookup address information");
     for (url, server, expected, text) in [
         ("https://v.example.com", Server(200, r#"{"data": {}}"#), "ppppp", "verified v.example.com"),
         ("http://v.example.com", Server(200, r#"{"data": {}}"#), "pppsp", "not encrypted"),
-        ("https://v.example.com", dns, "ppf--", "correct the host name"),
-        ("https://vault.vault.svc:8200", dns, "ppu--", "in a pod"),
-        ("https://v.example.com", Server(0, "invalid peer certificate: UnknownIssuer"), "pppf-", "caBundle"),
         (
             "http://v.example.com",
             Server(400, "Client sent an HTTP request to an HTTPS server."),
@@ -159,6 +203,45 @@ async fn the_last_exchange_names_the_step() {
         ("https://v.example.com", Server(503, r#"{"errors": ["Vault is sealed"]}"#), "ppppu", "sealed"),
     ] {
         expect(&vault(url, reference("good")), server, false, expected, text).await;
+    }
+}
+
+#[tokio::test]
+async fn the_kind_of_a_connection_error_names_the_step_whatever_its_message() {
+    let (certificate, tls) = (ErrorKind::Certificate, ErrorKind::Tls);
+    for (kind, expected, text) in [
+        (ErrorKind::InvalidProxy, "f----", "proxy variables"),
+        (ErrorKind::Dns, "ppf--", "correct the host name"),
+        (ErrorKind::ConnectionRefused, "ppf--", "that the server runs"),
+        (ErrorKind::Proxy, "ppf--", "proxies on the way"),
+        (certificate(CertificateFailure::UnknownIssuer), "pppf-", "the CA that signed"),
+        (certificate(CertificateFailure::WrongName), "pppf-", "use a host name"),
+        (certificate(CertificateFailure::Expired), "pppf-", "renew the server's"),
+        (certificate(CertificateFailure::Invalid), "pppf-", "certificate chain"),
+        (tls(TlsFailure::NotTls), "pppf-", "does not serve TLS"),
+        (tls(TlsFailure::Closed), "pppf-", "check that the port serves TLS"),
+        (tls(TlsFailure::HandshakeAlert), "pppf-", "TLS proxy"),
+        (tls(TlsFailure::Alert), "pppf-", "check the client certificate"),
+        (tls(TlsFailure::Incompatible), "pppf-", "enable TLS 1.2"),
+    ] {
+        expect(&vault("https://v.example.com", reference("good")), Broken(kind), false, expected, text).await;
+    }
+    let service = vault("https://vault.vault.svc:8200", reference("good"));
+    expect(&service, Broken(ErrorKind::Dns), false, "ppu--", "in a pod").await;
+}
+
+#[test]
+fn a_cause_counts_only_until_the_next_request() {
+    let result = Some(Ok(observe::Response { status: 400, wants_tls: false }));
+    let request = observe::Event::Request { https: true, host: "store.example.com".to_owned(), result };
+    let cause = observe::Event::Cause(Cause::Forbidden);
+    for (events, expected) in
+        [([request.clone(), cause.clone()], Status::Passed), ([cause, request], Status::Unknown)]
+    {
+        let ending = Ending::Probed(Some(ProviderError::Config("rejected".to_owned())));
+        let attempt =
+            Attempt { provider: registry::store("aws"), events: &events, ending, ambient_credentials: false };
+        assert_eq!(judge::steps(&attempt).last().map(|step| step.status), Some(expected));
     }
 }
 
@@ -183,13 +266,20 @@ async fn a_login_that_validation_does_not_prove_is_probed() {
         (&aws, Server(400, r#"{"__type": "InvalidSignatureException"}"#), "ppppf", "renew"),
         (&aws, Server(404, "<html>"), "ppppu", "404"),
         (&azure, Server(404, r#"{"error": {"code": "SecretNotFound"}}"#), "ppppp", "kv.vault.azure.net"),
-        (&azure, Server(0, "dns error"), "ppf--", "kv.vault.azure.net"),
+        (&azure, Server(403, r#"{"error": {"code": "Forbidden"}}"#), "ppppp", "but not for the key"),
+        (
+            &aws,
+            Server(400, r#"{"__type": "Odd", "message": "AccessDenied; no secret found"}"#),
+            "ppppu",
+            "Odd",
+        ),
         (&webhook, Server(200, "marked0credential"), "psppp", "accepted"),
         (&webhook, Server(401, ""), "psppf", "renew"),
         (&webhook, Server(404, ""), "psppu", "status 404"),
     ] {
         expect(provider, server, false, expected, text).await;
     }
+    expect(&azure, Broken(ErrorKind::Dns), false, "ppf--", "kv.vault.azure.net").await;
 }
 
 #[tokio::test]
@@ -213,7 +303,7 @@ async fn the_callers_cloud_identity_is_used_only_on_request() {
 fn a_passbolt_login_passes_although_the_probe_is_not_a_valid_key() {
     let result = Some(Ok(observe::Response { status: 200, wants_tls: false }));
     let attempt = Attempt {
-        provider: "passbolt",
+        provider: registry::store("passbolt"),
         events: &[observe::Event::Request { https: true, host: "passbolt.example.com".to_owned(), result }],
         ending: Ending::Probed(Some(ProviderError::Config("the key is not a UUID".to_owned()))),
         ambient_credentials: false,
@@ -225,10 +315,14 @@ fn a_passbolt_login_passes_although_the_probe_is_not_a_valid_key() {
 fn the_advice_for_a_rejected_service_account_names_it() {
     let result = Some(Ok(observe::Response { status: 403, wants_tls: false }));
     let events = [
-        observe::Event::Lookup { object: "ServiceAccount ns/app".to_owned(), result: Some(Ok(())) },
+        observe::Event::Lookup {
+            object: observe::Object::ServiceAccount("ns/app".to_owned()),
+            result: Some(Ok(())),
+        },
         observe::Event::Request { https: true, host: "store.example.com".to_owned(), result },
     ];
     for (provider, text) in [("vault", "system:auth-delegator"), ("conjur", "trusts this cluster")] {
+        let provider = registry::store(provider);
         let ending = Ending::Error(ProviderError::Auth("permission denied".to_owned()));
         let steps = judge::steps(&Attempt { provider, events: &events, ending, ambient_credentials: false });
         let fix = &steps.last().unwrap().fix;

@@ -74,6 +74,8 @@ pub struct Recording {
     /// The namespace whose deleted Secrets may be used with their last known values.
     cleans_up: Option<String>,
     deleted: Mutex<Option<Deleted>>,
+    /// Set when a read finds no object. The store check resets it.
+    pub(crate) absent: Mutex<bool>,
 }
 
 /// What is known of a login that no longer exists in the cluster.
@@ -85,8 +87,8 @@ enum Deleted {
 
 impl Recording {
     pub(crate) fn new(credentials: Arc<Credentials>) -> Self {
-        let (read, unwatched, deleted) = Default::default();
-        Self { credentials, read, unwatched, cleans_up: None, deleted }
+        let (read, unwatched, deleted, absent) = Default::default();
+        Self { credentials, read, unwatched, cleans_up: None, deleted, absent }
     }
 
     /// A view that falls back on the last known values of the deleted Secrets of `namespace`.
@@ -101,6 +103,7 @@ impl Recording {
     }
 
     fn note(&self, namespace: &str, deleted: Deleted) {
+        *self.absent.lock() = true;
         if self.cleans_up.as_deref() == Some(namespace) {
             let mut worst = self.deleted.lock();
             *worst = (*worst).max(Some(deleted));
@@ -175,6 +178,7 @@ impl Access for Recording {
                 // A terminating namespace issues no tokens.
                 if matches!(error.code, 403 | 404) {
                     self.note(namespace, Deleted::Lost);
+                    *self.absent.lock() = error.code == 404;
                 }
             })
             .map_err(|error| error.to_string())?;

@@ -141,12 +141,15 @@ async fn a_whole_entry_that_is_written_once_may_precede_a_property() {
 
 #[tokio::test]
 async fn a_held_value_does_not_keep_its_store_from_being_deleted() {
-    let test = seeded(with(push_secret(&["a>k"]), "updatePolicy", json!("IfNotExists")), "all").await;
-    test.store("next", json!({"backend": "next"}));
-    test.backends.set("next/k", "", "copied");
-    test.edit("p", "secretStoreRefs", json!([{"name": "next"}])).await;
-    test.world.api.delete_object(STORES, "ns", "s");
-    test.world.pass(seconds(3700)).await;
-    assert_eq!(test.world.api.get(STORES, "ns", "s"), None);
-    assert_eq!(test.backends.shown(), "main/k=1 next/k=copied");
+    for interval in ["1h", "0s"] {
+        let object = with(push_secret(&["a>k"]), "updatePolicy", json!("IfNotExists"));
+        let test = seeded(with(object, "refreshInterval", json!(interval)), "all").await;
+        test.store("next", json!({"backend": "next"}));
+        test.backends.set("next/k", "", "copied");
+        test.edit("p", "secretStoreRefs", json!([{"name": "next"}])).await;
+        test.world.api.delete_object(STORES, "ns", "s");
+        test.world.pass(seconds(60)).await;
+        assert_eq!(test.world.api.get(STORES, "ns", "s"), None, "{interval}");
+        assert_eq!(test.backends.shown(), "main/k=1 next/k=copied");
+    }
 }

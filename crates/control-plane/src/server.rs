@@ -19,6 +19,7 @@ use coffer_server::ports::Objects;
 use coffer_server::security::{Security, SecurityConfig};
 use coffer_server::serve::options::Options;
 use coffer_store::clusters::Clusters;
+use coffer_store::key::DEFAULT_PREFIX;
 use coffer_store::stored_resource::StoredResource;
 use coffer_store::{Storage, StorageConfig};
 use coffer_types::random::Random;
@@ -71,7 +72,7 @@ impl ServerOptions {
             clusters,
             encryption,
             security,
-            prefix: "/registry".to_owned(),
+            prefix: DEFAULT_PREFIX.to_owned(),
             storage: StorageSettings::default(),
             access: Access::default(),
             admission: Plugins::default(),

@@ -10,9 +10,9 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value as Json};
 
 /// Levels of maps and lists. serde_json stops at 128, which includes the list or event around an object.
-pub const DEPTH: usize = 100;
+pub(crate) const DEPTH: usize = 100;
 /// Estimated bytes in memory: about 10,000 entries of an ExternalSecret.
-pub const SIZE: usize = 16 << 20;
+pub(crate) const SIZE: usize = 16 << 20;
 /// Estimated bytes of a value, and of a map's entry.
 const VALUE: usize = size_of::<Json>();
 const ENTRY: usize = 64;
@@ -27,10 +27,10 @@ const MARK: &str = "coffer.dev/undecodable";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Problem {
-    /// It is nested deeper than [`DEPTH`].
+    /// It is nested deeper than 100 levels.
     #[error("the object is nested deeper than the limit of {DEPTH} levels; flatten its free-form fields")]
     Depth,
-    /// It is larger than [`SIZE`].
+    /// It is larger than 16 MiB in memory.
     #[error("the object exceeds the limit of {} MiB when decoded; split it", SIZE >> 20)]
     Size,
 }

@@ -44,7 +44,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use coffer_lang::regex::Pattern;
-pub use coffer_model::annotations::key_changes;
 use coffer_model::eso::store::StoreKey;
 pub use coffer_model::eso::validate_external_secret;
 use coffer_model::hash;
@@ -62,9 +61,9 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::options::{LeaderTask, OperatorConfig, Options};
 use self::probes::Probes;
-pub use self::released::compare;
 #[expect(deprecated, reason = "it stays at its released path")]
 pub use self::released::render_external_secret;
+pub use self::released::{compare, key_changes};
 use self::shared::Shared;
 use self::watches::Watches;
 
@@ -104,7 +103,7 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
     let metrics = Arc::new(metrics::Metrics::new(&config.metrics));
     let health = options.health.clone().unwrap_or_default();
     let shared = Arc::new(Shared {
-        view: options::view(&config, &options, api, Some(metrics.clone())),
+        view: options::view(&config, &options, api, metrics.clone()),
         metrics,
         probes: Probes { health, registry: config.metrics.clone(), clock: clock.clone() },
         recorder,

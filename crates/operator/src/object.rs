@@ -1,4 +1,4 @@
-//! Metadata, label selectors, finalizers and patches of API objects.
+//! Metadata, finalizers and patches of API objects.
 
 use coffer_model::{Labels, Object};
 use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource};

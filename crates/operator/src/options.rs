@@ -151,16 +151,11 @@ impl Default for Options {
 }
 
 /// A view with empty caches. `calls` counts the calls to stores.
-pub(crate) fn view(
-    config: &OperatorConfig,
-    options: &Options,
-    api: Api,
-    calls: Option<Arc<dyn Calls>>,
-) -> View {
+pub(crate) fn view(config: &OperatorConfig, options: &Options, api: Api, calls: Arc<dyn Calls>) -> View {
     let mut resolver = coffer_resolver::Config::new(api.clone(), config.clock.clone(), config.random.clone());
     resolver.providers.clone_from(&config.providers);
     resolver.ambient = options.ambient.clone().unwrap_or(resolver.ambient);
-    resolver.calls = calls.unwrap_or(resolver.calls);
+    resolver.calls = calls;
     resolver.engine =
         resolver.engine.with_delimiters(&options.template_left_delimiter, &options.template_right_delimiter);
     resolver.controller_class = Some(config.controller_class.clone());

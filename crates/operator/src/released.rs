@@ -1,4 +1,5 @@
-//! Released functions that take JSON and return strings. `coffer_resolver` has their typed forms.
+//! Released paths of what is now in `coffer_model` and `coffer_resolver`. The functions take JSON and return
+//! strings, and the resolver has their typed forms.
 
 use coffer_providers::contract::SecretMap;
 use coffer_resolver::render::{TemplateSources, render_offline};
@@ -21,6 +22,8 @@ pub fn render_external_secret(
 
 /// Compares a Secret with what its ExternalSecret would produce now.
 pub mod compare {
+    use std::sync::Arc;
+
     use coffer_providers::contract::{Ambient, SecretMap};
     pub use coffer_resolver::compare::{Comparison, is_edited};
     use coffer_resolver::spec::ExternalSecret;
@@ -33,6 +36,7 @@ pub mod compare {
     use serde_json::Value as Json;
 
     use crate::OperatorConfig;
+    use crate::metrics::Metrics;
 
     /// Reads the stores of the ExternalSecret `external` and compares the result with a Secret.
     ///
@@ -47,6 +51,7 @@ pub mod compare {
     ) -> BoxFuture<'a, Result<Comparison, String>> {
         let mut settings = Config::new(Api::new(config.client), config.clock, config.random);
         (settings.providers, settings.ambient) = (config.providers, ambient);
+        settings.calls = Arc::new(Metrics::new(&config.metrics));
         let (metadata, data) = (metadata.clone(), data.clone());
         async move {
             let owner = ExternalSecret::parse(external).ok_or("the ExternalSecret cannot be decoded")?;
@@ -60,4 +65,9 @@ pub mod compare {
     pub fn is_overdue(external: &Json, now: Timestamp) -> bool {
         ExternalSecret::parse(external).is_some_and(|owner| compare::is_overdue(&owner, now))
     }
+}
+
+/// When each key of a Secret last changed.
+pub mod key_changes {
+    pub use coffer_model::annotations::key_changes::{ANNOTATION, Change, read};
 }

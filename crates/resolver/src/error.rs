@@ -6,7 +6,7 @@ use std::sync::Arc;
 use coffer_model::eso::DecodeError;
 use coffer_providers::contract::ProviderError;
 use coffer_runtime::api::ApiError;
-use coffer_template::Limit;
+use coffer_template::{Limit, Meter};
 
 /// What failed. Callers decide by this, and never by a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,7 +14,7 @@ use coffer_template::Limit;
 pub enum ErrorKind {
     /// The object cannot be decoded, or its spec is invalid.
     InvalidSpec,
-    /// The store does not exist, is not ready, has another controller class, or does not admit the namespace.
+    /// The store does not exist, is invalid or not ready, has another controller class, or does not admit the namespace.
     StoreUnusable,
     /// The login to the store failed. This says nothing about the value.
     Login,
@@ -62,6 +62,17 @@ impl Error {
         Self(Arc::new(Details { kind, message: format!("{prefix}{source}"), source: Some(Box::new(source)) }))
     }
 
+    /// The error of a read. Only there does "not found" mean that the value is absent.
+    pub(crate) fn of_read(error: ProviderError) -> Self {
+        let kind = if error == ProviderError::NotFound { ErrorKind::Absent } else { ErrorKind::Read };
+        Self::caused_by(kind, "", error)
+    }
+
+    /// The error of metered work, which may have failed only because its budget ran out.
+    pub(crate) fn of_work(kind: ErrorKind, meter: &Meter, message: String) -> Self {
+        Self::new(if meter.exceeded().is_some() { ErrorKind::Limit } else { kind }, message)
+    }
+
     /// What failed.
     pub fn kind(&self) -> ErrorKind {
         self.0.kind
@@ -77,14 +88,6 @@ impl fmt::Display for Error {
 impl std::error::Error for Error {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         self.0.source.as_deref().map(|source| source as _)
-    }
-}
-
-/// The error of a read. Only there does "not found" mean that the value is absent.
-impl From<ProviderError> for Error {
-    fn from(error: ProviderError) -> Self {
-        let kind = if error == ProviderError::NotFound { ErrorKind::Absent } else { ErrorKind::Read };
-        Self::caused_by(kind, "", error)
     }
 }
 

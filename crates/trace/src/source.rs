@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
-use coffer_model::ObjectRef;
 use coffer_model::annotations::SOURCE_VERSIONS;
 use coffer_model::eso::external_secret::{Find, RemoteRef, SourceRef, Spec};
 use coffer_model::eso::{self, Condition, store};
+use coffer_model::{ObjectRef, tree};
 use coffer_providers::registry;
 use coffer_resolver::compare::{self, Comparison};
 use coffer_resolver::fetch::EntryPath;
@@ -69,7 +69,18 @@ impl Store {
 
 /// The name of the target of an ExternalSecret.
 pub(crate) fn target_name(external: &Object) -> String {
-    target_of(external, &eso::decode_partly(&external.spec)).to_owned()
+    target_of(external, &declared(external)).to_owned()
+}
+
+/// An invalid spec is still reported, without the fields that cannot be decoded. The report shows no rewrite,
+/// so one that another release accepts must not hide its entry.
+fn declared(external: &Object) -> Spec {
+    eso::decode(&external.spec).unwrap_or_else(|_| {
+        let mut spec = external.spec.clone();
+        let entries = spec.get_mut("dataFrom").and_then(Json::as_array_mut).into_iter().flatten();
+        entries.filter_map(Json::as_object_mut).for_each(|entry| drop(entry.remove("rewrite")));
+        eso::decode_partly(&spec)
+    })
 }
 
 fn target_of<'a>(external: &'a Object, spec: &'a Spec) -> &'a str {
@@ -79,8 +90,7 @@ fn target_of<'a>(external: &'a Object, spec: &'a Spec) -> &'a str {
 impl External {
     /// The ExternalSecret and its target. `None` if it writes no Secret.
     pub(crate) fn new(object: &Object, now: Timestamp) -> Option<(ObjectKey, Self)> {
-        // An ExternalSecret with an invalid spec is still reported, with all that can be read of it.
-        let (metadata, spec) = (&object.metadata, eso::decode_partly::<Spec>(&object.spec));
+        let (metadata, spec) = (&object.metadata, declared(object));
         let policy = CreationPolicy::parse(&spec.target.creation_policy);
         let is_generic = spec.target.manifest.as_ref().is_some_and(|it| !matches!(&*it.kind, "" | "Secret"));
         if policy == Some(CreationPolicy::None) || is_generic {
@@ -124,6 +134,7 @@ fn checked(object: &Object) -> Option<ExternalSecret> {
     reduced.metadata.uid = Some(object.metadata.uid.clone());
     reduced.metadata.generation = Some(object.metadata.generation);
     (reduced.spec, reduced.status) = (object.spec.clone(), object.status.clone());
+    reduced.problem = tree::measure(&object.spec).err();
     ExternalSecret::new(reduced, None, None)
 }
 
@@ -312,12 +323,26 @@ mod tests {
     #[test]
     fn an_invalid_spec_is_still_reported_for_its_target() {
         let target = json!({"name": "db", "creationPolicy": "Merge"});
-        for (field, value) in [("data", "no list"), ("refreshInterval", "soon")] {
+        let rewritten = json!([{"extract": {"key": "k"}, "rewrite": [{"newer": {}}]}]);
+        let deep = (0..101).fold(json!(1), |inner, _| json!([inner]));
+        for (field, value, entries) in [
+            ("data", json!("no list"), 0),
+            ("refreshInterval", json!("soon"), 0),
+            ("dataFrom", rewritten, 1),
+            ("other", deep, 0),
+        ] {
             let object = json!({"metadata": {"name": "a", "namespace": "ns"}, "spec": {"target": target, field: value}});
             let (key, external) =
                 External::new(&serde_json::from_value(object).unwrap(), Timestamp::UNIX_EPOCH).unwrap();
-            assert_eq!((key, external.merges), (ObjectKey::new("ns", "db"), true));
-            assert_eq!(external.checked.spec.unwrap_err().kind(), coffer_resolver::ErrorKind::InvalidSpec);
+            assert_eq!(
+                (key, external.merges, external.source.entries.len()),
+                (ObjectKey::new("ns", "db"), true, entries)
+            );
+            assert_eq!(
+                external.checked.spec.unwrap_err().kind(),
+                coffer_resolver::ErrorKind::InvalidSpec,
+                "{field}"
+            );
         }
     }
 

@@ -94,7 +94,8 @@ pub(crate) fn observe(snapshot: &Snapshot<'_>) -> Option<Why> {
                 Some(_) => None,
             },
         },
-        _ => None,
+        // A needless refresh could replace a generated value.
+        _ => never.then_some(Why::NeverSynced),
     }
 }
 

@@ -142,8 +142,7 @@ impl Evidence {
         let current = object.current();
         let is_policy_edit = record.precedes_policy_edit(object, spec);
         // A restore starts the generation again, so a status from a later one shows no edit.
-        let synced_generation =
-            object.status.synced.split_once('-').and_then(|(generation, _)| generation.parse::<i64>().ok());
+        let synced_generation = object.status.synced_generation();
         let is_restored = Some(object.generation) < synced_generation;
         // A re-created or renamed ExternalSecret continues where its predecessor stopped.
         let is_successor = !record.is_by(object) && (object.status.synced.is_empty() || is_restored);

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn o5_it_is_written_only_when_it_differs() {
+    fn source_versions_are_written_only_when_they_differ() {
         let set =
             |value: Json| Some(json!({"metadata": {"uid": "u", "annotations": {SOURCE_VERSIONS: value}}}));
         let cases = [

@@ -7,6 +7,8 @@ mod difference;
 mod push;
 mod rehearse;
 
+use std::sync::Arc;
+
 use coffer_model::Object;
 use coffer_resolver::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES};
 use coffer_runtime::api::{Api, ApiError, NAMESPACES, Resource, SECRETS};
@@ -17,6 +19,7 @@ use kube::runtime::watcher::{self, Event};
 use serde::Serialize;
 
 use crate::caches::{keep_namespace, keep_secret, keep_store};
+use crate::metrics::Metrics;
 use crate::view::View;
 use crate::wire::{self, Detail};
 use crate::{OperatorConfig, Options, options};
@@ -102,7 +105,7 @@ pub fn run(mut config: OperatorConfig, options: Options) -> BoxFuture<'static, R
     // The stores' conditions are another operator's opinion. The rehearsal validates them itself.
     let validate_stores = std::mem::take(&mut config.enable_flood_gate);
     let api = Api::new(config.client.clone());
-    let view = options::view(&config, &options, api, None);
+    let view = options::view(&config, &options, api, Arc::new(Metrics::new(&config.metrics)));
     async move {
         list_all(&view, &namespace).await?;
         let objects = view.caches.external_secrets.select("", |_, object| Some(object.clone()));

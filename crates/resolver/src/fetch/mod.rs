@@ -67,7 +67,7 @@ impl Resolver {
         }
         if let Some(first) = absent.entries.first().filter(|_| spec.target.deletion == DeletionPolicy::Retain)
         {
-            return Err(absent.error(*first, ProviderError::NotFound.into()));
+            return Err(absent.error(*first, Error::of_read(ProviderError::NotFound)));
         }
         // Generators run last, so that retries against a failing store issue no credentials.
         if let Some(generators) = generators {

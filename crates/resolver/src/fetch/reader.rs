@@ -49,15 +49,15 @@ impl<'a> Reader<'a> {
         let connection = self.connection(entry.store.as_ref()).await?;
         let value = if connection.client.shares_reads() {
             let document = self.document(&connection, &entry.remote).await.map_err(|error| match error {
-                ProviderError::NotFound => connection.client.missing_value(&entry.remote),
-                other => other,
+                ProviderError::NotFound => Error::of_read(connection.client.missing_value(&entry.remote)),
+                other => Error::of_read(other),
             })?;
             self.select(&connection, document, &entry.remote, |client, document, remote| {
                 client.value(document, remote)
             })
             .await?
         } else {
-            connection.client.get_secret(&entry.remote).await?
+            connection.client.get_secret(&entry.remote).await.map_err(Error::of_read)?
         };
         self.budget.keep(budget::entry_size(&entry.secret_key, &value)).await?;
         let value = strategies::decode(&entry.decoding, value).map_err(|why| {
@@ -75,13 +75,13 @@ impl<'a> Reader<'a> {
             Source::Extract(remote) => {
                 let connection = self.connection(entry.store.as_ref()).await?;
                 Arc::new(if connection.client.shares_reads() {
-                    let document = self.document(&connection, remote).await?;
+                    let document = self.document(&connection, remote).await.map_err(Error::of_read)?;
                     self.select(&connection, document, remote, |client, document, remote| {
                         client.map(document, remote)
                     })
                     .await?
                 } else {
-                    connection.client.get_secret_map(remote).await?
+                    connection.client.get_secret_map(remote).await.map_err(Error::of_read)?
                 })
             }
             Source::Find(find) => {
@@ -92,7 +92,8 @@ impl<'a> Reader<'a> {
                 };
                 let key = ReadKey::Find(find.clone());
                 let result = self.resolver.reads.get(connection.number, key, self.max_age, read).await;
-                let result = result.map_err(|error| error.context("error getting all secrets"))?;
+                let result =
+                    result.map_err(|error| Error::of_read(error.context("error getting all secrets")))?;
                 let ReadResult::Map(map) = result else {
                     return Err(Error::new(ErrorKind::Read, "the search returned a single value"));
                 };
@@ -125,11 +126,14 @@ impl<'a> Reader<'a> {
         select: fn(&dyn SecretsClient, &Document, &RemoteRef) -> Result<T, ProviderError>,
     ) -> Result<T, Error> {
         let (client, remote) = (connection.client.clone(), remote.clone());
-        let work = move |meter: &Meter| -> Result<T, ProviderError> {
+        let work = move |meter: &Meter| -> Result<T, Error> {
             meter.copy(document.content.len())?;
-            select(client.as_ref(), &document, &remote)
+            select(client.as_ref(), &document, &remote).map_err(|error| match meter.exceeded() {
+                Some(_) => Error::caused_by(ErrorKind::Limit, "", error),
+                None => Error::of_read(error),
+            })
         };
-        Ok(self.budget.run(work).await??)
+        self.budget.run(work).await?
     }
 
     async fn document(&self, connection: &Connection, remote: &RemoteRef) -> Result<Document, ProviderError> {
@@ -154,13 +158,22 @@ impl<'a> Reader<'a> {
         let store = self.resolver.readable_store(&key, namespace)?;
         // A "not found" during login says nothing about the secret.
         let connection = self.resolver.connections.connect(&store, namespace, self.max_age.is_zero()).await;
-        connection.map_err(|error| Error::caused_by(ErrorKind::Login, "", error))
+        connection.map_err(|error| {
+            let has_provider = self.resolver.connections.provider(&store).is_ok();
+            Error::caused_by(
+                if has_provider { ErrorKind::Login } else { ErrorKind::StoreUnusable },
+                "",
+                error,
+            )
+        })
     }
 }
 
 /// Rewrites or converts the keys, validates them, and decodes the values.
 fn refine(engine: &Engine, entry: &FromEntry, map: SecretMap) -> Result<SecretMap, Error> {
-    let failed = |what: &str, why: String| invalid(format!("error applying {what}: {why}"));
+    let failed = |what: &str, why: String| {
+        Error::of_work(ErrorKind::Conversion, &engine.meter(), format!("error applying {what}: {why}"))
+    };
     let map = if entry.rewrites.is_empty() && !matches!(entry.source, Source::Generator(_)) {
         let what = format!("conversion strategy {} to keys", entry.conversion);
         strategies::convert_keys(&entry.conversion, map).map_err(|why| failed(&what, why))?

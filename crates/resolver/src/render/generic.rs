@@ -97,9 +97,10 @@ impl Inputs<'_> {
     fn apply_part(&self, object: &mut Json, part: &Part<'_>, total: &mut usize) -> Result<(), String> {
         let (meter, output) = (self.engine.meter(), part.execute(self.engine, self.data, total)?);
         let map = match Section::parse(part.target) {
+            Some(Section::Data) => Some(DATA),
             Some(Section::Labels) => Some(LABELS),
             Some(Section::Annotations) => Some(ANNOTATIONS),
-            Some(_) => Some(DATA),
+            Some(_) => return Err(template::UNSUPPORTED_TARGET.to_owned()),
             None => (!part.is_document && part.target.eq_ignore_ascii_case("spec")).then_some(SPEC),
         };
         if let Some(map) = map {

@@ -82,10 +82,8 @@ pub fn check_size(budget: &Budget, data: &SecretMap) -> Result<(), Limit> {
     if limits::TARGET < size { Err(budget.exceed(Limit::Target)) } else { Ok(()) }
 }
 
-/// The error of a template, which may have failed only because its budget ran out.
 fn failed(engine: &Engine, message: String) -> Error {
-    let exceeded = engine.meter().exceeded().is_some();
-    Error::new(if exceeded { ErrorKind::Limit } else { ErrorKind::Template }, message)
+    Error::of_work(ErrorKind::Template, &engine.meter(), message)
 }
 
 #[cfg(test)]

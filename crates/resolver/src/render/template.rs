@@ -14,6 +14,8 @@ use super::sources::TemplateSources;
 use crate::Error;
 use crate::spec::Spec;
 
+pub(super) const UNSUPPORTED_TARGET: &str = "the templateFrom target is not supported";
+
 /// Where the text of a [`Part`] comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
@@ -115,13 +117,18 @@ impl Rendered {
         }
     }
 
-    fn extend(&mut self, section: Section, entries: SecretMap) {
+    fn extend(&mut self, section: Section, entries: SecretMap) -> Result<(), String> {
         let map = match section {
+            Section::Data => {
+                self.data.extend(entries);
+                return Ok(());
+            }
             Section::Labels => &mut self.labels,
             Section::Annotations => &mut self.annotations,
-            _ => return self.data.extend(entries),
+            _ => return Err(UNSUPPORTED_TARGET.to_owned()),
         };
         map.extend(entries.into_iter().map(|(key, value)| (key, text(&value))));
+        Ok(())
     }
 }
 
@@ -130,7 +137,7 @@ pub(crate) fn text(value: &SecretBytes) -> String {
     String::from_utf8_lossy(value.expose()).into_owned()
 }
 
-/// Renders every part for a Secret. The result does not include `data` ittemplate.
+/// Renders every part for a Secret. The result does not include `data` itself.
 pub fn render_template(
     template: &Template,
     engine: &Engine,
@@ -157,7 +164,7 @@ fn render_parts(
         let section = Section::parse(part.target).ok_or_else(|| invalid_target(part.target))?;
         let entries =
             part.execute(engine, data, &mut total).and_then(|output| part.entries(&engine.meter(), output));
-        rendered.extend(section, entries.map_err(|why| wrap((part.origin, why)))?);
+        rendered.extend(section, entries.map_err(|why| wrap((part.origin, why)))?)?;
     }
     Ok(rendered)
 }

@@ -121,7 +121,7 @@ pub struct Report {
 }
 
 /// Checks `object`, a SecretStore or ClusterSecretStore as the API returns it. `client` reads its
-/// credentials. `None` if the object has no name.
+/// credentials. `None` if the object has no name or its metadata is invalid.
 pub fn run(client: kube::Client, config: Config, object: &Json) -> BoxFuture<'static, Option<Report>> {
     let store = Store::parse(object, object["kind"] == CLUSTER_SECRET_STORES.kind);
     let credentials = Credentials::for_command(client);

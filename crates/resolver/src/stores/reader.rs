@@ -58,7 +58,8 @@ impl StoreReader {
     ) -> Result<Self, ProviderError> {
         let config = |text: String| ProviderError::Config(text);
         let cluster = store["kind"] == "ClusterSecretStore";
-        let store = Store::parse(store, cluster).ok_or_else(|| config("the store has no name".to_owned()))?;
+        let store = Store::parse(store, cluster)
+            .ok_or_else(|| config("the store has no name, or its metadata is invalid".to_owned()))?;
         let (key, spec) = store.provider.map_err(config)?;
         let provider = coffer_providers::registry::store(&key);
         let provider = provider.ok_or_else(|| config(format!("there is no provider {key:?}")))?;

@@ -98,7 +98,7 @@ impl Reads {
         }
     }
 
-    /// ReadKey `read` gives, or what it gave to somebody at most `max_age` ago. With a `max_age` of zero only a
+    /// What `read` gives, or what it gave to somebody at most `max_age` ago. With a `max_age` of zero only a
     /// read that begins from now on counts, and no earlier failure either.
     pub(crate) async fn get<Fut>(
         &self,

@@ -62,7 +62,7 @@ pub(crate) struct Admission {
 }
 
 impl Store {
-    /// From the API's JSON; `None` when it has no name.
+    /// From the API's JSON; `None` when it has no name or its metadata is invalid.
     pub fn parse(object: &Json, cluster: bool) -> Option<Self> {
         Self::of(&Object::deserialize(object).ok()?, cluster)
     }

@@ -1,9 +1,9 @@
-//! The workload: namespaces with one `fake` store and 100 ExternalSecrets each. Every ExternalSecret reads two
+//! The workload: namespaces with one Vault store and 100 ExternalSecrets each. Every ExternalSecret reads three
 //! properties of a remote key of its own, and every fourth renders a template.
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use coffer_runtime::api::{Api, EVENTS, NAMESPACES, ObjectKey, Resource, SECRETS};
 use coffer_runtime::client::Sources;
@@ -16,14 +16,19 @@ use kube::runtime::watcher::Event;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
+use crate::vault;
+
 const STORES: Resource = Resource::namespaced("external-secrets.io", "v1", "secretstores", "SecretStore");
 const EXTERNAL_SECRETS: Resource =
     Resource::namespaced("external-secrets.io", "v1", "externalsecrets", "ExternalSecret");
 const PER_NAMESPACE: u32 = 100;
+/// The Secret with which a namespace's store logs in.
+const CREDENTIALS: &str = "approle";
 /// The longest time without any change.
-const STALL: Duration = Duration::from_secs(120);
-/// An operator that writes no event for this long has finished.
-const QUIET: Duration = Duration::from_secs(2);
+pub(crate) const STALL: Duration = Duration::from_secs(120);
+/// Events that are still missing after this time without a new one were dropped.
+const EVENT_TIMEOUT: Duration = Duration::from_secs(15);
+const EVENT_POLL: Duration = Duration::from_secs(2);
 
 pub(crate) struct Cluster {
     api: Api,
@@ -33,7 +38,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) async fn start(size: u32) -> Self {
+    pub(crate) async fn start(size: u32, vault_url: &str) -> Self {
         let etcd = Etcd::start();
         let server = KubeApiserver::start(&etcd, &ApiserverOptions::default());
         server.kubectl().ok(&[
@@ -48,36 +53,45 @@ impl Cluster {
         let client = sources.load().expect("a kubeconfig").connect(Arc::new(SystemClock::new())).await;
         let cluster = Self { api: Api::new(client.expect("a client")), server, _etcd: etcd, size };
         let namespaces = futures::stream::iter(0..size.div_ceil(PER_NAMESPACE));
-        namespaces.for_each_concurrent(16, |number| cluster.fill_namespace(number * PER_NAMESPACE)).await;
+        namespaces
+            .for_each_concurrent(16, |number| cluster.fill_namespace(number * PER_NAMESPACE, vault_url))
+            .await;
         cluster
     }
 
-    async fn fill_namespace(&self, first: u32) {
+    async fn fill_namespace(&self, first: u32, vault_url: &str) {
         let namespace = format!("team-{first}");
         let numbers = first..self.size.min(first + PER_NAMESPACE);
         self.create(&NAMESPACES, &ObjectKey::new("", &namespace), json!({})).await;
-        let names: Vec<String> = numbers.map(|number| format!("app-{number}")).collect();
-        let entry = |name| json!({"key": name, "value": json!({"user": "app", "password": password(name)}).to_string()});
-        let data: Json = names.iter().map(String::as_str).map(entry).collect();
+        let credentials = json!({"stringData": {"id": vault::SECRET_ID}});
+        self.create(&SECRETS, &ObjectKey::new(&namespace, CREDENTIALS), credentials).await;
+        let role = json!({"path": "approle", "roleId": vault::ROLE_ID, "secretRef": {"name": CREDENTIALS, "key": "id"}});
+        let provider =
+            json!({"server": vault_url, "path": "secret", "version": "v2", "auth": {"appRole": role}});
         let store = ObjectKey::new(&namespace, "store");
-        self.create(&STORES, &store, json!({"provider": {"fake": {"data": data}}})).await;
+        self.create(&STORES, &store, json!({"spec": {"provider": {"vault": provider}}})).await;
         // Without this, the result would depend on how many ExternalSecrets lose the race with their store.
-        let ready = json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}});
+        // It is the status that ESO would write, because any change of a store evicts its cached token.
+        let condition = json!({"type": "Ready", "status": "True", "reason": "Valid", "message": "store validated", "lastTransitionTime": "2026-01-01T00:00:00Z"});
+        let ready = json!({"status": {"capabilities": "ReadWrite", "conditions": [condition]}});
         self.api.merge_patch::<IgnoredAny>(&STORES, &store, "status", &ready, "").await.expect("patched");
-        for (index, name) in names.iter().enumerate() {
-            let data = ["user", "password"]
-                .map(|key| json!({"secretKey": key, "remoteRef": {"key": name, "property": key}}));
+        for number in numbers {
+            let name = format!("app-{number}");
+            let data = vault::properties(&name)
+                .map(|(key, _)| json!({"secretKey": key, "remoteRef": {"key": name, "property": key}}));
             let mut spec =
                 json!({"secretStoreRef": {"name": "store"}, "refreshInterval": "1h", "data": data});
-            if index % 4 == 0 {
-                spec["target"]["template"]["data"] = json!({"password": "{{ .password | trim }}", "url": "postgres://{{ .user }}:{{ .password }}@db/app"});
+            if has_template(number) {
+                spec["target"]["template"]["data"] = json!({"password": "{{ .password | trim }}", "url": "postgres://{{ .user }}:{{ .password }}@{{ .host }}/app"});
             }
-            self.create(&EXTERNAL_SECRETS, &ObjectKey::new(&namespace, name), spec).await;
+            self.create(&EXTERNAL_SECRETS, &ObjectKey::new(&namespace, name), json!({"spec": spec})).await;
         }
     }
 
-    async fn create(&self, resource: &Resource, key: &ObjectKey, spec: Json) {
-        let object = json!({"apiVersion": resource.api_version(), "kind": resource.kind, "metadata": {"name": key.name}, "spec": spec});
+    async fn create(&self, resource: &Resource, key: &ObjectKey, mut object: Json) {
+        object["apiVersion"] = json!(resource.api_version());
+        object["kind"] = json!(resource.kind);
+        object["metadata"] = json!({"name": key.name});
         self.api.create::<IgnoredAny>(resource, key, "", &object, "").await.expect("created");
     }
 
@@ -96,26 +110,39 @@ impl Cluster {
         true
     }
 
-    /// Checks that every Secret exists and has its own password.
-    pub(crate) async fn verify(&self) {
-        let secrets = self.list(&SECRETS).await;
+    /// Checks that every target Secret exists and has its own values, and returns them all.
+    pub(crate) async fn verified_secrets(&self) -> Vec<Json> {
+        let mut secrets = self.list(&SECRETS).await;
+        secrets.retain(|secret| secret["metadata"]["name"] != CREDENTIALS);
         assert_eq!(secrets.len(), self.size as usize);
-        for secret in secrets {
-            let expected = password(secret["metadata"]["name"].as_str().expect("a name"));
-            assert_eq!(secret["data"]["password"], json!(ByteString(expected.into_bytes())));
+        for secret in &secrets {
+            let name = secret["metadata"]["name"].as_str().expect("a name");
+            let number: u32 = name.trim_start_matches("app-").parse().expect("a number");
+            let [(_, host), (_, user), (_, password)] = vault::properties(name);
+            let encoded = |value: &str| ByteString(value.into());
+            let expected = if has_template(number) {
+                let url = format!("postgres://{user}:{password}@{host}/app");
+                json!({"password": encoded(&password), "url": encoded(&url)})
+            } else {
+                json!({"host": encoded(&host), "user": encoded(&user), "password": encoded(&password)})
+            };
+            assert!(secret["data"] == expected, "the Secret {name} has the wrong data");
         }
+        secrets
     }
 
-    /// Waits until no further event arrives, and returns the number of those that report a created Secret.
+    /// Waits until every created Secret has its event or no more arrive, and returns the number of those events.
     pub(crate) async fn wait_for_events(&self) -> usize {
-        let mut before = None;
-        loop {
-            tokio::time::sleep(QUIET).await;
+        let (mut count, mut changed) = (0, Instant::now());
+        while count < self.size as usize && changed.elapsed() < EVENT_TIMEOUT {
+            tokio::time::sleep(EVENT_POLL).await;
             let events = self.list(&EVENTS).await;
-            if before.replace(events.len()) == Some(events.len()) {
-                return events.iter().filter(|event| event["reason"] == "Created").count();
+            let created = events.iter().filter(|event| event["reason"] == "Created").count();
+            if count < created {
+                (count, changed) = (created, Instant::now());
             }
         }
+        count
     }
 
     async fn list(&self, resource: &Resource) -> Vec<Json> {
@@ -124,6 +151,6 @@ impl Cluster {
     }
 }
 
-fn password(name: &str) -> String {
-    format!("{name:x>32}")
+fn has_template(number: u32) -> bool {
+    number.is_multiple_of(4)
 }

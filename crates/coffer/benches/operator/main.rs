@@ -1,39 +1,54 @@
-//! `cargo xtask bench operator [SIZE ...]`: the first sync of many ExternalSecrets, by ESO and by Coffer.
+//! `cargo xtask bench operator [SIZE ...]`: the first sync of many ExternalSecrets and a restart, by a tuned ESO and
+//! by Coffer.
 //!
-//! Each operator gets a new kube-apiserver and etcd with ESO's CRDs and the same objects, and runs with its default
-//! flags. `COFFER_ESO` names another binary of ESO.
-//! Idle memory is read after a single ExternalSecret, whose sync shows that the operator has started.
+//! Each operator gets a new kube-apiserver, etcd and remote store, with ESO's CRDs and the same objects. Both run 16
+//! workers; ESO also has its Vault token cache and no client rate limit. `COFFER_ESO` and `COFFER_BINARY` name other
+//! binaries. Idle memory is read after a single ExternalSecret, whose sync shows that the operator has started.
+//!
+//! For profiling, run this executable with `operator coffer-only SIZE`, which skips ESO and the idle memory.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a benchmark's output is what it prints")]
 
 mod cluster;
+mod process;
 #[allow(dead_code, reason = "shared with the benchmarks of servers, which use the rest of it")]
 #[path = "../servers/mod.rs"]
 mod servers;
+mod vault;
 
 use std::process::Command;
 use std::time::Instant;
 
-use coffer_sim::peers::{Eso, Process};
+use coffer_sim::peers::{Eso, run};
 
 use cluster::Cluster;
+use process::{Operator, cpu_seconds};
+use vault::Vault;
 
 const DEFAULT_SIZES: [u32; 2] = [1_000, 10_000];
 /// By what factor the CPU time per object may grow from the smallest size to the largest.
 const FLAT: f64 = 1.25;
+/// client-go drops events while this many wait for its single writer. No flag of ESO changes that.
+const ESO_EVENT_QUEUE: u32 = 1_000;
 
 struct Figures {
     cpu_ms_per_object: f64,
     peak_mib: f64,
     resident_mib: f64,
+    restart_cpu_ms: f64,
     seconds: f64,
+    requests: usize,
+    logins: usize,
+    restart_requests: usize,
     events: usize,
 }
 
-#[tokio::main(flavor = "current_thread")]
+// The worker delays the store's responses even while the main thread blocks.
+#[tokio::main(worker_threads = 1)]
 async fn main() {
+    let has_argument = |word: &str| std::env::args().any(|argument| argument == word);
     // `cargo test --all-targets` builds and runs benchmarks too: only a named run measures.
-    if !std::env::args().any(|argument| argument == "operator") {
+    if !has_argument("operator") {
         return;
     }
     let mut sizes: Vec<u32> = std::env::args().filter_map(|argument| argument.parse().ok()).collect();
@@ -42,15 +57,24 @@ async fn main() {
     }
     sizes.sort_unstable();
     servers::print_machine();
-    let (theirs, ours) = compare("idle", 1).await;
-    print_row("resident memory (MiB)", theirs.resident_mib, ours.resident_mib, 4.0);
+    let eso = (!has_argument("coffer-only")).then(tuned_eso);
+    if eso.is_some() {
+        let table = Table::measure("idle", eso.as_ref(), 1).await;
+        table.print_row("resident memory (MiB)", |side| side.resident_mib, None);
+    }
     let mut costs = Vec::new();
     for &size in &sizes {
-        let (theirs, ours) = compare(&format!("{size} ExternalSecrets"), size).await;
-        print_row("CPU per object (ms)", theirs.cpu_ms_per_object, ours.cpu_ms_per_object, 8.0);
-        print_row("peak memory (MiB)", theirs.peak_mib, ours.peak_mib, 5.0);
-        print_row("start to all ready (s)", theirs.seconds, ours.seconds, 5.0);
-        costs.push(ours.cpu_ms_per_object);
+        let table = Table::measure(&format!("{size} ExternalSecrets"), eso.as_ref(), size).await;
+        let target = |at: u32, factor: f64| (size == at).then_some(factor);
+        table.print_row("CPU per object (ms)", |side| side.cpu_ms_per_object, target(1_000, 8.0));
+        table.print_row("peak memory (MiB)", |side| side.peak_mib, target(10_000, 6.0));
+        table.print_row("CPU for a restart (ms)", |side| side.restart_cpu_ms, target(1_000, 5.0));
+        table.print_row("start to all ready (s)", |side| side.seconds, None);
+        table.print_count("store requests", |side| side.requests);
+        table.print_count("logins among them", |side| side.logins);
+        table.print_count("store requests in a restart", |side| side.restart_requests);
+        table.print_count("events of created Secrets", |side| side.events);
+        costs.push(table.ours.cpu_ms_per_object);
     }
     if let [first, .., last] = costs[..] {
         let growth = last / first;
@@ -61,49 +85,92 @@ async fn main() {
     }
 }
 
-/// ESO's figures and Coffer's. Prints the heading of their table.
-async fn compare(title: &str, size: u32) -> (Figures, Figures) {
-    let ours = measure("coffer", servers::coffer().args(["operator", "--live-addr=0"]), size).await;
-    assert_eq!(ours.events, size as usize, "Coffer dropped events");
-    let theirs = measure("external-secrets", &mut Eso::find().command(), size).await;
-    println!("{title:<28}{:>10}{:>10}{:>8}  target", "ESO", "coffer", "factor");
-    (theirs, ours)
+fn tuned_eso() -> Command {
+    const TOKEN_CACHE: &str = "--enable-vault-token-cache";
+    let eso = Eso::find();
+    let is_stable = run(Command::new(&eso.path).arg("--help")).stdout.contains(TOKEN_CACHE);
+    let mut command = eso.command();
+    command.arg(if is_stable { TOKEN_CACHE } else { "--experimental-enable-vault-token-cache" });
+    // With a negative rate, client-go creates no rate limiter.
+    command.arg("--client-qps=-1");
+    command
 }
 
-fn print_row(what: &str, theirs: f64, ours: f64, target: f64) {
-    let factor = theirs / ours;
-    println!(
-        "  {what:<26}{theirs:>10.2}{ours:>10.2}{factor:>8.1}  >= {target}x {}",
-        verdict(target <= factor)
-    );
+/// The figures of one size.
+struct Table {
+    theirs: Option<Figures>,
+    ours: Figures,
+}
+
+impl Table {
+    /// Measures Coffer and then ESO, and prints the heading.
+    async fn measure(title: &str, eso: Option<&Command>, size: u32) -> Self {
+        let ours = measure("coffer", servers::coffer().args(["operator", "--live-addr=0"]), size).await;
+        assert_eq!(ours.events, size as usize, "Coffer did not write an event for every created Secret");
+        let mut theirs = None;
+        if let Some(eso) = eso {
+            let events = theirs.insert(measure("external-secrets", eso, size).await).events;
+            if size <= ESO_EVENT_QUEUE {
+                assert_eq!(events, size as usize, "ESO did not write an event for every created Secret");
+            }
+        }
+        println!("{title:<30}{:>10}{:>10}{:>8}  target", "ESO", "coffer", "factor");
+        Self { theirs, ours }
+    }
+
+    fn print_row(&self, what: &str, figure: fn(&Figures) -> f64, target: Option<f64>) {
+        let ours = figure(&self.ours);
+        let Some(theirs) = self.theirs.as_ref().map(figure) else {
+            return println!("  {what:<28}{:>10}{ours:>10.2}", "-");
+        };
+        let factor = theirs / ours;
+        let target = target.map(|target| format!("  >= {target}x {}", verdict(target <= factor)));
+        println!("  {what:<28}{theirs:>10.2}{ours:>10.2}{factor:>8.1}{}", target.unwrap_or_default());
+    }
+
+    fn print_count(&self, what: &str, count: fn(&Figures) -> usize) {
+        let theirs = self.theirs.as_ref().map_or("-".to_owned(), |side| count(side).to_string());
+        println!("  {what:<28}{theirs:>10}{:>10}", count(&self.ours));
+    }
 }
 
 fn verdict(holds: bool) -> &'static str {
     if holds { "holds" } else { "MISSED" }
 }
 
-async fn measure(name: &str, command: &mut Command, size: u32) -> Figures {
+async fn measure(name: &str, command: &Command, size: u32) -> Figures {
     eprintln!("measuring {name} with {size} ExternalSecrets");
-    let cluster = Cluster::start(size).await;
-    let directory = tempfile::tempdir().expect("a directory");
-    command.env_clear().env("KUBECONFIG", cluster.server.kubeconfig()).arg("--metrics-addr=0");
+    let vault = Vault::start().await;
+    let cluster = Cluster::start(size, &vault.url).await;
     let (started, server_before) = (Instant::now(), cpu_seconds(cluster.server.id()));
-    let operator = Process::start(name, command, directory.path());
-    assert!(cluster.wait_until_ready().await, "{name} makes no progress:\n{}", operator.log());
+    let mut operator = Operator::start(name, command, cluster.server.kubeconfig());
+    eprintln!("  first sync by process {}", operator.process.id());
+    assert!(cluster.wait_until_ready().await, "{name} makes no progress:\n{}", operator.process.log());
     let seconds = started.elapsed().as_secs_f64();
     let events = cluster.wait_for_events().await;
-    let cpu_ms_per_object = cpu_seconds(operator.id()) * 1000.0 / f64::from(size);
-    let peak_mib = servers::memory(operator.id(), "VmHWM:");
-    let resident_mib = servers::memory(operator.id(), "VmRSS:");
-    let server = cpu_seconds(cluster.server.id()) - server_before;
-    eprintln!("  kube-apiserver used {server:.1} CPU s and stored {events} events of created Secrets");
-    cluster.verify().await;
-    Figures { cpu_ms_per_object, peak_mib, resident_mib, seconds, events }
-}
+    let cpu_ms_per_object = operator.wait_until_quiet().await * 1000.0 / f64::from(size);
+    let peak_mib = servers::memory(operator.process.id(), "VmHWM:");
+    let resident_mib = servers::memory(operator.process.id(), "VmRSS:");
+    let (requests, logins) = (vault.requests(), vault.logins());
+    eprintln!("  kube-apiserver used {:.1} CPU s", cpu_seconds(cluster.server.id()) - server_before);
+    let secrets = cluster.verified_secrets().await;
 
-/// User and system time. Linux reports both in hundredths of a second.
-fn cpu_seconds(process: u32) -> f64 {
-    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).expect("the process runs");
-    let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
-    fields.skip(11).take(2).map(|ticks| ticks.parse::<f64>().expect("a number")).sum::<f64>() / 100.0
+    operator.process.terminate();
+    let requests_before = vault.requests();
+    let mut operator = Operator::start(name, command, cluster.server.kubeconfig());
+    eprintln!("  restart as process {}", operator.process.id());
+    let restart_cpu_ms = operator.wait_until_reconciled(size).await * 1000.0;
+    let restart_requests = vault.requests() - requests_before;
+    assert!(cluster.verified_secrets().await == secrets, "the restart of {name} changed a Secret");
+    Figures {
+        cpu_ms_per_object,
+        peak_mib,
+        resident_mib,
+        restart_cpu_ms,
+        seconds,
+        requests,
+        logins,
+        restart_requests,
+        events,
+    }
 }

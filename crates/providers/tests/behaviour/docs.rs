@@ -1,7 +1,7 @@
 //! Generates the field reference of each page in `docs/providers`, and the index.
 //!
 //! The text above [`MARKER`] is written by hand, except for the paragraph that starts with [`WITNESS`].
-//! `COFFER_UPDATE=1` rewrites the rest.
+//! `cargo xtask generate` rewrites the rest.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,7 @@ use coffer_providers::{catalog, registry};
 use coffer_sim::golden;
 use serde_json::Value as Json;
 
-const MARKER: &str = "<!-- Generated below. Update: COFFER_UPDATE=1 cargo xtask test --only pages_match -->";
+const MARKER: &str = "<!-- Generated below. Update: cargo xtask generate -->";
 const WITNESS: &str = "Tested against:";
 
 #[test]

@@ -1,6 +1,6 @@
 //! Generates the CRDs from the typed specs and the provider registry. Only tests compile this module.
 //!
-//! `COFFER_UPDATE=1 cargo test -p coffer-operator --lib crd` writes `deploy/crds` and the embedded copy.
+//! `cargo xtask generate` writes `deploy/crds` and the embedded copy.
 
 mod structural;
 

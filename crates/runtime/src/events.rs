@@ -79,6 +79,10 @@ pub struct Recorder {
     wake: mpsc::Sender<()>,
 }
 
+// It was released with these traits. A panic can lose an event, but leaves the backlog usable.
+impl std::panic::UnwindSafe for Recorder {}
+impl std::panic::RefUnwindSafe for Recorder {}
+
 /// Writes what recorders take.
 pub struct Writer {
     pending: Arc<Pending>,

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Context as _;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use self::inline::Crates;
 use crate::control_plane::{program, target_directory};
@@ -171,7 +171,34 @@ impl Library {
         Some(Self {
             package: package["name"].as_str()?.to_owned(),
             name: target["name"].as_str()?.to_owned(),
-            features: package["features"].as_object()?.keys().cloned().collect(),
+            features: features(package["features"].as_object()?),
         })
+    }
+}
+
+/// The names of the features, and `default/NAME` for each one that is enabled by default.
+fn features(table: &Map<String, Value>) -> BTreeSet<String> {
+    let mut features: BTreeSet<String> = table.keys().cloned().collect();
+    let mut enabled = vec!["default"];
+    while let Some(name) = enabled.pop() {
+        let members =
+            table.get(name).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
+        // A feature of a third-party dependency is no part of the API.
+        let own = members.filter(|member| table.contains_key(*member) || member.starts_with("coffer-"));
+        enabled.extend(own.filter(|member| features.insert(format!("default/{member}"))));
+    }
+    features
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_feature_that_is_enabled_by_default_is_part_of_the_api() {
+        let table =
+            serde_json::json!({"default": ["all"], "all": ["vault", "dep:xml"], "vault": [], "rare": []});
+        let expected = ["all", "default", "default/all", "default/vault", "rare", "vault"];
+        assert_eq!(Vec::from_iter(features(table.as_object().unwrap())), expected);
     }
 }

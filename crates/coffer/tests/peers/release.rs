@@ -134,6 +134,7 @@ fn contains(new: &Value, old: &Value) -> bool {
 
 #[test]
 fn released_commands_and_flags_still_exist() {
+    let completed = std::cell::Cell::new(0);
     each_release(|release, recorded| {
         let mut count = 0;
         for (command, help) in &recorded.help {
@@ -151,8 +152,11 @@ fn released_commands_and_flags_still_exist() {
         }
         assert!(200 < count, "only {count} flags and values");
         let completion = release.run("completion fish").stdout;
-        assert_kept("completion", &completed_flags(&recorded.completion), &completed_flags(&completion));
+        let released = completed_flags(&recorded.completion);
+        assert_kept("completion", &released, &completed_flags(&completion));
+        completed.set(completed.get() + released.len());
     });
+    assert!(500 < completed.get(), "only {} flags in the recorded completions", completed.get());
 }
 
 /// Each flag of a help page, and its short form, arity, default and possible values.

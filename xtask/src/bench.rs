@@ -86,7 +86,7 @@ pub(crate) fn operator(sizes: &[NonZeroU32]) -> anyhow::Result<()> {
 
 /// The executable in [`BINARY`], or else the one that is packaged.
 pub(crate) fn binary() -> anyhow::Result<PathBuf> {
-    if std::env::var_os(BINARY).is_some() { coffer() } else { dist::build() }
+    if std::env::var_os(BINARY).is_some() { coffer() } else { dist::build_with(&[]) }
 }
 
 /// Runs a benchmark that only starts and observes processes, and so needs no optimized build itself.
@@ -110,7 +110,7 @@ fn measure_with(name: &str, sizes: &[NonZeroU32]) -> anyhow::Result<()> {
             "--package",
             "coffer",
             "--features",
-            &format!("{},peers", dist::FEATURES),
+            "peers",
             "--bench",
             name,
             "--",

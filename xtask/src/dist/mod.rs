@@ -51,17 +51,14 @@ pub(crate) fn task(arguments: Arguments) -> anyhow::Result<()> {
     }
 }
 
-/// Builds the binary that is packaged and benchmarked.
+/// Builds the binary that is packaged.
 pub(crate) fn build() -> anyhow::Result<PathBuf> {
-    run(cargo().args([
-        "build",
-        "--locked",
-        "--profile=release",
-        "--package",
-        "coffer",
-        "--features",
-        FEATURES,
-    ]))?;
+    build_with(&["--features", FEATURES])
+}
+
+/// Builds the optimized binary. Without `flags`, it is the one that `cargo install` gives.
+pub(crate) fn build_with(flags: &[&str]) -> anyhow::Result<PathBuf> {
+    run(cargo().args(["build", "--locked", "--profile=release", "--package", "coffer"]).args(flags))?;
     Ok(target_directory()?.join("release/coffer"))
 }
 

@@ -70,6 +70,27 @@ impl Attempt<'_> {
         Ok(())
     }
 
+    /// Gives up the values that were held back in a store that is being deleted, because their records would keep
+    /// it. Nothing is pushed or deleted.
+    pub(super) async fn release_deleted_stores(&mut self) -> Result<(), String> {
+        let survey = &self.survey;
+        let is_deleting = |store: &str| {
+            survey.view.store(&survey.key_of(store)).is_some_and(|it| it.deleting && survey.view.is_ours(&it))
+        };
+        let is_held = |record: &&Record| survey.object.seeds() && record.stale && is_deleting(&record.store);
+        let held: Vec<Record> = survey.ledger.records().filter(is_held).cloned().collect();
+        if held.is_empty() {
+            return Ok(());
+        }
+        self.leave(&held).await?;
+        for record in &held {
+            let message = format!("did not delete {}: {}", record.describe(), Reason::OnlyCopy);
+            self.controller.event(&self.survey.object.meta, Severity::Warning, LEFT, &message);
+            self.survey.ledger.remove(record);
+        }
+        self.save(json!({})).await.map_err(|error| format!("could not update the status: {error}"))
+    }
+
     pub(super) async fn retract(
         &mut self,
         stale: &[Record],

@@ -28,7 +28,6 @@ use super::ownership::Standing;
 use super::remote::STOPPING;
 use super::review::is_rival;
 use super::source::{self, GENERATOR_STATE_KEY};
-use super::survey::Survey;
 use super::sync::{Attempt, Finished, SOURCE_DELETED};
 use super::{PUSH_SECRETS, PushSecret, SYNCED_IF_NOT_EXISTS, interval};
 use crate::caches::SecretMeta;
@@ -350,13 +349,14 @@ impl Controller {
         let is_waiting = !interval.is_zero() && due != Some(Duration::ZERO);
         let search = if is_waiting { self.search(object, spec, started).await } else { None };
         let followed = self.followed.wait(&key, started).filter(|_| has_failed || !interval.is_zero());
-        let release =
-            self.holds_deleted_store(&attempt.survey).then_some(Duration::ZERO).filter(|_| !has_failed);
-        let wait = due.into_iter().chain(followed).chain(search).chain(release).min();
+        let wait = due.into_iter().chain(followed).chain(search).min();
         if wait != Some(Duration::ZERO) {
             // Any other outcome would reset the backoff of a failing push.
             if has_failed {
                 return Ok(Outcome::Retry);
+            }
+            if let Err(message) = attempt.release_deleted_stores().await {
+                return self.fail(&mut attempt, &message).await;
             }
             return Ok(wait.map_or(Outcome::Done, Outcome::After));
         }
@@ -415,13 +415,6 @@ impl Controller {
                 .get_versioned(&key)
                 .is_some_and(|(version, _)| version != input.version)
         })
-    }
-
-    /// Whether a value that was held back keeps a store from being deleted. Only a push gives up its record.
-    fn holds_deleted_store(&self, survey: &Survey<'_>) -> bool {
-        let is_deleting =
-            |store: &str| self.shared.store(&survey.key_of(store)).is_some_and(|it| it.deleting);
-        survey.object.seeds() && survey.object.ledger.records().any(|it| it.stale && is_deleting(&it.store))
     }
 
     async fn push_and_report(

@@ -141,12 +141,15 @@ async fn a_whole_entry_that_is_written_once_may_precede_a_property() {
 
 #[tokio::test]
 async fn a_held_value_does_not_keep_its_store_from_being_deleted() {
-    for interval in ["1h", "0s"] {
+    for (interval, has_source) in [("1h", true), ("0s", true), ("0s", false)] {
         let object = with(push_secret(&["a>k"]), "updatePolicy", json!("IfNotExists"));
         let test = seeded(with(object, "refreshInterval", json!(interval)), "all").await;
         test.store("next", json!({"backend": "next"}));
         test.backends.set("next/k", "", "copied");
         test.edit("p", "secretStoreRefs", json!([{"name": "next"}])).await;
+        if !has_source {
+            test.world.api.delete_object(SECRETS, "ns", "source");
+        }
         test.world.api.delete_object(STORES, "ns", "s");
         test.world.pass(seconds(60)).await;
         assert_eq!(test.world.api.get(STORES, "ns", "s"), None, "{interval}");

@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use coffer_model::eso::push_secret::{Entry, store_id};
 use coffer_model::eso::store::StoreKey;
 use coffer_providers::contract::{
-    Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Receipt, RemoteKey, RemoteRef,
-    SecretWriter, SecretsClient, SourceSecret,
+    Address, Destination, Found, Leftover, Provider, ProviderError, Push, PushRef, Receipt, RemoteKey,
+    RemoteRef, SecretWriter, SecretsClient, SourceSecret,
 };
+use coffer_providers::registry;
 use coffer_resolver::stores::Writable;
 use serde_json::Value as Json;
 use tokio_util::sync::CancellationToken;
@@ -32,7 +33,7 @@ pub(super) struct Remote {
     /// `KIND/NAME`.
     pub(super) id: String,
     name: String,
-    provider: &'static str,
+    provider: Arc<dyn Provider>,
     spec: Json,
     server: String,
     /// The backend of addresses for which the writer names none.
@@ -66,7 +67,7 @@ impl Remote {
         Ok(Self {
             id: store_id(key),
             name: key.name.clone(),
-            provider: provider.key(),
+            provider,
             spec,
             identity: format!("{key} {server}").trim_end().to_owned(),
             server,
@@ -164,10 +165,10 @@ impl Remote {
     /// Whether `entry` leads to a Kubernetes Secret with the namespace and name of `source`. A server's URL does
     /// not show whether it is this cluster.
     pub(super) fn is_named_as(&self, entry: &Entry, source: &SourceSecret) -> bool {
-        let provider = coffer_providers::registry::store(self.provider);
-        let target =
-            provider.and_then(|provider| provider.kubernetes_secret(&self.spec, &destination(entry)));
-        target.is_some_and(|(namespace, name)| namespace == source.namespace && name == source.name)
+        // A provider that wraps the built-in one of its key may not pass this rule on.
+        let providers = [self.provider.clone()].into_iter().chain(registry::store(self.provider.key()));
+        let mut targets = providers.filter_map(|it| it.kubernetes_secret(&self.spec, &destination(entry)));
+        targets.any(|(namespace, name)| namespace == source.namespace && name == source.name)
     }
 
     /// Fails if no further call may start.
@@ -194,7 +195,7 @@ impl Remote {
         if address.backend.is_empty() {
             address.backend.clone_from(&self.identity);
         }
-        Location { provider: self.provider.to_owned(), address }
+        Location { provider: self.provider.key().to_owned(), address }
     }
 }
 

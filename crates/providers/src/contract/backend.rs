@@ -16,6 +16,9 @@ use super::{
 };
 
 /// A kind of external store. Every backend is also a [`Provider`].
+///
+/// The rules for notifications, markers and the store check are looked up by key among the built-in providers, so
+/// those of another crate's backend have no effect.
 #[async_trait]
 pub trait StoreBackend: Send + Sync + 'static {
     /// The key in `spec.provider`.

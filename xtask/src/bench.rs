@@ -84,7 +84,7 @@ pub(crate) fn operator(sizes: &[NonZeroU32]) -> anyhow::Result<()> {
     measure_process("operator", sizes)
 }
 
-/// The executable in [`BINARY`], or else the one that is packaged.
+/// The executable in [`BINARY`], or else the one that `cargo install` gives.
 pub(crate) fn binary() -> anyhow::Result<PathBuf> {
     if std::env::var_os(BINARY).is_some() { coffer() } else { dist::build_with(&[]) }
 }

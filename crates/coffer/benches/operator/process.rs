@@ -65,7 +65,11 @@ impl Operator {
     fn reconciled(&self) -> usize {
         let metrics = request(&self.metrics_url, "GET", "/metrics", &[], "").map(|response| response.body);
         let is_series = |line: &&str| line.starts_with("externalsecret_sync_calls_total{");
-        metrics.unwrap_or_default().lines().filter(is_series).count()
+        let metrics = metrics.unwrap_or_default();
+        let has_failed =
+            |line: &&str| line.starts_with("externalsecret_sync_calls_error{") && !line.ends_with(" 0");
+        assert_eq!(metrics.lines().find(has_failed), None, "a reconcile failed");
+        metrics.lines().filter(is_series).count()
     }
 }
 

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use coffer_sim::peers::{Etcd, Output, Process, run, until};
 use regex::Regex;
@@ -134,7 +135,7 @@ fn contains(new: &Value, old: &Value) -> bool {
 
 #[test]
 fn released_commands_and_flags_still_exist() {
-    let completed = std::cell::Cell::new(0);
+    let completed = AtomicUsize::new(0);
     each_release(|release, recorded| {
         let mut count = 0;
         for (command, help) in &recorded.help {
@@ -154,9 +155,10 @@ fn released_commands_and_flags_still_exist() {
         let completion = release.run("completion fish").stdout;
         let released = completed_flags(&recorded.completion);
         assert_kept("completion", &released, &completed_flags(&completion));
-        completed.set(completed.get() + released.len());
+        completed.fetch_add(released.len(), Ordering::Relaxed);
     });
-    assert!(500 < completed.get(), "only {} flags in the recorded completions", completed.get());
+    let completed = completed.into_inner();
+    assert!(500 < completed, "only {completed} flags in the recorded completions");
 }
 
 /// Each flag of a help page, and its short form, arity, default and possible values.

@@ -55,7 +55,7 @@ use coffer_runtime::events;
 use coffer_runtime::lease::{Election, Ended};
 use coffer_runtime::metrics::Registry;
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, join, join_all};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -191,6 +191,7 @@ fn controllers(
 
     move |stop: CancellationToken| {
         let states = shared.clone();
+        let first_look = stop.clone().run_until_cancelled_owned(secrets.clone().first_look());
         let mut controllers = vec![
             (
                 "secretstore",
@@ -213,6 +214,6 @@ fn controllers(
         controllers.extend(leader_task.map(|task| ("leader", task(stop.clone()))));
         let probed =
             controllers.into_iter().map(|(name, controller)| shared.probes.task(name, &stop, controller));
-        join_all(probed).map(drop).boxed()
+        join(first_look, join_all(probed)).map(drop).boxed()
     }
 }

@@ -1,13 +1,15 @@
-//! Current reads of objects that the operator's role may list, but not get.
+//! Lists that bypass the caches.
 
 use coffer_model::Object;
-use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey, Resource, percent_encode};
+use coffer_model::secret::Secret;
+use coffer_runtime::api::{Api, ApiError, NAMESPACES, ObjectKey, Resource, SECRETS, percent_encode};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use serde::Deserialize;
 
 use crate::view::View;
 
 impl View {
-    /// Reads one object past the cache.
+    /// Reads one object that the operator's role may list, but not get.
     pub(crate) async fn look_up(
         &self,
         resource: &Resource,
@@ -32,5 +34,44 @@ impl View {
     pub(crate) async fn is_terminating(&self, namespace: &str) -> bool {
         let found = self.look_up(&NAMESPACES, &ObjectKey::new("", namespace)).await;
         found.ok().flatten().is_some_and(|found| found.metadata.deletion_timestamp.is_some())
+    }
+}
+
+/// The Secrets that a label selector matches, with their values.
+pub(crate) struct SecretPages {
+    path: String,
+    /// The query for the next page. `None` after the last one.
+    next: Option<String>,
+}
+
+impl SecretPages {
+    /// Each Secret may have 1 MiB.
+    const SIZE: usize = 10;
+
+    /// An empty `namespace` means all of them.
+    pub(crate) fn new(namespace: &str, selector: &str) -> Self {
+        let mut path = format!("{}?labelSelector=", SECRETS.path(namespace, "", ""));
+        percent_encode(selector, &mut path);
+        Self { path, next: Some(String::new()) }
+    }
+
+    pub(crate) async fn next(&mut self, api: &Api) -> Result<Option<Vec<Secret>>, ApiError> {
+        #[derive(Deserialize)]
+        struct List {
+            #[serde(default)]
+            metadata: ListMeta,
+            items: Vec<Secret>,
+        }
+        let Some(next) = self.next.take() else { return Ok(None) };
+        let request =
+            http::Request::get(format!("{}&limit={}{next}", self.path, Self::SIZE)).body(Vec::new());
+        let list: List =
+            api.request(request.map_err(|error| ApiError::unreachable(error.to_string()))?).await?;
+        self.next = list.metadata.continue_.filter(|token| !token.is_empty()).map(|token| {
+            let mut query = "&continue=".to_owned();
+            percent_encode(&token, &mut query);
+            query
+        });
+        Ok(Some(list.items))
     }
 }

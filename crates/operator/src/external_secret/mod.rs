@@ -2,6 +2,7 @@
 
 pub(crate) mod controller;
 pub(crate) mod delete;
+mod first_look;
 pub(crate) mod generic;
 mod idle;
 pub(crate) mod machine;

@@ -48,21 +48,26 @@ impl Controller {
             return Ok(seen.intact);
         }
         let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &key).await? else { return Ok(false) };
-        let own = self.remember(object, |memory| memory.own.clone());
-        let intact = target::is_intact(object, spec, &secret, own.as_ref());
+        Ok(self.examine(object, spec, &secret))
+    }
+
+    /// Whether `secret` is intact. The result is remembered for this version of it.
+    pub(super) fn examine(&self, object: &ExternalSecret, spec: &Spec, secret: &Secret) -> bool {
+        let (key, own) = (object.target(), self.remember(object, |memory| memory.own.clone()));
+        let intact = target::is_intact(object, spec, secret, own.as_ref());
         let found = (intact
             && own.is_none()
             && (provenance::is_needed(spec) || spec.target.creation == CreationPolicy::Owner))
-            .then(|| target::Own::found(object, &secret));
+            .then(|| target::Own::found(object, secret));
         self.remember(object, |memory| {
             memory.saw(&key, secret.resource_version(), intact, None);
-            memory.saw_provenance(object, &secret);
-            memory.is_awaited = release::is_awaited(object, &secret);
+            memory.saw_provenance(object, secret);
+            memory.is_awaited = release::is_awaited(object, secret);
             if let Some(found) = found {
                 memory.own = found;
             }
         });
-        Ok(intact)
+        intact
     }
 
     /// Applies the creation and deletion policies.

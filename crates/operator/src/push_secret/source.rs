@@ -11,22 +11,18 @@ use coffer_model::secret::Secret;
 use coffer_providers::budget::{self, Budget};
 use coffer_providers::contract::SourceSecret;
 use coffer_resolver::render::{TemplateSources, render_template};
-use coffer_runtime::api::{ApiError, ObjectKey, SECRETS, percent_encode};
+use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_runtime::informer;
 use coffer_template::{Engine, Limit, Meter};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kube::api::ListParams;
-use serde::Deserialize;
 
 use crate::generator::{self, Run};
+use crate::lookup::SecretPages;
 use crate::object::Meta;
 use crate::view::View;
 use crate::wire;
 
 pub(super) const GENERATOR_STATE_KEY: &str = "__pushsecret";
-/// Secrets per list response, each of up to 1 MiB.
-const PAGE_SIZE: usize = 10;
-
 /// The resource versions of Secrets, by name.
 pub(super) type Versions = HashMap<String, String>;
 
@@ -97,28 +93,14 @@ async fn list(
     selector: &Selector,
     versions: &mut Versions,
 ) -> Result<Vec<SourceSecret>, String> {
-    #[derive(Deserialize)]
-    struct List {
-        #[serde(default)]
-        metadata: ListMeta,
-        items: Vec<Secret>,
-    }
-    let mut path = SECRETS.path(namespace, "", "") + "?labelSelector=";
-    percent_encode(&selector.valid()?.to_string(), &mut path);
-    let (mut sources, mut next) = (Vec::new(), String::new());
-    loop {
-        let request = http::Request::get(format!("{path}&limit={PAGE_SIZE}{next}")).body(Vec::new());
-        let request = request.map_err(|error| error.to_string())?;
-        let list: List = view.api.request(request).await.map_err(|error| error.to_string())?;
-        for secret in list.items {
+    let mut pages = SecretPages::new(namespace, &selector.valid()?.to_string());
+    let mut sources = Vec::new();
+    while let Some(page) = pages.next(&view.api).await.map_err(|error| error.to_string())? {
+        for secret in page {
             sources.push(hold(secret, versions).await?);
         }
-        let Some(token) = list.metadata.continue_.filter(|token| !token.is_empty()) else {
-            return Ok(sources);
-        };
-        next = "&continue=".to_owned();
-        percent_encode(&token, &mut next);
     }
+    Ok(sources)
 }
 
 /// The names of the Secrets that `selector` matches. It reads no value.

@@ -1,8 +1,10 @@
-//! A start without the definitions (O35).
+//! A start without the definitions (O35), and a restart with many Secrets.
 
 use serde_json::json;
 
-use crate::world::{CLUSTER_STORES, ES, STORES, World, external_secret, seconds, shown};
+use crate::world::{
+    CLUSTER_STORES, ES, SECRETS, STORES, World, encode, external_secret, generated, seconds, shown,
+};
 
 #[tokio::test]
 async fn o35_definitions_that_are_absent_at_start_are_waited_for() {
@@ -25,5 +27,38 @@ async fn o35_definitions_that_are_absent_at_start_are_waited_for() {
     world.pass(seconds(31)).await;
     assert!(operator.synced.is_cancelled(), "healthy after they were applied");
     assert_eq!(shown(world.secret("es")), "k=v");
+    operator.end().await;
+}
+
+/// 100 synced ExternalSecrets and one with a password, and no operator.
+async fn stopped() -> World {
+    let world = World::new();
+    world.store("s", json!({}));
+    world.remote.set("k", "v");
+    for index in 0..100 {
+        world.api.put(ES, "ns", &format!("es-{index}"), external_secret("s", "1h", &["k=k"]));
+    }
+    world.api.put("passwords", "ns", "p", json!({"spec": {"length": 24}}));
+    world.api.put(ES, "ns", "password", generated("Password", "p", "0s"));
+    world.start("first", |_| {}).await.end().await;
+    world.api.take();
+    world
+}
+
+#[tokio::test]
+async fn a_restart_checks_the_secrets_with_lists_and_repairs_those_that_changed() {
+    let world = stopped().await;
+    let password = world.secret("password").unwrap();
+    world.api.edit(SECRETS, "ns", "es-1", |secret| secret["data"]["k"] = encode("edited").into());
+    world.api.delete_object(SECRETS, "ns", "es-2");
+    let operator = world.start("second", |_| {}).await;
+    let requests = world.api.take().into_iter().filter(|seen| seen.place.0 == SECRETS).count();
+    assert!(requests < 25, "{requests} requests for 101 Secrets");
+    assert_eq!([shown(world.secret("es-1")), shown(world.secret("es-2"))], ["k=v", "k=v"]);
+    assert_eq!(world.secret("password"), Some(password));
+
+    world.remote.set("k", "new");
+    world.pass(seconds(3601)).await;
+    assert!((0..100).all(|index| shown(world.secret(&format!("es-{index}"))) == "k=new"));
     operator.end().await;
 }

@@ -1,0 +1,98 @@
+//! After a start, checks the Secrets of the synced ExternalSecrets with lists instead of one request each.
+//!
+//! This only saves requests. A Secret that no list returned in its current version is read as at any other time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_model::annotations::MANAGED_LABEL;
+use coffer_model::secret::Secret;
+use coffer_resolver::spec::{ExternalSecret, Spec};
+use coffer_runtime::api::{ApiError, ObjectKey};
+use coffer_runtime::queue::Urgency;
+
+use super::controller::Controller;
+use super::triggers::Link;
+use crate::lookup::SecretPages;
+
+/// With fewer ExternalSecrets, the lists could cost more than they save, because they include those of others.
+const WORTHWHILE: usize = 50;
+/// How long the synced ExternalSecrets wait for the lists. New, failing and deleted ones never wait.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Controller {
+    /// Call this before the queue runs. The result lists the Secrets, and then resumes the objects that waited.
+    pub(crate) fn first_look(self: Arc<Self>) -> impl Future<Output = ()> + Send {
+        let objects = self.shared.caches.external_secrets.select("", |_, it| self.settled(it).map(drop));
+        let is_worthwhile = WORTHWHILE <= objects.len();
+        *self.deferred.lock() = is_worthwhile.then(Vec::new);
+        async move {
+            // On a Standby, what the lists return would be outdated by the time of a failover.
+            if !is_worthwhile || self.shared.idle.subscribe().wait_for(|idle| !idle).await.is_err() {
+                return;
+            }
+            tokio::select! {
+                listed = self.list_targets() => {
+                    if let Err(error) = listed {
+                        tracing::debug!(%error, "cannot list the targets, so each is read by itself");
+                    }
+                }
+                () = self.shared.clock.sleep(TIMEOUT) => {}
+            }
+            let deferred = self.deferred.lock().take().unwrap_or_default();
+            for key in deferred {
+                let lane = self.shared.caches.external_secrets.get(&key).map(|object| object.lane());
+                self.queue.add(key, lane.unwrap_or_default(), Urgency::Periodic);
+            }
+        }
+    }
+
+    /// Whether the reconcile of `key` waits for the lists. If so, it is queued again after them.
+    pub(super) fn defer(&self, key: &ObjectKey) -> bool {
+        if self.deferred.lock().is_none() {
+            return false;
+        }
+        let waits = self.shared.caches.external_secrets.get(key).is_some_and(|object| {
+            self.settled(&object).is_some() && self.remember(&object, |memory| memory.secret.is_none())
+        });
+        waits && self.deferred.lock().as_mut().map(|deferred| deferred.push(key.clone())).is_some()
+    }
+
+    /// The spec of `object`, if its next reconcile probably only checks that its Secret is intact.
+    fn settled<'a>(&self, object: &'a ExternalSecret) -> Option<&'a Spec> {
+        let spec = object.spec.as_deref().ok()?;
+        let is_synced = object.status.ready() == "True"
+            && object.status.synced_generation() == Some(object.generation)
+            && !object.deleting;
+        let is_checked = spec.target.manifest.is_none() && spec.target.creation.repairs_drift();
+        (is_synced && is_checked && self.shared.manages(object)).then_some(spec)
+    }
+
+    async fn list_targets(&self) -> Result<(), ApiError> {
+        let mut pages = SecretPages::new(&self.watches.namespace, &format!("{MANAGED_LABEL}=true"));
+        while let Some(page) = pages.next(&self.shared.api).await? {
+            page.iter().for_each(|secret| self.inspect(secret));
+        }
+        Ok(())
+    }
+
+    fn inspect(&self, secret: &Secret) {
+        let (Some(namespace), Some(name)) = (&secret.metadata.namespace, &secret.metadata.name) else {
+            return;
+        };
+        let key = ObjectKey::new(namespace, name);
+        let watched = self.shared.caches.secrets.get_versioned(&key);
+        if watched.is_none_or(|(version, _)| version != secret.resource_version()) {
+            return;
+        }
+        let writers = self.indexes.lock().get(namespace, &Link::Secret(name));
+        for object in writers.iter().filter_map(|writer| self.shared.caches.external_secrets.get(writer)) {
+            // One that has been reconciled knows at least as much.
+            let is_unknown =
+                self.remember(&object, |memory| memory.secret.is_none() && memory.attempted.is_none());
+            if let Some(spec) = self.settled(&object).filter(|_| is_unknown && object.target() == key) {
+                self.examine(&object, spec, secret);
+            }
+        }
+    }
+}

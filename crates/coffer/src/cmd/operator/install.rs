@@ -5,6 +5,7 @@ use std::time::Duration;
 use coffer_operator::crd;
 use coffer_types::time::Clock;
 use kube::{Client, Error};
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value as Json, json};
 
 use crate::client;
@@ -26,23 +27,26 @@ pub(crate) enum Old {
 /// Creates the missing CRDs, updates those that differ, and waits until all are served.
 pub(crate) async fn install(client: &Client, url: &str, clock: &dyn Clock, old: Old) -> Result<(), Failure> {
     let crds = if old == Old::Served { crd::all_serving_v1beta1() } else { crd::all() };
-    let failed = |crd, error| match error {
+    let failed = |name: &str, error| match error {
         Error::Api(status) => {
-            let name = field(crd, "/metadata/name");
             let failure = Failure::problem(format!("cannot install the CRD {name}: {}", status.message));
             if status.code == 403 { failure.next(client::CHECK_PERMISSIONS) } else { failure }
         }
         other => client::unreachable(url, &other),
     };
-    let writes =
-        crds.iter().map(|crd| async move { write(client, crd).await.map_err(|error| failed(crd, error)) });
-    futures::future::try_join_all(writes).await?;
+    // One at a time: a CRD is large when decoded, and in `coffer up` the server's copies are in this process too.
+    let mut written = Vec::new();
+    for crd in crds {
+        let names = Names::of(&crd);
+        write(client, &crd).await.map_err(|error| failed(&names.crd, error))?;
+        written.push(names);
+    }
     let deadline = clock.monotonic() + SERVING_TIMEOUT;
-    // One at a time: polling for all at once slows the server that is preparing them.
-    for crd in crds.iter() {
-        while !is_served(client, crd).await.map_err(|error| failed(crd, error))? {
+    // Polling for all at once would slow the server that is preparing them.
+    for names in &written {
+        let name = &names.crd;
+        while !is_served(client, names).await.map_err(|error| failed(name, error))? {
             if deadline < clock.monotonic() {
-                let name = field(crd, "/metadata/name");
                 return Err(Failure::timed_out(format!("the API server does not serve the CRD {name}"))
                     .next(format!("check its conditions: kubectl get crd {name} -o yaml")));
             }
@@ -52,9 +56,26 @@ pub(crate) async fn install(client: &Client, url: &str, clock: &dyn Clock, old: 
     Ok(())
 }
 
+/// What identifies a CRD and its resource.
+struct Names {
+    crd: String,
+    group_version: String,
+    plural: String,
+}
+
+impl Names {
+    fn of(crd: &Json) -> Self {
+        Self {
+            crd: field(crd, "/metadata/name").to_owned(),
+            group_version: format!("{}/{}", field(crd, "/spec/group"), field(crd, "/spec/versions/0/name")),
+            plural: field(crd, "/spec/names/plural").to_owned(),
+        }
+    }
+}
+
 async fn write(client: &Client, crd: &Json) -> Result<(), Error> {
     let path = format!("{CRDS}/{}", field(crd, "/metadata/name"));
-    match send(client, "GET", &path, None).await {
+    match send::<Json>(client, "GET", &path, None).await {
         Ok(installed)
             if ["versions", "names"].iter().all(|part| installed["spec"][part] == crd["spec"][part]) =>
         {
@@ -63,7 +84,8 @@ async fn write(client: &Client, crd: &Json) -> Result<(), Error> {
         Ok(_) => {}
         // Reading only saves work, so a role that may just create and patch is enough.
         Err(Error::Api(status)) if matches!(status.code, 403 | 404) => {
-            match send(client, "POST", &format!("{CRDS}?fieldManager=coffer"), Some(crd)).await {
+            match send::<IgnoredAny>(client, "POST", &format!("{CRDS}?fieldManager=coffer"), Some(crd)).await
+            {
                 Err(Error::Api(status)) if status.code == 409 => {}
                 created => return created.map(drop),
             }
@@ -71,23 +93,28 @@ async fn write(client: &Client, crd: &Json) -> Result<(), Error> {
         Err(error) => return Err(error),
     }
     let patch = json!({"spec": crd["spec"]});
-    send(client, "PATCH", &format!("{path}?fieldManager=coffer"), Some(&patch)).await.map(drop)
+    send::<IgnoredAny>(client, "PATCH", &format!("{path}?fieldManager=coffer"), Some(&patch)).await.map(drop)
 }
 
 /// Uses discovery, because listing would make the API server start a cache for every kind.
-async fn is_served(client: &Client, crd: &Json) -> Result<bool, Error> {
-    let path = format!("/apis/{}/{}", field(crd, "/spec/group"), field(crd, "/spec/versions/0/name"));
-    match send(client, "GET", &path, None).await {
+async fn is_served(client: &Client, names: &Names) -> Result<bool, Error> {
+    let path = format!("/apis/{}", names.group_version);
+    match send::<Json>(client, "GET", &path, None).await {
         Ok(discovery) => {
             let mut resources = discovery["resources"].as_array().into_iter().flatten();
-            Ok(resources.any(|resource| resource["name"] == crd["spec"]["names"]["plural"]))
+            Ok(resources.any(|resource| resource["name"] == names.plural))
         }
         Err(Error::Api(status)) if matches!(status.code, 404 | 429 | 503) => Ok(false),
         Err(error) => Err(error),
     }
 }
 
-async fn send(client: &Client, method: &str, path: &str, body: Option<&Json>) -> Result<Json, Error> {
+async fn send<T: DeserializeOwned>(
+    client: &Client,
+    method: &str,
+    path: &str,
+    body: Option<&Json>,
+) -> Result<T, Error> {
     let content_type = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
     let request = http::Request::builder().method(method).uri(path).header("content-type", content_type);
     let body = body.map(Json::to_string).unwrap_or_default();

@@ -62,3 +62,26 @@ async fn a_restart_checks_the_secrets_with_lists_and_repairs_those_that_changed(
     assert!((0..100).all(|index| shown(world.secret(&format!("es-{index}"))) == "k=new"));
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_list_that_hangs_delays_no_new_object_and_the_others_by_ten_seconds() {
+    let world = stopped().await;
+    world.api.delete_object(SECRETS, "ns", "es-2");
+    world.api.put(ES, "ns", "new", external_secret("s", "1h", &["k=k"]));
+    let inner = world.api.client("second");
+    let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
+        let inner = inner.clone();
+        async move {
+            if request.uri().query().is_some_and(|query| query.contains("managed")) {
+                std::future::pending::<()>().await;
+            }
+            inner.send(request).await
+        }
+    });
+    let operator =
+        world.start("second", |config| config.client = kube::Client::new(service, "default")).await;
+    assert_eq!((shown(world.secret("new")).as_str(), world.secret("es-2")), ("k=v", None));
+    world.pass(seconds(10)).await;
+    assert_eq!(shown(world.secret("es-2")), "k=v");
+    operator.end().await;
+}

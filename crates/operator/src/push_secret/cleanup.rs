@@ -77,7 +77,9 @@ impl Attempt<'_> {
         let is_deleting = |store: &str| {
             survey.view.store(&survey.key_of(store)).is_some_and(|it| it.deleting && survey.view.is_ours(&it))
         };
-        let is_held = |record: &&Record| survey.object.seeds() && record.stale && is_deleting(&record.store);
+        let is_held = |record: &&Record| {
+            record.stale && is_deleting(&record.store) && review::may_be_only_copy(survey, record)
+        };
         let held: Vec<Record> = survey.ledger.records().filter(is_held).cloned().collect();
         if held.is_empty() {
             return Ok(());

@@ -356,7 +356,9 @@ impl Controller {
                 return Ok(Outcome::Retry);
             }
             if let Err(message) = attempt.release_deleted_stores().await {
-                return self.fail(&mut attempt, &message).await;
+                // A failed condition would make the retry a push, which is not due.
+                tracing::warn!(push_secret = %key, detail = message, "cannot release a deleted store");
+                return Ok(Outcome::Retry);
             }
             return Ok(wait.map_or(Outcome::Done, Outcome::After));
         }

@@ -140,12 +140,7 @@ impl<'a> Review<'a> {
         if unwanted.predates() && !survey.object.adopts() {
             return Ok(Verdict::Leave(Reason::Predates));
         }
-        let is_occupied = |other: &Record| {
-            !other.stale
-                && other.standing == Standing::Skipped
-                && other.entry.route.secret_key == record.entry.route.secret_key
-        };
-        if survey.object.seeds() && survey.records().any(is_occupied) {
+        if may_be_only_copy(survey, record) {
             // A record would keep its store from being deleted.
             let stays = survey.view.store(&survey.key_of(&record.store)).is_some_and(|store| !store.deleting);
             return Ok(if stays {
@@ -234,6 +229,16 @@ async fn predict<T>(
 ) -> Result<T, String> {
     let result = budget.clone().scope(prediction).await;
     if budget.exceeded() == Some(Limit::Wait) { Err(Limit::Wait.into()) } else { result }
+}
+
+/// Whether `record` was written once, and its entry has moved to an address that had another value.
+pub(super) fn may_be_only_copy(survey: &Survey<'_>, record: &Record) -> bool {
+    let is_occupied = |other: &Record| {
+        !other.stale
+            && other.standing == Standing::Skipped
+            && other.entry.route.secret_key == record.entry.route.secret_key
+    };
+    survey.object.seeds() && survey.records().any(is_occupied)
 }
 
 /// The sources of a PushSecret that is being deleted, as far as the verdicts on `stale` depend on them.

@@ -1,7 +1,12 @@
 //! A value that a PushSecret writes only once is not deleted after someone else has replaced it.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use http::Method;
 use serde_json::{Value as Json, json};
 
+use crate::api;
 use crate::push_world::{Pushing, entries, push_secret};
 use crate::world::{SECRETS, STORES, seconds, with};
 use crate::writable::{Fault, Verb};
@@ -155,4 +160,41 @@ async fn a_held_value_does_not_keep_its_store_from_being_deleted() {
         assert_eq!(test.world.api.get(STORES, "ns", "s"), None, "{interval}");
         assert_eq!(test.backends.shown(), "main/k=1 next/k=copied");
     }
+}
+
+#[tokio::test]
+async fn a_release_that_fails_once_causes_no_push() {
+    let test = Pushing::new();
+    test.store("s", json!({"marker": true, "versions": "all"}));
+    test.store("next", json!({"backend": "next"}));
+    let rejects = Arc::new(AtomicBool::new(false));
+    let once = rejects.clone();
+    let interceptor = move |method: &Method, place: &api::Place, _: &mut Json| {
+        let is_status = *method == Method::PATCH && place.0 == "pushsecrets";
+        if is_status && once.swap(false, Ordering::SeqCst) {
+            api::Fault::Reject(500)
+        } else {
+            api::Fault::None
+        }
+    };
+    let (client, provider) = (
+        test.world.api.intercepted_client("operator", Arc::new(interceptor)),
+        test.backends.provider("memory"),
+    );
+    let _operator = test
+        .world
+        .start("operator", |config| (config.client, config.providers) = (client, vec![provider]))
+        .await;
+    let object = with(push_secret(&["a>k"]), "updatePolicy", json!("IfNotExists"));
+    test.apply("p", with(object, "refreshInterval", json!("0s"))).await;
+    test.backends.set("next/k", "", "copied");
+    test.edit("p", "secretStoreRefs", json!([{"name": "next"}])).await;
+    test.world.api.delete_object(SECRETS, "ns", "source");
+    test.world.settle().await;
+    rejects.store(true, Ordering::SeqCst);
+    test.world.api.delete_object(STORES, "ns", "s");
+    test.world.pass(seconds(600)).await;
+    assert!(!rejects.load(Ordering::SeqCst));
+    assert_eq!(test.world.api.get(STORES, "ns", "s"), None);
+    assert_eq!(test.backends.shown(), "main/k=1 next/k=copied");
 }

@@ -38,7 +38,7 @@ pub(crate) struct Controller {
     pub(super) memory: Mutex<HashMap<ObjectKey, Box<Memory>>>,
     pub(super) indexes: Mutex<Indexes>,
     /// While the Secrets are listed after a start, the objects that wait for that.
-    pub(super) deferred: Mutex<Option<Vec<ObjectKey>>>,
+    pub(super) deferred: Mutex<Option<Vec<(ObjectKey, Urgency)>>>,
 }
 
 /// What is known of an ExternalSecret beyond its object: saves reads and writes, never needed to be right.
@@ -130,7 +130,7 @@ impl Controller {
 
     /// One reconciliation.
     pub(crate) async fn reconcile(self: Arc<Self>, work: Work<ObjectKey>) -> Outcome {
-        if self.defer(&work.key) {
+        if self.defer(&work) {
             return Outcome::Done;
         }
         let started = self.shared.clock.monotonic();

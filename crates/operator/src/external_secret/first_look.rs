@@ -9,16 +9,19 @@ use coffer_model::annotations::MANAGED_LABEL;
 use coffer_model::secret::Secret;
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, ObjectKey};
-use coffer_runtime::queue::Urgency;
+use coffer_runtime::queue::Work;
 
 use super::controller::Controller;
+use super::takeover;
 use super::triggers::Link;
 use crate::lookup::SecretPages;
 
 /// With fewer ExternalSecrets, the lists could cost more than they save, because they include those of others.
 const WORTHWHILE: usize = 50;
-/// How long the synced ExternalSecrets wait for the lists. New, failing and deleted ones never wait.
+/// How long the synced ExternalSecrets wait for the lists. New, edited, failing and deleted ones never wait.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// For how many of its writers a listed Secret is checked. Each check hashes it.
+const WRITERS: usize = 4;
 
 impl Controller {
     /// Call this before the queue runs. The result lists the Secrets, and then resumes the objects that waited.
@@ -40,22 +43,24 @@ impl Controller {
                 () = self.shared.clock.sleep(TIMEOUT) => {}
             }
             let deferred = self.deferred.lock().take().unwrap_or_default();
-            for key in deferred {
+            for (key, urgency) in deferred {
                 let lane = self.shared.caches.external_secrets.get(&key).map(|object| object.lane());
-                self.queue.add(key, lane.unwrap_or_default(), Urgency::Periodic);
+                self.queue.add(key, lane.unwrap_or_default(), urgency);
             }
         }
     }
 
-    /// Whether the reconcile of `key` waits for the lists. If so, it is queued again after them.
-    pub(super) fn defer(&self, key: &ObjectKey) -> bool {
+    /// Whether `work` waits for the lists. If so, it is queued again after them.
+    pub(super) fn defer(&self, work: &Work<ObjectKey>) -> bool {
         if self.deferred.lock().is_none() {
             return false;
         }
-        let waits = self.shared.caches.external_secrets.get(key).is_some_and(|object| {
-            self.settled(&object).is_some() && self.remember(&object, |memory| memory.secret.is_none())
+        let waits = self.shared.caches.external_secrets.get(&work.key).is_some_and(|object| {
+            self.settled(&object).is_some()
+                && object.status.synced == object.current()
+                && self.remember(&object, |memory| memory.secret.is_none())
         });
-        waits && self.deferred.lock().as_mut().map(|deferred| deferred.push(key.clone())).is_some()
+        waits && self.deferred.lock().as_mut().map(|all| all.push((work.key.clone(), work.urgency))).is_some()
     }
 
     /// The spec of `object`, if its next reconcile probably only checks that its Secret is intact.
@@ -65,13 +70,19 @@ impl Controller {
             && object.status.synced_generation() == Some(object.generation)
             && !object.deleting;
         let is_checked = spec.target.manifest.is_none() && spec.target.creation.repairs_drift();
-        (is_synced && is_checked && self.shared.manages(object)).then_some(spec)
+        // The first reconcile also protects lasting values for a successor, and notes the sources of a template.
+        let has_duties = takeover::has_only_copy(object, None) || spec.followed_template().is_some();
+        (is_synced && is_checked && !has_duties && self.shared.manages(object)).then_some(spec)
     }
 
     async fn list_targets(&self) -> Result<(), ApiError> {
         let mut pages = SecretPages::new(&self.watches.namespace, &format!("{MANAGED_LABEL}=true"));
         while let Some(page) = pages.next(&self.shared.api).await? {
-            page.iter().for_each(|secret| self.inspect(secret));
+            for secret in &page {
+                self.inspect(secret);
+                // Hashing a large Secret takes milliseconds, and this task also renews the Lease.
+                tokio::task::yield_now().await;
+            }
         }
         Ok(())
     }
@@ -86,7 +97,9 @@ impl Controller {
             return;
         }
         let writers = self.indexes.lock().get(namespace, &Link::Secret(name));
-        for object in writers.iter().filter_map(|writer| self.shared.caches.external_secrets.get(writer)) {
+        for object in
+            writers.iter().take(WRITERS).filter_map(|writer| self.shared.caches.external_secrets.get(writer))
+        {
             // One that has been reconciled knows at least as much.
             let is_unknown =
                 self.remember(&object, |memory| memory.secret.is_none() && memory.attempted.is_none());

@@ -64,10 +64,12 @@ async fn a_restart_checks_the_secrets_with_lists_and_repairs_those_that_changed(
 }
 
 #[tokio::test]
-async fn a_list_that_hangs_delays_no_new_object_and_the_others_by_ten_seconds() {
+async fn a_list_that_hangs_delays_no_new_or_edited_object_and_the_others_by_ten_seconds() {
     let world = stopped().await;
     world.api.delete_object(SECRETS, "ns", "es-2");
     world.api.put(ES, "ns", "new", external_secret("s", "1h", &["k=k"]));
+    world.remote.set("k", "rotated");
+    world.api.edit(ES, "ns", "es-3", |object| object["metadata"]["annotations"]["force-sync"] = "1".into());
     let inner = world.api.client("second");
     let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
         let inner = inner.clone();
@@ -80,8 +82,9 @@ async fn a_list_that_hangs_delays_no_new_object_and_the_others_by_ten_seconds() 
     });
     let operator =
         world.start("second", |config| config.client = kube::Client::new(service, "default")).await;
-    assert_eq!((shown(world.secret("new")).as_str(), world.secret("es-2")), ("k=v", None));
+    assert_eq!((shown(world.secret("new")).as_str(), world.secret("es-2")), ("k=rotated", None));
+    assert_eq!(shown(world.secret("es-3")), "k=rotated");
     world.pass(seconds(10)).await;
-    assert_eq!(shown(world.secret("es-2")), "k=v");
+    assert_eq!(shown(world.secret("es-2")), "k=rotated");
     operator.end().await;
 }

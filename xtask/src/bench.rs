@@ -16,7 +16,7 @@ use crate::peers::{cache, cargo, install, install_eso, run};
 /// How long the demo may take until its first file.
 const FIRST_FILE: Duration = Duration::from_secs(5);
 /// How much memory the demo may have used at most, in kB of 1,024 bytes.
-const DEMO_MEMORY: u64 = 60 * 1_000_000 / 1024;
+const DEMO_MEMORY: u64 = 55 * 1024;
 /// How long a quick build from nothing may take, on 2 cores that do nothing else.
 const COLD_BUILD: Duration = Duration::from_secs(6 * 60);
 
@@ -151,7 +151,7 @@ pub(crate) fn demo() -> anyhow::Result<()> {
     let first_file = first_file.context("the demo told of no file")?;
     let highest = highest.context("the demo's memory could not be read")?;
     println!("first file   {:>6.2} s    limit {} s", first_file.as_secs_f64(), FIRST_FILE.as_secs());
-    println!("VmHWM        {:>6.1} MB   limit 60 MB", highest as f64 * 1024.0 / 1e6);
+    println!("VmHWM        {:>6.1} MiB  limit {} MiB", highest as f64 / 1024.0, DEMO_MEMORY / 1024);
     anyhow::ensure!(first_file <= FIRST_FILE, "the first file came too late");
     anyhow::ensure!(highest <= DEMO_MEMORY, "the demo used too much memory");
     Ok(())

@@ -158,8 +158,8 @@ impl Controller {
         let Some(store) = &change.new else { return };
         self.queue.add(Task::StoreFinalizer(store.key.clone()), Vec::new(), Urgency::Fresh);
         let is_same = |old: &Arc<Store>| {
-            (old.generation, &old.labels, old.is_ready())
-                == (store.generation, &store.labels, store.is_ready())
+            (old.generation, old.deleting, &old.labels, old.is_ready())
+                == (store.generation, store.deleting, &store.labels, store.is_ready())
         };
         if !change.old.as_ref().is_some_and(is_same) {
             self.users_of(store).iter().for_each(|object| self.enqueue(object));

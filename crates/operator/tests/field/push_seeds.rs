@@ -150,6 +150,7 @@ async fn a_held_value_does_not_keep_its_store_from_being_deleted() {
         let object = with(push_secret(&["a>k"]), "updatePolicy", json!("IfNotExists"));
         let test = seeded(with(object, "refreshInterval", json!(interval)), "all").await;
         test.store("next", json!({"backend": "next"}));
+        test.world.settle().await;
         test.backends.set("next/k", "", "copied");
         test.edit("p", "secretStoreRefs", json!([{"name": "next"}])).await;
         if !has_source {

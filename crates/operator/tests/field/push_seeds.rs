@@ -144,6 +144,18 @@ async fn a_whole_entry_that_is_written_once_may_precede_a_property() {
     test.expect_message("p", "synced successfully");
 }
 
+/// Moves the entry of `p` from the store `s` to `next`, so that its value in `s` is held back.
+async fn move_to_an_occupied_address(test: &Pushing) {
+    test.backends.set("next/taken", "", "copied");
+    test.world.api.edit("pushsecrets", "ns", "p", |object| {
+        object["spec"]["secretStoreRefs"] = json!([{"name": "next"}]);
+        object["spec"]["data"] = entries(&["a>taken"]);
+    });
+    test.world.settle().await;
+    test.expect_event("p", "it may be the only copy");
+    assert_ne!(test.world.api.get(STORES, "ns", "s").unwrap()["metadata"]["finalizers"], json!([]));
+}
+
 #[tokio::test]
 async fn a_held_value_does_not_keep_its_store_from_being_deleted() {
     for (interval, has_source) in [("1h", true), ("0s", true), ("0s", false)] {
@@ -151,15 +163,14 @@ async fn a_held_value_does_not_keep_its_store_from_being_deleted() {
         let test = seeded(with(object, "refreshInterval", json!(interval)), "all").await;
         test.store("next", json!({"backend": "next"}));
         test.world.settle().await;
-        test.backends.set("next/k", "", "copied");
-        test.edit("p", "secretStoreRefs", json!([{"name": "next"}])).await;
+        move_to_an_occupied_address(&test).await;
         if !has_source {
             test.world.api.delete_object(SECRETS, "ns", "source");
         }
         test.world.api.delete_object(STORES, "ns", "s");
         test.world.pass(seconds(60)).await;
         assert_eq!(test.world.api.get(STORES, "ns", "s"), None, "{interval}");
-        assert_eq!(test.backends.shown(), "main/k=1 next/k=copied");
+        assert_eq!(test.backends.shown(), "main/k=1 next/taken=copied");
     }
 }
 
@@ -188,8 +199,7 @@ async fn a_release_that_fails_once_causes_no_push() {
         .await;
     let object = with(push_secret(&["a>k"]), "updatePolicy", json!("IfNotExists"));
     test.apply("p", with(object, "refreshInterval", json!("0s"))).await;
-    test.backends.set("next/k", "", "copied");
-    test.edit("p", "secretStoreRefs", json!([{"name": "next"}])).await;
+    move_to_an_occupied_address(&test).await;
     test.world.api.delete_object(SECRETS, "ns", "source");
     test.world.settle().await;
     rejects.store(true, Ordering::SeqCst);
@@ -197,5 +207,5 @@ async fn a_release_that_fails_once_causes_no_push() {
     test.world.pass(seconds(600)).await;
     assert!(!rejects.load(Ordering::SeqCst));
     assert_eq!(test.world.api.get(STORES, "ns", "s"), None);
-    assert_eq!(test.backends.shown(), "main/k=1 next/k=copied");
+    assert_eq!(test.backends.shown(), "main/k=1 next/taken=copied");
 }

@@ -73,7 +73,7 @@ impl Converter {
         mut objects: Vec<Value>,
         api_version: &str,
     ) -> Result<Vec<Value>, Status> {
-        if !self.schemas.trees.contains_key(api_version) {
+        if !self.schemas.contains(api_version) {
             let why = format!("request to convert CR to an invalid group/version: {api_version}");
             return Err(Status::plain(why));
         }

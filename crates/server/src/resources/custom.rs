@@ -51,7 +51,8 @@ pub(crate) struct CustomResources {
     server: Arc<Server>,
     storage: Arc<Storage>,
     objects: Arc<dyn Objects>,
-    definitions: BTreeMap<String, Value>,
+    /// Definitions that changed or could not be served. The others are not kept, because their schemas are large.
+    pending: BTreeMap<String, Value>,
     served: BTreeMap<String, Vec<Arc<Resource>>>,
     opened: BTreeMap<String, Opened>,
 }
@@ -74,7 +75,7 @@ impl CustomResources {
             server,
             storage,
             objects,
-            definitions: BTreeMap::new(),
+            pending: BTreeMap::new(),
             served: BTreeMap::new(),
             opened: BTreeMap::new(),
         };
@@ -91,14 +92,16 @@ impl CustomResources {
             let Some(change) = change else { return };
             match change {
                 Change::Reset(objects) => {
-                    self.definitions =
+                    self.pending =
                         objects.into_iter().map(|object| (object.name().to_owned(), object)).collect();
+                    self.served.retain(|name, _| self.pending.contains_key(name));
                 }
                 Change::Applied(object) => {
-                    self.definitions.insert(object.name().to_owned(), *object);
+                    self.pending.insert(object.name().to_owned(), *object);
                 }
                 Change::Deleted(object) => {
-                    self.definitions.remove(object.name());
+                    self.pending.remove(object.name());
+                    self.served.remove(object.name());
                 }
             }
             self.publish();
@@ -107,42 +110,28 @@ impl CustomResources {
 
     /// Serves what is established, and nothing else.
     fn publish(&mut self) {
-        let mut served = BTreeMap::new();
-        let definitions = std::mem::take(&mut self.definitions);
-        for (name, definition) in &definitions {
-            if !is_established(definition) {
+        for (name, definition) in std::mem::take(&mut self.pending) {
+            let current = self.served.remove(&name).filter(|resources| {
+                resources.first().is_some_and(|one| one.definition_version == definition.resource_version())
+            });
+            if !is_established(&definition) {
                 continue;
             }
-            let unchanged = self
-                .served
-                .get(name)
-                .filter(|resources| {
-                    resources
-                        .first()
-                        .is_some_and(|one| one.definition_version == definition.resource_version())
-                })
-                .cloned();
-            match unchanged {
-                Some(resources) => {
-                    served.insert(name.clone(), resources);
+            match current.map_or_else(|| self.resources(&definition), Ok) {
+                Ok(resources) => drop(self.served.insert(name, resources)),
+                Err(error) => {
+                    tracing::warn!(name, %error, "custom resource cannot be served");
+                    self.pending.insert(name, definition);
                 }
-                None => match self.resources(definition) {
-                    Ok(resources) => {
-                        served.insert(name.clone(), resources);
-                    }
-                    Err(error) => tracing::warn!(name, %error, "custom resource cannot be served"),
-                },
             }
         }
-        self.definitions = definitions;
         self.opened.retain(|name, opened| {
-            let stays = served.contains_key(name);
+            let stays = self.served.contains_key(name);
             if !stays {
                 self.storage.close(&opened.group, &opened.plural);
             }
             stays
         });
-        self.served = served;
         let all = self.served.values().flatten().cloned().collect();
         self.server.resources.set_custom(all, self.groups());
     }
@@ -196,13 +185,10 @@ impl CustomResources {
             .find(|version| version.get("storage").and_then(Value::as_bool) == Some(true))
             .map(|version| version.str_at(&["name"]).to_owned())
             .ok_or("no version is stored")?;
-        let schemas: BTreeMap<String, Option<Value>> = versions
-            .iter()
-            .map(|version| {
-                let api_version = coffer_types::meta::api_version(&group, version.str_at(&["name"]));
-                (api_version, version.at(&["schema", "openAPIV3Schema"]).cloned())
-            })
-            .collect();
+        let schemas = versions.iter().map(|version| {
+            let api_version = coffer_types::meta::api_version(&group, version.str_at(&["name"]));
+            (api_version, version.at(&["schema", "openAPIV3Schema"]))
+        });
         let schemas = Arc::new(Schemas::new(schemas));
         let services = Arc::new(Services(Arc::clone(&self.objects) as Arc<dyn Objects>));
         let (clock, random) = (Arc::clone(&self.server.clock), Arc::clone(&self.server.random));

@@ -30,8 +30,8 @@ pub(crate) struct CustomWire {
     pub(crate) storage_version: String,
     /// The schemas of all versions.
     pub(crate) schemas: Arc<Schemas>,
-    /// Structural schema of the served version.
-    pub(crate) schema: Option<Arc<Schema>>,
+    /// The key of the served version in `schemas`.
+    api_version: String,
     /// Fields by which objects are selected besides name and namespace, each with its name in what is stored.
     selectable: Vec<(SelectableField, Arc<str>)>,
     /// What converts objects on their way to and from the store, so that what is read here is converted
@@ -49,7 +49,6 @@ impl CustomWire {
         converter: Option<Arc<Converter>>,
     ) -> Self {
         let name = version.str_at(&["name"]);
-        let schema = schemas.of(&coffer_types::meta::api_version(group, name)).cloned();
         let selectable = SelectableField::of_version(version).into_iter().map(|field| {
             let key = format!("{name} {}", field.name);
             (field, Arc::from(key))
@@ -60,7 +59,7 @@ impl CustomWire {
             kind: kind.to_owned(),
             namespaced,
             storage_version: storage_version.to_owned(),
-            schema,
+            api_version: coffer_types::meta::api_version(group, name),
             selectable: selectable.collect(),
             converter,
             schemas,
@@ -85,7 +84,12 @@ impl CustomWire {
     }
 
     pub(crate) fn api_version(&self) -> String {
-        coffer_types::meta::api_version(&self.group, &self.version)
+        self.api_version.clone()
+    }
+
+    /// Structural schema of the served version.
+    fn schema(&self) -> Option<&Schema> {
+        self.schemas.of(&self.api_version)
     }
 
     pub(super) fn decode(&self, body: &[u8], media: Media) -> Result<Decoded, Status> {
@@ -206,7 +210,7 @@ impl CustomWire {
             object.set(&["metadata"], typed.object);
         }
         object.set_type(&self.api_version(), &self.kind);
-        if let Some(schema) = &self.schema {
+        if let Some(schema) = self.schema() {
             let unknown = prune::prune(&mut object, schema);
             strict.extend(unknown.iter().map(|path| format!("unknown field {}", quote(path))));
             default(&mut object, schema);
@@ -236,12 +240,12 @@ impl CustomWire {
 
     /// Whether what is read is what is served: the same version, and nothing to fill in or drop.
     pub(super) fn serves_what_is_stored(&self) -> bool {
-        self.converter.is_some() || (self.version == self.storage_version && self.schema.is_none())
+        self.converter.is_some() || (self.version == self.storage_version && self.schema().is_none())
     }
 
     /// What the rules of the schema say against an object of which `found` is wrong otherwise.
     pub(crate) fn validate_rules(&self, object: &Value, old: Option<&Value>, found: &FieldErrors) -> Said {
-        let Some(schema) = &self.schema else { return Said::default() };
+        let Some(schema) = self.schema() else { return Said::default() };
         let Some(rules) = self.schemas.rules(&self.api_version()) else { return Said::default() };
         match validations::blocked(found) {
             Some(error) => Said { errors: vec![error], warnings: Vec::new() },
@@ -251,7 +255,7 @@ impl CustomWire {
 
     /// What the schema says against an object, or against its status alone, that was `old`.
     pub(crate) fn validate(&self, object: &Value, old: Option<&Value>, status_only: bool) -> FieldErrors {
-        let Some(schema) = &self.schema else { return FieldErrors::new() };
+        let Some(schema) = self.schema() else { return FieldErrors::new() };
         let mut errors = if status_only {
             let status = object.get("status").zip(schema.properties.get("status"));
             let old = old.and_then(|old| old.get("status"));

@@ -17,8 +17,7 @@ impl Wire {
         match self {
             Self::BuiltIn(wire) => Schema::Message(wire.kind.message),
             Self::Custom(wire) => {
-                let tree = wire.schemas.trees.get(api_version).and_then(Option::as_ref);
-                tree.map_or(Schema::Untyped, Schema::CustomResource)
+                wire.schemas.tree(api_version).map_or(Schema::Untyped, Schema::CustomResource)
             }
         }
     }
@@ -174,13 +173,10 @@ impl Versions for KindVersions<'_> {
                     _ => Err(VersionError::Missing),
                 }
             }
-            Wire::Custom(wire) => match wire.schemas.trees.get(api_version) {
-                Some(Some(schema)) => Ok(Schema::CustomResource(schema)),
-                Some(None) => Ok(Schema::Untyped),
-                None => Err(VersionError::Failed(format!(
-                    "request to convert CR to an invalid group/version: {api_version}"
-                ))),
-            },
+            Wire::Custom(wire) if wire.schemas.contains(api_version) => Ok(self.wire.schema(api_version)),
+            Wire::Custom(_) => Err(VersionError::Failed(format!(
+                "request to convert CR to an invalid group/version: {api_version}"
+            ))),
         }
     }
 

@@ -1,9 +1,10 @@
 //! The schemas of a custom resource's versions, and what they make of objects.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 
 use coffer_types::Value;
+use coffer_types::codec::json;
 use coffer_types::meta::Meta as _;
 
 use crate::crd::schema::Schema;
@@ -11,43 +12,72 @@ use crate::crd::validations::{self, Validations};
 use crate::crd::{defaults, prune};
 
 /// The schemas of all versions of a definition, by `apiVersion`.
-pub(crate) struct Schemas {
-    /// As the definition has them.
-    pub(crate) trees: BTreeMap<String, Option<Value>>,
-    read: BTreeMap<String, Option<Arc<Schema>>>,
-    /// The rules of versions that have any, compiled when they are first asked.
-    rules: BTreeMap<String, OnceLock<Option<Validations>>>,
+pub(crate) struct Schemas(BTreeMap<String, Option<Version>>);
+
+/// One version's schema. Its decoded forms are over ten times the size of its JSON, and many definitions never have
+/// an object, so each form is built at its first use.
+struct Version {
+    json: Box<[u8]>,
+    tree: OnceLock<Value>,
+    schema: OnceLock<Schema>,
+    rules: OnceLock<Option<Validations>>,
+}
+
+impl Version {
+    fn new(tree: &Value) -> Self {
+        let mut json = Vec::new();
+        json::encode_untyped(tree, &mut json);
+        Self { json: json.into(), tree: OnceLock::new(), schema: OnceLock::new(), rules: OnceLock::new() }
+    }
+
+    fn tree(&self) -> &Value {
+        let decode = || json::decode_untyped(&self.json).expect("a part of a stored object is valid JSON");
+        self.tree.get_or_init(|| decode().object)
+    }
+
+    fn schema(&self) -> &Schema {
+        self.schema.get_or_init(|| Schema::parse(self.tree()))
+    }
 }
 
 impl Schemas {
-    /// Reads the schemas of a definition.
-    pub(crate) fn new(trees: BTreeMap<String, Option<Value>>) -> Self {
-        let read = |tree: &Option<Value>| tree.as_ref().map(|tree| Arc::new(Schema::parse(tree)));
-        let read: BTreeMap<_, _> =
-            trees.iter().map(|(version, tree)| (version.clone(), read(tree))).collect();
-        let with_rules =
-            read.iter().filter(|(_, schema)| schema.as_deref().is_some_and(validations::has_any));
-        let rules = with_rules.map(|(version, _)| (version.clone(), OnceLock::new())).collect();
-        Self { trees, read, rules }
+    /// From the `apiVersion` and `openAPIV3Schema` of each version.
+    pub(crate) fn new<'a>(trees: impl IntoIterator<Item = (String, Option<&'a Value>)>) -> Self {
+        Self(trees.into_iter().map(|(version, tree)| (version, tree.map(Version::new))).collect())
+    }
+
+    /// Whether the definition has this version.
+    pub(crate) fn contains(&self, api_version: &str) -> bool {
+        self.0.contains_key(api_version)
+    }
+
+    fn version(&self, api_version: &str) -> Option<&Version> {
+        self.0.get(api_version)?.as_ref()
+    }
+
+    /// The schema of a version as the definition has it, if it has one.
+    pub(crate) fn tree(&self, api_version: &str) -> Option<&Value> {
+        self.version(api_version).map(Version::tree)
     }
 
     /// The schema of a version, if it has one.
-    pub(crate) fn of(&self, api_version: &str) -> Option<&Arc<Schema>> {
-        self.read.get(api_version)?.as_ref()
+    pub(crate) fn of(&self, api_version: &str) -> Option<&Schema> {
+        self.version(api_version).map(Version::schema)
     }
 
     /// The rules of a version, if it has any.
     pub(super) fn rules(&self, api_version: &str) -> Option<&Validations> {
+        let version = self.version(api_version)?;
         let compile = || {
-            let (tree, schema) = self.trees.get(api_version)?.as_ref().zip(self.of(api_version))?;
-            Validations::compile(tree, schema, true)
+            let schema = Some(version.schema()).filter(|schema| validations::has_any(schema))?;
+            Validations::compile(version.tree(), schema, true)
         };
-        self.rules.get(api_version)?.get_or_init(compile).as_ref()
+        version.rules.get_or_init(compile).as_ref()
     }
 
     /// An object as it is read from the store, in the version that it is stored in.
     pub(crate) fn settle(&self, mut object: Value) -> Result<Value, String> {
-        match self.read.get(object.api_version()) {
+        match self.0.get(object.api_version()) {
             None => {
                 return Err(format!(
                     "request to convert CR from an invalid group/version: {}",
@@ -55,9 +85,9 @@ impl Schemas {
                 ));
             }
             Some(None) => {}
-            Some(Some(schema)) => {
-                let _dropped = prune::prune(&mut object, schema);
-                defaults::apply(&mut object, schema);
+            Some(Some(version)) => {
+                let _dropped = prune::prune(&mut object, version.schema());
+                defaults::apply(&mut object, version.schema());
             }
         }
         Ok(object)
@@ -65,8 +95,8 @@ impl Schemas {
 
     /// Fills in the defaults of the version that an object is in.
     pub(super) fn fill_in(&self, object: &mut Value) {
-        if let Some(schema) = self.of(object.api_version()).cloned() {
-            defaults::apply(object, &schema);
+        if let Some(schema) = self.of(object.api_version()) {
+            defaults::apply(object, schema);
         }
     }
 
@@ -85,5 +115,22 @@ impl Schemas {
             let _dropped = prune::prune(object, schema);
             defaults::drop_nulls(object, schema);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_schema_is_decoded_only_when_its_version_is_used() {
+        let tree = br#"{"type":"object","properties":{"n":{"type":"number","default":1.5,"minimum":1}}}"#;
+        let tree = json::decode_untyped(tree).unwrap().object;
+        let schemas = Schemas::new(["a/v1", "a/v2"].map(|version| (version.to_owned(), Some(&tree))));
+        let object = json::decode_untyped(br#"{"apiVersion":"a/v1","unknown":1}"#).unwrap().object;
+        let settled = schemas.settle(object).unwrap();
+        assert!(settled.get("n") == Some(&Value::Float(1.5)) && settled.get("unknown").is_none());
+        assert!(schemas.version("a/v2").unwrap().tree.get().is_none());
+        assert!(schemas.tree("a/v2") == Some(&tree));
     }
 }

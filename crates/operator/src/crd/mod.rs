@@ -17,26 +17,29 @@ const V1BETA1_DEFAULTS: [(&str, &str); 3] =
 
 /// All CRDs. ExternalSecret, SecretStore and ClusterSecretStore come first.
 pub fn all() -> Vec<Json> {
-    GENERATED.lines().map(parse).collect()
-}
-
-fn parse(line: &str) -> Json {
-    serde_json::from_str(line).expect("generated CRDs are JSON")
+    each(false).collect()
 }
 
 /// All CRDs, with v1beta1 served for the kinds that have it. It accepts the fields of v1.
 pub fn all_serving_v1beta1() -> Vec<Json> {
-    let mut crds = all();
-    for crd in &mut crds {
-        if let Some([v1, v1beta1]) = crd["spec"]["versions"].as_array_mut().map(Vec::as_mut_slice) {
+    each(true).collect()
+}
+
+/// [`all`] or [`all_serving_v1beta1`], decoded one at a time. Together they take several megabytes.
+pub fn each(serve_v1beta1: bool) -> impl Iterator<Item = Json> {
+    GENERATED.lines().map(move |line| {
+        let mut crd: Json = serde_json::from_str(line).expect("generated CRDs are JSON");
+        if serve_v1beta1
+            && let Some([v1, v1beta1]) = crd["spec"]["versions"].as_array_mut().map(Vec::as_mut_slice)
+        {
             v1beta1["served"] = true.into();
             for field in ["schema", "additionalPrinterColumns"] {
                 v1beta1[field] = v1[field].clone();
             }
             add_v1beta1_defaults(&mut v1beta1["schema"]);
         }
-    }
-    crds
+        crd
+    })
 }
 
 fn add_v1beta1_defaults(schema: &mut Json) {

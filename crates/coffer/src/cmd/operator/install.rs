@@ -26,7 +26,6 @@ pub(crate) enum Old {
 
 /// Creates the missing CRDs, updates those that differ, and waits until all are served.
 pub(crate) async fn install(client: &Client, url: &str, clock: &dyn Clock, old: Old) -> Result<(), Failure> {
-    let crds = if old == Old::Served { crd::all_serving_v1beta1() } else { crd::all() };
     let failed = |name: &str, error| match error {
         Error::Api(status) => {
             let failure = Failure::problem(format!("cannot install the CRD {name}: {}", status.message));
@@ -36,7 +35,7 @@ pub(crate) async fn install(client: &Client, url: &str, clock: &dyn Clock, old: 
     };
     // One at a time: a CRD is large when decoded, and in `coffer up` the server's copies are in this process too.
     let mut written = Vec::new();
-    for crd in crds {
+    for crd in crd::each(old == Old::Served) {
         let names = Names::of(&crd);
         write(client, &crd).await.map_err(|error| failed(&names.crd, error))?;
         written.push(names);

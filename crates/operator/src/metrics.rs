@@ -66,9 +66,8 @@ impl Metrics {
 
     /// Removes every series of an ExternalSecret that is gone.
     pub(crate) fn forget(&self, name: &str, namespace: &str) {
-        let gone = |labels: &[String]| labels[0] == name && labels[1] == namespace;
-        self.sync_calls.remove(gone);
-        self.sync_errors.remove(gone);
+        self.sync_calls.remove_starting_with(&[name, namespace]);
+        self.sync_errors.remove_starting_with(&[name, namespace]);
         self.external_secret.forget(name, namespace);
     }
 }
@@ -98,9 +97,8 @@ impl KindMetrics {
     }
 
     pub(crate) fn forget(&self, name: &str, namespace: &str) {
-        let gone = |labels: &[String]| labels[0] == name && labels[1] == namespace;
-        self.condition.remove(gone);
-        self.duration.remove(gone);
+        self.condition.remove_starting_with(&[name, namespace]);
+        self.duration.remove_starting_with(&[name, namespace]);
     }
 }
 

@@ -6,12 +6,16 @@
 //! The `prometheus` crate encodes the output. The series are stored here because its collectors cannot
 //! take over counts that were made elsewhere ([`Family::replace`]).
 
+mod labels;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use coffer_types::go::float::go_float;
 use parking_lot::{Mutex, RwLock};
 use prometheus::{TextEncoder, proto};
+
+use self::labels::Labels;
 
 /// The content type of [`Registry::render`].
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -54,11 +58,42 @@ pub struct Family {
     labels: &'static [&'static str],
     /// In the order of their label values. Found without making the values' copies: this is on the way
     /// of every request.
-    series: Mutex<Vec<(Vec<String>, Shared)>>,
+    series: Mutex<Vec<(Labels, Slot)>>,
 }
 
 /// A series that [`One`] may change without looking for it.
 type Shared = Arc<Mutex<Series>>;
+
+/// A controller has several series for each object, so a plain number takes no allocation.
+#[derive(Debug)]
+enum Slot {
+    Number(f64),
+    Shared(Shared),
+}
+
+impl Slot {
+    fn share(&mut self) -> &Shared {
+        if let Self::Number(value) = *self {
+            *self = Self::Shared(Arc::new(Mutex::new(Series { value, ..Series::default() })));
+        }
+        let Self::Shared(shared) = self else { unreachable!("it has just been shared") };
+        shared
+    }
+
+    fn change(&mut self, change: impl FnOnce(&mut f64)) {
+        match self {
+            Self::Number(value) => change(value),
+            Self::Shared(series) => change(&mut series.lock().value),
+        }
+    }
+
+    fn read<T>(&self, read: impl FnOnce(&Series) -> T) -> T {
+        match self {
+            Self::Number(value) => read(&Series { value: *value, ..Series::default() }),
+            Self::Shared(series) => read(&series.lock()),
+        }
+    }
+}
 
 #[derive(Debug, Clone, Default)]
 struct Series {
@@ -101,7 +136,7 @@ impl Series {
 #[derive(Debug)]
 pub struct One {
     family: Arc<Family>,
-    labels: Vec<String>,
+    labels: Labels,
     series: OnceLock<Shared>,
 }
 
@@ -119,20 +154,20 @@ impl One {
 
     fn series(&self) -> &Shared {
         self.series.get_or_init(|| {
-            let labels: Vec<&str> = self.labels.iter().map(String::as_str).collect();
-            self.family.with(&labels, Arc::clone)
+            let labels: Vec<&str> = self.labels.values().collect();
+            self.family.with(&labels, |slot| slot.share().clone())
         })
     }
 }
 
 /// All series of a family as they are at a moment: numbers that are counted elsewhere.
 #[derive(Debug, Default)]
-pub struct Counted(Vec<(Vec<String>, Shared)>);
+pub struct Counted(Vec<(Labels, Slot)>);
 
 impl Counted {
     /// A counter or gauge.
     pub fn number(&mut self, labels: &[&str], value: f64) {
-        self.add(labels, Series { value, ..Series::default() });
+        self.0.push((Labels::new(labels), Slot::Number(value)));
     }
 
     /// A histogram: how many observations there are up to each bound, and in all, and their sum.
@@ -140,11 +175,8 @@ impl Counted {
         let mut before = 0;
         let each =
             buckets.into_iter().map(|up_to| up_to.saturating_sub(std::mem::replace(&mut before, up_to)));
-        self.add(labels, Series { value: sum, count, buckets: each.collect() });
-    }
-
-    fn add(&mut self, labels: &[&str], series: Series) {
-        self.0.push((owned(labels), Arc::new(Mutex::new(series))));
+        let series = Series { value: sum, count, buckets: each.collect() };
+        self.0.push((Labels::new(labels), Slot::Shared(Arc::new(Mutex::new(series)))));
     }
 }
 
@@ -221,34 +253,42 @@ impl Family {
 
     /// Adds `amount`.
     pub fn add(&self, labels: &[&str], amount: f64) {
-        self.change(labels, |series| series.value += amount);
+        self.with(labels, |slot| slot.change(|value| *value += amount));
     }
 
     /// Sets a gauge.
     pub fn set(&self, labels: &[&str], value: f64) {
-        self.change(labels, |series| series.value = value);
+        self.with(labels, |slot| slot.change(|old| *old = value));
     }
 
     /// Adds an observation to a histogram.
     pub fn observe(&self, labels: &[&str], value: f64) {
         let Kind::Histogram(bounds) = self.kind else { return };
-        self.change(labels, |series| series.observe(bounds, value));
+        self.with(labels, |slot| slot.share().lock().observe(bounds, value));
     }
 
     /// The series with these label values.
     pub fn one(self: &Arc<Self>, labels: &[&str]) -> One {
-        One { family: Arc::clone(self), labels: owned(labels), series: OnceLock::new() }
+        One { family: Arc::clone(self), labels: Labels::new(labels), series: OnceLock::new() }
     }
 
     /// The present number (a histogram's sum); 0 for label values that were never used.
     pub fn value(&self, labels: &[&str]) -> f64 {
         let series = self.series.lock();
-        position(&series, labels).map_or(0.0, |index| series[index].1.lock().value)
+        position(&series, labels).map_or(0.0, |index| series[index].1.read(|series| series.value))
     }
 
     /// Drops the series whose label values `gone` says yes to.
     pub fn remove(&self, gone: impl Fn(&[String]) -> bool) {
-        self.series.lock().retain(|(labels, _)| !gone(labels));
+        self.series.lock().retain(|(labels, _)| !gone(&Vec::from_iter(labels.values().map(str::to_owned))));
+    }
+
+    /// Drops the series whose first label values are `first`, without looking at the others.
+    pub fn remove_starting_with(&self, first: &[&str]) {
+        let mut series = self.series.lock();
+        let (Ok(start) | Err(start)) = position(&series, first);
+        let count = series[start..].iter().take_while(|(labels, _)| labels.starts_with(first)).count();
+        series.drain(start..start + count);
     }
 
     /// Puts numbers that are counted elsewhere in the place of all that is there.
@@ -257,29 +297,25 @@ impl Family {
         *self.series.lock() = series;
     }
 
-    fn change(&self, labels: &[&str], change: impl FnOnce(&mut Series)) {
-        self.with(labels, |series| change(&mut series.lock()));
-    }
-
-    fn with<T>(&self, labels: &[&str], use_it: impl FnOnce(&Shared) -> T) -> T {
+    fn with<T>(&self, labels: &[&str], use_it: impl FnOnce(&mut Slot) -> T) -> T {
         debug_assert_eq!(labels.len(), self.labels.len(), "{}", self.name);
         let mut series = self.series.lock();
         let index = position(&series, labels).unwrap_or_else(|index| {
-            series.insert(index, (owned(labels), Shared::default()));
+            series.insert(index, (Labels::new(labels), Slot::Number(0.0)));
             index
         });
-        use_it(&series[index].1)
+        use_it(&mut series[index].1)
     }
 
     fn render(&self, out: &mut String) {
-        let mut metrics: Vec<_> =
-            self.series.lock().iter().map(|(labels, series)| self.metric(labels, &series.lock())).collect();
+        let metric = |(labels, slot): &(Labels, Slot)| slot.read(|series| self.metric(labels, series));
+        let mut metrics: Vec<_> = self.series.lock().iter().map(metric).collect();
         if metrics.is_empty() {
             // As the originals: a metric with labels is not shown before it has a series, one without is.
             if !self.labels.is_empty() {
                 return;
             }
-            metrics.push(self.metric(&[], &Series::default()));
+            metrics.push(self.metric(&Labels::new(&[]), &Series::default()));
         }
         let mut family = proto::MetricFamily::default();
         family.set_name(self.name.to_owned());
@@ -297,11 +333,11 @@ impl Family {
         }
     }
 
-    fn metric(&self, values: &[String], series: &Series) -> proto::Metric {
-        let labels = self.labels.iter().zip(values).map(|(name, value)| {
+    fn metric(&self, values: &Labels, series: &Series) -> proto::Metric {
+        let labels = self.labels.iter().zip(values.values()).map(|(name, value)| {
             let mut label = proto::LabelPair::default();
             label.set_name((*name).to_owned());
-            label.set_value(value.clone());
+            label.set_value(value.to_owned());
             label
         });
         let mut metric = proto::Metric::from_label(labels.collect());
@@ -331,12 +367,8 @@ fn with_go_bounds(text: String, bounds: &[f64]) -> String {
 }
 
 /// Where the series with these label values is, or belongs.
-fn position(series: &[(Vec<String>, Shared)], labels: &[&str]) -> Result<usize, usize> {
-    series.binary_search_by(|(known, _)| known.iter().map(String::as_str).cmp(labels.iter().copied()))
-}
-
-fn owned(labels: &[&str]) -> Vec<String> {
-    labels.iter().map(|label| (*label).to_owned()).collect()
+fn position(series: &[(Labels, Slot)], labels: &[&str]) -> Result<usize, usize> {
+    series.binary_search_by(|(known, _)| known.compare(labels))
 }
 
 #[cfg(test)]
@@ -387,6 +419,18 @@ took_seconds_count{verb="get"} 2
             "{shown}"
         );
         assert!(!registry.render().contains("calls_total{name=\"x\"}"));
+    }
+
+    #[test]
+    fn the_series_of_one_object_are_removed_and_no_others() {
+        let family = Registry::default().gauge("g", "G.", &["name", "namespace", "status"]);
+        let kept = [["a", "n", "x"], ["a", "ns2", "x"], ["ab", "ns", "x"], ["", "ns", "x"]];
+        let gone = [["a", "ns", ""], ["a", "ns", "x"]];
+        kept.iter().chain(&gone).for_each(|labels| family.set(labels, 1.0));
+        family.remove_starting_with(&["a", "ns"]);
+        family.remove_starting_with(&["z", "ns"]);
+        assert_eq!(kept.map(|labels| family.value(&labels)), [1.0; 4]);
+        assert_eq!(family.series.lock().len(), 4);
     }
 
     /// Whoever counts, it is the same series; and it is shown once it has counted.

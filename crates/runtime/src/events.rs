@@ -9,6 +9,7 @@
 mod backlog;
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -271,8 +272,12 @@ enum Decision {
 /// What was written before, by content; and how loud each object was.
 #[derive(Debug, Default)]
 struct Memory {
-    events: HashMap<(String, String, String, Severity), Made>,
-    objects: HashMap<(String, &'static str), (f64, Duration)>,
+    /// By [`Memory::content`].
+    events: HashMap<u64, Made>,
+    /// By a digest of the object and the source.
+    objects: HashMap<u64, (f64, Duration)>,
+    /// Keyed, so that nobody can choose a name whose digest is that of another object.
+    hasher: RandomState,
     /// The time in the latest name.
     named: i128,
 }
@@ -295,8 +300,8 @@ impl Memory {
         if REMEMBERED < self.objects.len() {
             self.objects.clear();
         }
-        let (tokens, at) =
-            self.objects.entry((identity(&note.about), note.source)).or_insert((SPAM_BURST, now));
+        let object = self.hasher.hash_one((identity(&note.about), note.source));
+        let (tokens, at) = self.objects.entry(object).or_insert((SPAM_BURST, now));
         let earned = now.saturating_sub(*at).as_secs_f64() / SPAM_REFILL.as_secs_f64();
         *tokens = (*tokens + earned).min(SPAM_BURST);
         *at = now;
@@ -304,7 +309,8 @@ impl Memory {
             return Decision::Drop;
         }
         *tokens -= 1.0;
-        match self.events.get_mut(&content(note)) {
+        let content = self.content(note);
+        match self.events.get_mut(&content) {
             Some(made) if now.saturating_sub(made.at) < AGGREGATION => {
                 made.count += 1;
                 made.at = now;
@@ -318,16 +324,16 @@ impl Memory {
         if REMEMBERED < self.events.len() {
             self.events.clear();
         }
-        self.events.insert(content(note), Made { name, count: 1, at: now });
+        self.events.insert(self.content(note), Made { name, count: 1, at: now });
+    }
+
+    fn content(&self, note: &Note) -> u64 {
+        self.hasher.hash_one((identity(&note.about), &note.reason, &note.message, note.severity))
     }
 }
 
-fn identity(about: &Reference) -> String {
-    format!("{}/{}/{}/{}", about.kind, about.namespace, about.name, about.uid)
-}
-
-fn content(note: &Note) -> (String, String, String, Severity) {
-    (identity(&note.about), note.reason.clone(), note.message.clone(), note.severity)
+fn identity(about: &Reference) -> [&str; 4] {
+    [&about.kind, &about.namespace, &about.name, &about.uid]
 }
 
 #[cfg(test)]

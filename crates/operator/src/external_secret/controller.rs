@@ -37,8 +37,6 @@ pub(crate) struct Controller {
     pub(super) queue: Arc<Queue>,
     pub(super) memory: Mutex<HashMap<ObjectKey, Box<Memory>>>,
     pub(super) indexes: Mutex<Indexes>,
-    /// While the Secrets are listed after a start, the objects that wait for that.
-    pub(super) deferred: Mutex<Option<Vec<(ObjectKey, Urgency)>>>,
 }
 
 /// What is known of an ExternalSecret beyond its object: saves reads and writes, never needed to be right.
@@ -115,7 +113,6 @@ impl Controller {
             queue,
             memory: Mutex::default(),
             indexes: Mutex::default(),
-            deferred: Mutex::default(),
         })
     }
 
@@ -130,9 +127,6 @@ impl Controller {
 
     /// One reconciliation.
     pub(crate) async fn reconcile(self: Arc<Self>, work: Work<ObjectKey>) -> Outcome {
-        if self.defer(&work) {
-            return Outcome::Done;
-        }
         let started = self.shared.clock.monotonic();
         let (name, namespace) = (&work.key.name, &work.key.namespace);
         let abandoned = async {

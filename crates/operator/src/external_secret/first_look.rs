@@ -9,7 +9,7 @@ use coffer_model::annotations::MANAGED_LABEL;
 use coffer_model::secret::Secret;
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, ObjectKey};
-use coffer_runtime::queue::Work;
+use coffer_runtime::queue::Urgency;
 
 use super::controller::Controller;
 use super::takeover;
@@ -24,11 +24,15 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const WRITERS: usize = 4;
 
 impl Controller {
-    /// Call this before the queue runs. The result lists the Secrets, and then resumes the objects that waited.
+    /// Call this before the queue runs. It takes the synced objects out of the queue. The result lists the Secrets,
+    /// and then queues those objects again.
     pub(crate) fn first_look(self: Arc<Self>) -> impl Future<Output = ()> + Send {
-        let objects = self.shared.caches.external_secrets.select("", |_, it| self.settled(it).map(drop));
-        let is_worthwhile = WORTHWHILE <= objects.len();
-        *self.deferred.lock() = is_worthwhile.then(Vec::new);
+        let cache = &self.shared.caches.external_secrets;
+        let mut synced = cache.select("", |_, object| Some(object.clone()));
+        synced.retain(|object| self.settled(object).is_some() && object.status.synced == object.current());
+        let is_worthwhile = WORTHWHILE <= synced.len();
+        let waiting: Vec<ObjectKey> =
+            synced.iter().filter(|_| is_worthwhile).map(|object| self.withdraw(object)).collect();
         async move {
             // On a Standby, what the lists return would be outdated by the time of a failover.
             if !is_worthwhile || self.shared.idle.subscribe().wait_for(|idle| !idle).await.is_err() {
@@ -42,25 +46,22 @@ impl Controller {
                 }
                 () = self.shared.clock.sleep(TIMEOUT) => {}
             }
-            let deferred = self.deferred.lock().take().unwrap_or_default();
-            for (key, urgency) in deferred {
+            for key in waiting {
                 let lane = self.shared.caches.external_secrets.get(&key).map(|object| object.lane());
-                self.queue.add(key, lane.unwrap_or_default(), urgency);
+                self.queue.add(key, lane.unwrap_or_default(), Urgency::Periodic);
             }
         }
     }
 
-    /// Whether `work` waits for the lists. If so, it is queued again after them.
-    pub(super) fn defer(&self, work: &Work<ObjectKey>) -> bool {
-        if self.deferred.lock().is_none() {
-            return false;
+    /// Takes `object` out of the queue, unless the watch has changed it meanwhile. Returns its key.
+    fn withdraw(&self, object: &Arc<ExternalSecret>) -> ObjectKey {
+        self.queue.forget(&object.key);
+        if let Some(now) = self.shared.caches.external_secrets.get(&object.key)
+            && !Arc::ptr_eq(&now, object)
+        {
+            self.queue.add(now.key.clone(), now.lane(), Urgency::Fresh);
         }
-        let waits = self.shared.caches.external_secrets.get(&work.key).is_some_and(|object| {
-            self.settled(&object).is_some()
-                && object.status.synced == object.current()
-                && self.remember(&object, |memory| memory.secret.is_none())
-        });
-        waits && self.deferred.lock().as_mut().map(|all| all.push((work.key.clone(), work.urgency))).is_some()
+        object.key.clone()
     }
 
     /// The spec of `object`, if its next reconcile probably only checks that its Secret is intact.

@@ -29,14 +29,14 @@ pub(super) fn reads(
 ) -> bool {
     let Ok(spec) = &object.spec else { return false };
     let namespace = &object.key.namespace;
-    let data = spec.data.iter().map(|entry| (&entry.store, Read::Key(&entry.remote.remote.key)));
+    let data = spec.data.iter().map(|entry| (entry.store.as_deref(), Read::Key(&entry.remote.remote.key)));
     let data_from = spec.data_from.iter().filter_map(|entry| match &entry.source {
-        Source::Extract(remote) => Some((&entry.store, Read::Key(&remote.remote.key))),
-        Source::Find(find) => Some((&entry.store, Read::Find(find))),
+        Source::Extract(remote) => Some((entry.store.as_ref(), Read::Key(&remote.remote.key))),
+        Source::Find(find) => Some((entry.store.as_ref(), Read::Find(find))),
         _ => None,
     });
     data.chain(data_from).any(|(own, read)| {
-        let store = own.as_ref().or(spec.store.as_ref()).and_then(|store| stores(&store.key(namespace)));
+        let store = own.or(spec.store.as_ref()).and_then(|store| stores(&store.key(namespace)));
         store.is_some_and(|store| is_changed(read, &store, namespace, changes))
     })
 }

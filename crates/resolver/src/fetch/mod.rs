@@ -63,7 +63,7 @@ impl Resolver {
         let mut values = SecretMap::new();
         for (index, entry) in spec.data.iter().enumerate() {
             let value = absent.sort(EntryPath::Data(index), reader.value(entry).await)?;
-            values.extend(value.map(|value| (entry.secret_key.clone(), value)));
+            values.extend(value.map(|value| (entry.secret_key.to_string(), value)));
         }
         if let Some(first) = absent.entries.first().filter(|_| spec.target.deletion == DeletionPolicy::Retain)
         {

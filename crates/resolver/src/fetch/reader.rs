@@ -46,7 +46,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) async fn value(&self, entry: &DataEntry) -> Result<SecretBytes, Error> {
-        let connection = self.connection(entry.store.as_ref()).await?;
+        let connection = self.connection(entry.store.as_deref()).await?;
         let value = if connection.client.shares_reads() {
             let document = self.document(&connection, &entry.remote).await.map_err(|error| match error {
                 ProviderError::NotFound => Error::of_read(connection.client.missing_value(&entry.remote)),

@@ -198,13 +198,14 @@ pub struct Target {
 /// An entry of `data`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DataEntry {
-    pub(crate) secret_key: String,
+    pub(crate) secret_key: Box<str>,
     /// The value to read.
     pub remote: RemoteRef,
-    pub(crate) decoding: String,
+    /// Empty for `None`.
+    pub(crate) decoding: Box<str>,
     pub(crate) refuse_null_bytes: bool,
     /// Overrides the spec's store.
-    pub store: Option<StoreRef>,
+    pub store: Option<Box<StoreRef>>,
 }
 
 /// An entry of `dataFrom`.
@@ -259,6 +260,8 @@ impl ExternalSecret {
         let source_versions = annotations.remove(SOURCE_VERSIONS);
         let mut status: Status = eso::decode_partly(&object.status);
         status.conditions.shrink_to_fit();
+        let mut finalizers = metadata.finalizers.unwrap_or_default();
+        finalizers.shrink_to_fit();
         Some(Self {
             key,
             uid,
@@ -268,7 +271,7 @@ impl ExternalSecret {
             // An emptied map keeps its allocation.
             annotations: if annotations.is_empty() { BTreeMap::new() } else { annotations },
             source_versions,
-            finalizers: metadata.finalizers.unwrap_or_default(),
+            finalizers,
             deleting: metadata.deletion_timestamp.is_some(),
             spec,
             status,
@@ -352,7 +355,7 @@ impl ExternalSecret {
         let Ok(spec) = &self.spec else { return Vec::new() };
         let top = spec.store.iter().filter(|store| !store.name.is_empty());
         let entries = spec.data_from.iter().filter_map(|entry| entry.store.as_ref());
-        let entries = entries.chain(spec.data.iter().filter_map(|entry| entry.store.as_ref()));
+        let entries = entries.chain(spec.data.iter().filter_map(|entry| entry.store.as_deref()));
         let mut keys: Vec<StoreKey> =
             top.chain(entries).map(|store| store.key(&self.key.namespace)).collect();
         keys.sort();

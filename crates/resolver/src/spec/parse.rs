@@ -93,12 +93,15 @@ fn remote_ref(reference: &declared::RemoteRef) -> RemoteRef {
 
 fn data_entry(entry: declared::Data) -> DataEntry {
     DataEntry {
-        secret_key: entry.secret_key,
+        secret_key: entry.secret_key.into(),
         remote: remote_ref(&entry.remote_ref),
-        decoding: entry.remote_ref.decoding_strategy,
+        decoding: match entry.remote_ref.decoding_strategy.as_str() {
+            "None" => Box::default(),
+            other => other.into(),
+        },
         refuse_null_bytes: entry.remote_ref.null_byte_policy == "Fail",
         // ESO runs no generator for `data`: a generatorRef here names the store "", which is never found.
-        store: entry.source_ref.map(|source| source.store_ref.unwrap_or_default()),
+        store: entry.source_ref.map(|source| source.store_ref.unwrap_or_default().into()),
     }
 }
 

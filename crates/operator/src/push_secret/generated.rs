@@ -175,8 +175,12 @@ impl Outlook {
         self
     }
 
-    /// The rules under which all values end up from one run.
-    pub(super) fn rules(self, rules: Rules) -> Result<Rules, String> {
+    /// The rules under which all values end up from one run. `blocked` gives the error for a foreign value.
+    pub(super) fn rules(
+        self,
+        rules: Rules,
+        blocked: impl FnOnce(&Location) -> String,
+    ) -> Result<Rules, String> {
         if let Some(at) = self.outdated {
             return Err(format!(
                 "{} was generated with another selector or template, and cannot be read back; undo the edit, or \
@@ -192,7 +196,7 @@ impl Outlook {
             ));
         }
         if let (Some(at), Some(_)) = (&self.blocked, &self.written) {
-            return Err(super::blocked(at));
+            return Err(blocked(at));
         }
         let mut runs = self.runs.into_values();
         match (self.kept.zip(self.written), runs.next().zip(runs.next())) {

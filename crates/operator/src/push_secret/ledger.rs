@@ -28,16 +28,6 @@ impl Location {
         self.provider == other.provider && self.address.overlaps(&other.address)
     }
 
-    /// Whether the provider rejects a write to an unmarked secret here, whatever the PushSecret permits.
-    pub(super) fn requires_marker(&self) -> bool {
-        coffer_providers::registry::store(&self.provider).is_some_and(|it| it.requires_marker(&self.address))
-    }
-
-    /// Whether this is a Kubernetes Secret, and so may be a source.
-    pub(super) fn is_kubernetes_secret(&self) -> bool {
-        coffer_providers::registry::store(&self.provider).is_some_and(|it| it.writes_kubernetes_secrets())
-    }
-
     /// Whether deleting this certainly removes all of `other`. An overlap is only a possibility.
     pub(super) fn encloses(&self, other: &Self) -> bool {
         let mut whole = other.clone();

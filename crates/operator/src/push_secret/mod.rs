@@ -6,6 +6,7 @@ pub(crate) mod controller;
 mod entries;
 mod follow;
 mod generated;
+mod guards;
 mod journal;
 mod ledger;
 mod locks;
@@ -35,6 +36,7 @@ use self::generated::Origin;
 use self::ledger::{Ledger, Location, Record};
 use self::ownership::{Rules, Standing};
 use crate::object::{ADOPT, Meta};
+use crate::view::View;
 
 pub use offline::{Rendered, render};
 pub(crate) use rehearse::rehearse;
@@ -190,18 +192,18 @@ impl PushSecret {
     }
 }
 
-fn blocked(location: &Location) -> String {
+fn blocked(view: &View, location: &Location) -> String {
     format!(
         "{} exists and was not written by this PushSecret; {}; to keep it, use updatePolicy IfNotExists",
         location.address,
-        remedy(location)
+        remedy(view, location)
     )
 }
 
 /// How to overwrite a foreign value.
-fn remedy(location: &Location) -> String {
+fn remedy(view: &View, location: &Location) -> String {
     let marker = ", and add the marker managed-by=external-secrets to the remote secret if it has none";
-    let marker = if location.requires_marker() { marker } else { "" };
+    let marker = if guards::requires_marker(view, location) { marker } else { "" };
     format!("to overwrite it, add the annotation {ADOPT}: \"true\"{marker}")
 }
 

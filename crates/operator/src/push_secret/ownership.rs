@@ -264,8 +264,8 @@ pub(super) struct Unwanted<'a> {
 
 impl Unwanted<'_> {
     /// A provider that requires its marker would leave a value without one, and report no error.
-    pub(super) fn needs_reading(&self) -> bool {
-        !self.record.standing.is_receipt() || self.location.requires_marker()
+    pub(super) fn needs_reading(&self, requires_marker: bool) -> bool {
+        !self.record.standing.is_receipt() || requires_marker
     }
 
     /// Whether another writer may have created it. That one may still need it, or its earlier versions.

@@ -19,7 +19,7 @@ use super::review::{self, Review, Verdict};
 use super::source::{self, Peeked};
 use super::survey::Survey;
 use super::sync::{Item, colliding_sources};
-use super::{PushSecret, UNPUSHED_SOURCE, conflict, interval, remedy, unverifiable};
+use super::{PushSecret, UNPUSHED_SOURCE, blocked, conflict, guards, interval, remedy, unverifiable};
 use crate::generator;
 use crate::plan::{Action, Effect, PushEntry};
 use crate::view::View;
@@ -118,7 +118,7 @@ impl Rehearsal<'_> {
             // Only a run of the generator would show whether the values that stay are equal after all.
             std::mem::take(&mut self.outlook)
                 .among(rules, object.origin.as_ref(), self.survey.records())
-                .rules(rules)?;
+                .rules(rules, |at| blocked(view, at))?;
         }
         let fails =
             self.effects.iter().any(|effect| matches!(effect.action, Action::Blocked | Action::Unknown));
@@ -168,6 +168,7 @@ impl Rehearsal<'_> {
         rules: Rules,
         valid: Result<(), String>,
     ) {
+        let view = self.survey.view;
         let mut record = Record::new(&remote.id, &write.entry, None, Standing::Created);
         let location = match valid.and(remote.locate(&write.entry).await) {
             Ok(location) => location,
@@ -179,10 +180,12 @@ impl Rehearsal<'_> {
         let (input, seen) = (self.survey.input(source), *found.as_ref().unwrap_or(&Found::Unknown));
         let prior = match self.survey.ledger.best(&location) {
             Some(prior) if rules.without_reading(Some(prior.standing)).is_some() => Some(prior.standing),
-            Some(prior) => match super::seed::standing(remote, prior, (rules.policy, &input, seen)).await {
-                Ok(standing) => Some(standing),
-                Err(error) => return self.add(Action::Unknown, &record, &error),
-            },
+            Some(prior) => {
+                match super::seed::standing(view, remote, prior, (rules.policy, &input, seen)).await {
+                    Ok(standing) => Some(standing),
+                    Err(error) => return self.add(Action::Unknown, &record, &error),
+                }
+            }
             None => None,
         };
         if let Ok(found) = found
@@ -208,11 +211,13 @@ impl Rehearsal<'_> {
         let is_equal = matches!(found, Ok(Found::Equal | Found::Marked { equal: true }));
         let (action, detail) = match step {
             Step::Block => {
-                let detail = format!("it was not written by this PushSecret; {}", remedy(&location));
+                let detail = format!("it was not written by this PushSecret; {}", remedy(view, &location));
                 return self.add(Action::Blocked, &record, &detail);
             }
-            Step::Write(_) if location.requires_marker() && matches!(found, Ok(Found::Foreign)) => {
-                let detail = format!("the provider requires its marker; {}", remedy(&location));
+            Step::Write(_)
+                if guards::requires_marker(view, &location) && matches!(found, Ok(Found::Foreign)) =>
+            {
+                let detail = format!("the provider requires its marker; {}", remedy(view, &location));
                 return self.add(Action::Blocked, &record, &detail);
             }
             Step::Unverifiable => return self.add(Action::Blocked, &record, &unverifiable("it")),

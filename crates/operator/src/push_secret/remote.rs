@@ -9,12 +9,12 @@ use coffer_providers::contract::{
     Address, Destination, Found, Leftover, Provider, ProviderError, Push, PushRef, Receipt, RemoteKey,
     RemoteRef, SecretWriter, SecretsClient, SourceSecret,
 };
-use coffer_providers::registry;
 use coffer_resolver::stores::Writable;
 use serde_json::Value as Json;
 use tokio_util::sync::CancellationToken;
 
 use super::entries::Write;
+use super::guards;
 use super::ledger::Location;
 use super::ownership::Proof;
 use super::seed::Seed;
@@ -165,8 +165,7 @@ impl Remote {
     /// Whether `entry` leads to a Kubernetes Secret with the namespace and name of `source`. A server's URL does
     /// not show whether it is this cluster.
     pub(super) fn is_named_as(&self, entry: &Entry, source: &SourceSecret) -> bool {
-        // A provider that wraps the built-in one of its key may not pass this rule on.
-        let providers = [self.provider.clone()].into_iter().chain(registry::store(self.provider.key()));
+        let providers = guards::with_built_in(&self.provider);
         let mut targets = providers.filter_map(|it| it.kubernetes_secret(&self.spec, &destination(entry)));
         targets.any(|(namespace, name)| namespace == source.namespace && name == source.name)
     }

@@ -10,7 +10,6 @@ use coffer_runtime::informer::Informer;
 use coffer_template::Limit;
 use futures::FutureExt as _;
 
-use super::PushSecret;
 use super::entries::Write;
 use super::ledger::{Location, Record};
 use super::ownership::{self, Fate, Holder, Proof, Reason, Standing};
@@ -18,6 +17,7 @@ use super::remote::Remote;
 use super::seed::{self, Seed, Seeds};
 use super::source::{self, Peeked};
 use super::survey::Survey;
+use super::{PushSecret, guards};
 
 pub(super) enum Verdict {
     /// The record stands for nothing, or another one has replaced it.
@@ -161,12 +161,10 @@ impl<'a> Review<'a> {
             ));
         }
         let seed = self.seeds.get(&record.key()).cloned().unwrap_or(Ok(Seed::Ours))?;
+        let reads =
+            unwanted.needs_reading(guards::requires_marker(survey.view, location)) || seed == Seed::Unknown;
         let mut found = Ok(None);
-        for remote in routes.iter().take(if unwanted.needs_reading() || seed == Seed::Unknown {
-            routes.len()
-        } else {
-            0
-        }) {
+        for remote in routes.iter().take(if reads { routes.len() } else { 0 }) {
             found = self.inspect(remote, record).await.map(Some);
             if found.is_ok() {
                 break;
@@ -244,7 +242,9 @@ pub(super) fn may_be_only_copy(survey: &Survey<'_>, record: &Record) -> bool {
 /// The sources of a PushSecret that is being deleted, as far as the verdicts on `stale` depend on them.
 pub(super) async fn last_sources(survey: &Survey<'_>, stale: &[Record]) -> Result<Vec<SourceSecret>, String> {
     let (view, meta) = (survey.view, &survey.object.meta);
-    let is_secret = |record: &Record| record.location.as_ref().is_some_and(|at| at.is_kubernetes_secret());
+    let is_secret = |record: &Record| {
+        record.location.as_ref().is_some_and(|at| guards::may_be_kubernetes_secret(view, at))
+    };
     if !stale.iter().any(|record| is_secret(record) || needs_value(record)) {
         return Ok(Vec::new());
     }

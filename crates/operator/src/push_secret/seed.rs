@@ -9,6 +9,7 @@ use super::ledger::{Input, Key, Record};
 use super::ownership::{Reason, Standing, differs};
 use super::remote::Remote;
 use super::survey::Survey;
+use crate::view::View;
 
 /// What the store's versions say about a value since it was written.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,6 +35,7 @@ impl Seed {
 
 /// [`Record::standing_at`], and also whether someone changed a value that was found equal while its source changed.
 pub(super) async fn standing(
+    view: &View,
     remote: &Remote,
     record: &Record,
     (policy, input, found): (UpdatePolicy, &Input, Found),
@@ -47,7 +49,7 @@ pub(super) async fn standing(
         Seed::Unknown if at.address.part.is_empty() && policy == UpdatePolicy::Replace => Err(format!(
             "{} was only found equal, and someone may have changed it since; {}",
             at.address,
-            super::remedy(at)
+            super::remedy(view, at)
         )),
         Seed::Ours | Seed::Unknown => Ok(standing),
     }

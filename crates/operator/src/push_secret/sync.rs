@@ -151,7 +151,9 @@ impl<'a> Attempt<'a> {
         if object.may_mix(rules) {
             summary(unresolved.clone())?;
             let outlook = self.outlook(&stores, &secrets, rules).await;
-            rules = outlook.and_then(|outlook| outlook.rules(rules)).map_err(|error| set_failed(&error))?;
+            rules = outlook
+                .and_then(|outlook| outlook.rules(rules, |at| blocked(shared, at)))
+                .map_err(|error| set_failed(&error))?;
         }
         let pushed = self.push_all(&stores, &secrets, rules).await;
         summary(unresolved.into_iter().chain(pushed.err()).collect())?;
@@ -338,7 +340,8 @@ impl<'a> Attempt<'a> {
                 let policy = object.spec.as_ref().map_or(rules.policy, |spec| spec.update_policy);
                 let mut prior = None;
                 if let Some(mut known) = known {
-                    known.standing = seed::standing(remote, &known, (policy, &input, found)).await?;
+                    known.standing =
+                        seed::standing(self.survey.view, remote, &known, (policy, &input, found)).await?;
                     prior = Some(known.standing);
                     // Saved at once, because the next change of the source would hide it.
                     self.survey.ledger.put(known);
@@ -360,7 +363,7 @@ impl<'a> Attempt<'a> {
         let is_watched = matches!(step, Step::Skip(Standing::Equal) | Step::Write(Standing::Equal))
             && remote.has_versions(&write.entry).await?;
         let standing = match step {
-            Step::Block => return Err(blocked(location)),
+            Step::Block => return Err(blocked(self.survey.view, location)),
             Step::Unverifiable => return Err(unverifiable(&location.address)),
             Step::Skip(standing) => {
                 // Otherwise Replace skips only a value that is equal.

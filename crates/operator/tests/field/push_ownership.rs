@@ -369,6 +369,40 @@ async fn the_source_is_never_deleted_but_a_replica_with_its_name_is() {
     test.expect_event("p", "it may be the source Secret");
 }
 
+/// `cluster` is not built in, and the injected `kubernetes` declares nothing itself.
+#[tokio::test]
+async fn an_injected_provider_does_not_delete_an_adopted_source() {
+    for key in ["cluster", "kubernetes"] {
+        let test = Pushing::new();
+        test.world.api.put(
+            STORES,
+            "ns",
+            "s",
+            json!({"spec": {"provider": {key: {"remoteNamespace": "ns"}}}}),
+        );
+        test.backends.set("ns/source", "a", "old");
+        test.start().await;
+        test.apply("p", push_secret(&[">source"])).await;
+        test.adopt("p").await;
+        test.expect_message("p", SYNCED);
+        assert_eq!(test.finalize("p").await, "ns/source#a=1 ns/source#b=2", "{key}");
+        test.expect_event("p", "it may be the source Secret");
+    }
+}
+
+/// `guarded` is not built in, and the injected `vault` declares nothing itself.
+#[tokio::test]
+async fn an_injected_provider_that_requires_its_marker_keeps_a_value_that_lost_it() {
+    for (key, left) in [("guarded", "main/k=1"), ("vault", "main/k=1"), ("memory", "")] {
+        let test = Pushing::new();
+        test.world.api.put(STORES, "ns", "s", json!({"spec": {"provider": {key: {"marker": true}}}}));
+        test.start().await;
+        test.apply("p", push_secret(&["a>k"])).await;
+        test.backends.objects.lock().get_mut("main/k").unwrap().marked = false;
+        assert_eq!(test.finalize("p").await, left, "{key}");
+    }
+}
+
 #[tokio::test]
 async fn a_deleted_source_removes_what_was_written_and_reports_the_rest() {
     let test = Pushing::new();

@@ -29,7 +29,9 @@ impl Pushing {
 
     pub(crate) fn config(&self, name: &'static str) -> OperatorConfig {
         let mut config = self.world.config(name);
-        config.providers = ["memory", "kubernetes", "vault"].map(|key| self.backends.provider(key)).into();
+        config.providers = ["memory", "kubernetes", "vault", "cluster", "guarded"]
+            .map(|key| self.backends.provider(key))
+            .into();
         config
     }
 

@@ -75,6 +75,8 @@ impl Backends {
     /// - `token`: the Secret that it logs in with.
     /// - `marker`: whether it marks what it writes.
     /// - `versions`: "all" if it can read every version, and "newest" if it only numbers them.
+    ///
+    /// The key `guarded` declares that it requires its marker, and `cluster` that it writes Kubernetes Secrets.
     pub(crate) fn provider(self: &Arc<Self>, key: &'static str) -> Arc<dyn Provider> {
         Arc::new(Writable { key, backends: self.clone() })
     }
@@ -124,6 +126,19 @@ impl Provider for Writable {
 
     fn check(&self, _: &Json, _: &Scope) -> Result<Vec<String>, ProviderError> {
         Ok(Vec::new())
+    }
+
+    fn requires_marker(&self, _: &Address) -> bool {
+        self.key == "guarded"
+    }
+
+    fn writes_kubernetes_secrets(&self) -> bool {
+        self.key == "cluster"
+    }
+
+    fn kubernetes_secret(&self, spec: &Json, to: &Destination) -> Option<(String, String)> {
+        let namespace = spec["remoteNamespace"].as_str().filter(|_| self.writes_kubernetes_secrets())?;
+        Some((namespace.to_owned(), to.remote.key.clone()))
     }
 
     async fn connect(

@@ -206,10 +206,15 @@ impl Connections {
         }
     }
 
+    /// The configured provider with this key in `spec.provider`.
+    pub fn provider_by_key(&self, key: &str) -> Option<&Arc<dyn Provider>> {
+        self.providers.get(key)
+    }
+
     /// The provider of a store.
     pub fn provider(&self, store: &Store) -> Result<(Arc<dyn Provider>, serde_json::Value), ProviderError> {
         let (key, spec) = store.provider.clone().map_err(ProviderError::Config)?;
-        let provider = self.providers.get(key.as_str()).cloned().ok_or_else(|| {
+        let provider = self.provider_by_key(&key).cloned().ok_or_else(|| {
             let name = &store.key.name;
             ProviderError::Config(format!(
                 "failed to find registered store backend for type: {key}, name: {name}"

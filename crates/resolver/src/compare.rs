@@ -123,7 +123,7 @@ async fn compare(
 ) -> Result<Comparison, Error> {
     let fetched = match resolver.fetch(object, spec, WINDOW, None).await {
         Ok(fetched) => fetched,
-        Err(error) if error.absent.is_empty() => return Err(error.into()),
+        Err(error) if error.kind() != ErrorKind::Absent => return Err(error.into()),
         Err(error) => return Ok(Comparison { blocked: true, ..Comparison::with_absent(spec, error.absent) }),
     };
     let versions = fetched.versions.known().into_iter().map(|(key, version)| (key.into(), version.into()));

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use coffer_model::eso::DecodeError;
+use coffer_model::eso::{DecodeError, SpecError};
 use coffer_providers::contract::ProviderError;
 use coffer_runtime::api::ApiError;
 use coffer_template::{Limit, Meter};
@@ -105,6 +105,12 @@ impl From<ApiError> for Error {
 
 impl From<DecodeError> for Error {
     fn from(error: DecodeError) -> Self {
+        Self::caused_by(ErrorKind::InvalidSpec, "", error)
+    }
+}
+
+impl From<SpecError> for Error {
+    fn from(error: SpecError) -> Self {
         Self::caused_by(ErrorKind::InvalidSpec, "", error)
     }
 }

@@ -8,6 +8,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
+use super::SpecError;
 use super::common::{self, Condition, Name, RegexpRewrite, StoreKind, TransformRewrite};
 use super::generator::GeneratorRef;
 use super::store::StoreKey;
@@ -239,10 +240,10 @@ impl Spec {
     ///
     /// # Errors
     /// If it is not a duration, or is negative.
-    pub fn interval(&self) -> Result<Duration, String> {
+    pub fn interval(&self) -> Result<Duration, SpecError> {
         let interval =
             self.refresh_interval.as_deref().map_or(Ok(DEFAULT_INTERVAL), duration::parse_non_negative);
-        interval.map_err(|why| format!("invalid refreshInterval: {why}"))
+        interval.map_err(SpecError::RefreshInterval)
     }
 }
 

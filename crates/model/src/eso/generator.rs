@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 
+use super::SpecError;
 use super::common::{self, Condition, Name};
 
 /// The API group of generators.
@@ -88,15 +89,14 @@ pub struct StateStatus {
 
 impl GeneratorRef {
     /// Rejects a reference to another group or version.
-    pub fn check_version(&self) -> Result<(), String> {
+    pub fn check_version(&self) -> Result<(), SpecError> {
         match self.api_version.split_once('/').unwrap_or(("", &self.api_version)) {
             ("", "") | (GROUP, VERSION) => Ok(()),
-            (GROUP, _) => {
-                Err(format!("generatorRef references unknown GVK {}, Kind={}", self.api_version, self.kind))
-            }
-            (group, _) => {
-                Err(format!("generatorRef may only reference the generators group, but got {group}"))
-            }
+            (GROUP, _) => Err(SpecError::GeneratorVersion {
+                api_version: self.api_version.clone(),
+                kind: self.kind.clone(),
+            }),
+            (group, _) => Err(SpecError::GeneratorGroup(group.to_owned())),
         }
     }
 }
@@ -106,11 +106,10 @@ impl ClusterSpec {
     ///
     /// # Errors
     /// If the field of its kind is not set.
-    pub fn into_inner(self) -> Result<Json, String> {
-        let (kind, field) = (&self.kind, format!("{}Spec", self.kind));
+    pub fn into_inner(self) -> Result<Json, SpecError> {
+        let field = format!("{}Spec", self.kind);
         let spec = self.generator.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(&field));
-        spec.map(|(_, spec)| spec)
-            .ok_or_else(|| format!("invalid ClusterGenerator: when kind is {kind}, {field} must be set"))
+        spec.map(|(_, spec)| spec).ok_or(SpecError::MissingGeneratorSpec(self.kind))
     }
 }
 

@@ -14,6 +14,7 @@
 pub mod cluster;
 mod common;
 mod decode;
+mod error;
 pub mod external_secret;
 pub mod generator;
 pub mod push_secret;
@@ -24,6 +25,7 @@ mod windows;
 
 pub use common::{Condition, Name, NamespaceName, RegexpRewrite, StoreKind, TransformRewrite};
 pub use decode::{DecodeError, decode, decode_partly};
+pub use error::SpecError;
 pub use validate::validate_external_secret;
 pub use windows::SyncWindows;
 

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+use super::SpecError;
 use super::common::{self, Condition, Name, RegexpRewrite, StoreKind, TransformRewrite};
 use super::generator::GeneratorRef;
 use super::store::StoreKey;
@@ -258,9 +259,9 @@ impl StoreRef {
 
 impl Spec {
     /// Checks the store references of dataTo.
-    pub fn validate(&self) -> Result<(), String> {
+    pub fn validate(&self) -> Result<(), SpecError> {
         for (index, rule) in self.data_to.iter().enumerate() {
-            self.validate_rule(rule).map_err(|error| format!("dataTo[{index}]: {error}"))?;
+            self.validate_rule(rule).map_err(|reason| SpecError::DataToStore { index, reason })?;
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use super::SpecError;
 use super::common::{self, Name};
 use crate::Labels;
 
@@ -147,14 +148,14 @@ impl Template {
     }
 
     /// The checks that the controller repeats, so that a missing webhook does not bypass them.
-    pub fn check(&self, targets_secret: bool) -> Result<(), String> {
+    pub fn check(&self, targets_secret: bool) -> Result<(), SpecError> {
         let violations = self.violations(targets_secret);
         if !violations.is_empty() {
-            return Err(violations.join("\n"));
+            return Err(SpecError::ForbiddenTemplate(violations));
         }
         match self.engine_version.as_str() {
             "" | "v2" => Ok(()),
-            other => Err(format!("unsupported template engine version: {other}")),
+            other => Err(SpecError::EngineVersion(other.to_owned())),
         }
     }
 

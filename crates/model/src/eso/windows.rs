@@ -8,6 +8,8 @@ use croner::parser::{CronParser, Seconds, Year};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use super::SpecError;
+
 /// The wait when no window will ever open.
 const RECHECK: Duration = Duration::from_secs(3600);
 
@@ -40,9 +42,9 @@ struct Window {
 
 impl SyncWindows {
     /// Rejects an invalid duration.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), SpecError> {
         let checked = self.windows.iter().try_for_each(|window| duration::parse(&window.duration).map(drop));
-        checked.map_err(|why| format!("invalid syncWindows duration: {why}"))
+        checked.map_err(SpecError::WindowDuration)
     }
 
     /// Whether no periodic refresh can ever run.

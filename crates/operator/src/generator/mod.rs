@@ -45,6 +45,8 @@ pub(crate) enum Unresolved {
     Unsupported(String),
     #[error("unable to get generator: {0}")]
     Failed(String),
+    #[error("unable to get generator: {0}")]
+    Invalid(#[from] eso::SpecError),
 }
 
 impl From<Unresolved> for String {
@@ -59,7 +61,7 @@ pub(crate) async fn resolve(
     namespace: &str,
     reference: &GeneratorRef,
 ) -> Result<Resolved, Unresolved> {
-    reference.check_version().map_err(Unresolved::Failed)?;
+    reference.check_version()?;
     let key = ObjectKey::new(namespace, &reference.name);
     let find = |kind: &str, by: &str| {
         implementation(view, kind)
@@ -67,7 +69,7 @@ pub(crate) async fn resolve(
     };
     let (generator, spec) = if reference.kind == CLUSTER_GENERATORS.kind {
         let outer: ClusterSpec = eso::decode_partly(&read_spec(view, &CLUSTER_GENERATORS, &key).await?);
-        (find(&outer.kind, "ClusterGenerator")?, outer.into_inner().map_err(Unresolved::Failed)?)
+        (find(&outer.kind, "ClusterGenerator")?, outer.into_inner()?)
     } else {
         let generator = find(&reference.kind, "generatorRef")?;
         let spec = read_spec(view, &resource(generator.kind()), &key).await?;

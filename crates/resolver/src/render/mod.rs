@@ -67,7 +67,7 @@ pub fn content(
             annotations: owner.inherited_annotations(),
         });
     };
-    template.check(true).map_err(|why| failed(engine, why))?;
+    template.check(true).map_err(|why| Error::caused_by(ErrorKind::Template, "", why))?;
     let mut rendered = render_template(template, engine, &fetched, sources)?;
     if template.keeps_fetched() {
         fetched.append(&mut rendered.data);

@@ -15,17 +15,17 @@ use super::{
 use crate::{Error, ErrorKind};
 
 pub(super) fn parse_spec(spec: &Json, engine: Option<&Engine>) -> Result<Spec, Error> {
-    checked(eso::decode(spec)?, spec, engine).map_err(|why| Error::new(ErrorKind::InvalidSpec, why))
+    checked(eso::decode(spec)?, spec, engine)
 }
 
 /// The digests cover `spec`, the JSON that `raw` was decoded from.
-fn checked(raw: declared::Spec, spec: &Json, engine: Option<&Engine>) -> Result<Spec, String> {
+fn checked(raw: declared::Spec, spec: &Json, engine: Option<&Engine>) -> Result<Spec, Error> {
     let interval = floored(raw.interval()?);
     let refresh = match raw.refresh_policy.as_str() {
         "" | "Periodic" => RefreshPolicy::Periodic,
         "CreatedOnce" => RefreshPolicy::CreatedOnce,
         "OnChange" => RefreshPolicy::OnChange,
-        other => return Err(format!("unknown refreshPolicy {other:?}")),
+        other => return Err(invalid(format!("unknown refreshPolicy {other:?}"))),
     };
     raw.sync_windows.as_deref().map(SyncWindows::check).transpose()?;
     let generates =
@@ -55,6 +55,10 @@ fn checked(raw: declared::Spec, spec: &Json, engine: Option<&Engine>) -> Result<
     })
 }
 
+fn invalid(message: impl Into<String>) -> Error {
+    Error::new(ErrorKind::InvalidSpec, message)
+}
+
 /// `interval`, raised to the minimum. Zero means never, and stays.
 fn floored(interval: Duration) -> Duration {
     if interval.is_zero() { interval } else { interval.max(MIN_INTERVAL) }
@@ -68,19 +72,19 @@ fn without_policies(spec: &Json) -> Json {
     Json::Object(fields)
 }
 
-fn target(target: declared::Target) -> Result<Target, String> {
+fn target(target: declared::Target) -> Result<Target, Error> {
     let creation = CreationPolicy::parse(&target.creation_policy)
-        .ok_or_else(|| format!("unknown creationPolicy {:?}", target.creation_policy))?;
+        .ok_or_else(|| invalid(format!("unknown creationPolicy {:?}", target.creation_policy)))?;
     let deletion = match target.deletion_policy.as_str() {
         "" | "Retain" => DeletionPolicy::Retain,
         "Delete" => DeletionPolicy::Delete,
         "Merge" => DeletionPolicy::Merge,
-        other => return Err(format!("unknown deletionPolicy {other:?}")),
+        other => return Err(invalid(format!("unknown deletionPolicy {other:?}"))),
     };
     let declared::Target { name, immutable, template, manifest, .. } = target;
     match &manifest {
-        Some(kind) if kind.api_version.is_empty() => Err("target.manifest.apiVersion is required".to_owned()),
-        Some(kind) if kind.kind.is_empty() => Err("target.manifest.kind is required".to_owned()),
+        Some(kind) if kind.api_version.is_empty() => Err(invalid("target.manifest.apiVersion is required")),
+        Some(kind) if kind.kind.is_empty() => Err(invalid("target.manifest.kind is required")),
         _ => Ok(Target { name, creation, deletion, immutable, template, manifest }),
     }
 }
@@ -105,9 +109,9 @@ fn data_entry(entry: declared::Data) -> DataEntry {
     }
 }
 
-fn from_entry(entry: declared::DataFrom) -> Result<FromEntry, String> {
+fn from_entry(entry: declared::DataFrom) -> Result<FromEntry, Error> {
     if 1 < entry.sources() {
-        return Err(SEVERAL_SOURCES.to_owned());
+        return Err(invalid(SEVERAL_SOURCES));
     }
     let declared::SourceRef { store_ref: store, generator_ref, .. } = entry.source_ref.unwrap_or_default();
     let (source, [conversion, decoding, null_bytes]) = if let Some(find) = entry.find {

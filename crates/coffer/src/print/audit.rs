@@ -11,8 +11,6 @@ use super::{Paint, columns, escaped};
 /// How many findings are shown; `-o json` has them all.
 pub(crate) const SHOWN: usize = 50;
 
-const MIGRATE: &str = "When every server encrypts them with the key that you want: ";
-
 /// The text: totals, what is not as it should be, and what to do next. `configuration` is the result of
 /// checking the server's configuration file, unless that succeeded.
 pub(crate) fn render(report: &Report, configuration: Option<Health>, paint: Paint) -> String {
@@ -45,7 +43,7 @@ pub(crate) fn render(report: &Report, configuration: Option<Health>, paint: Pain
         }
     }
     out.push('\n');
-    out.push_str(&verdict(report, configuration, paint));
+    out.push_str(&verdict(report, configuration, migration(report), paint));
     out
 }
 
@@ -56,8 +54,7 @@ pub(crate) fn states(report: &Report) -> Vec<String> {
 
 /// The closing lines, without colours and without the [`migration`].
 pub(crate) fn conclusion(report: &Report, configuration: Option<Health>) -> Vec<String> {
-    let text = verdict(report, configuration, Paint(false));
-    text.lines().filter(|line| !line.starts_with(MIGRATE)).map(str::to_owned).collect()
+    verdict(report, configuration, None, Paint(false)).lines().map(str::to_owned).collect()
 }
 
 /// The command that rewrites the copies that are plaintext or under an old key.
@@ -129,7 +126,12 @@ fn tally(wrong: u64, old: u64, live: u64) -> String {
     }
 }
 
-fn verdict(report: &Report, configuration: Option<Health>, paint: Paint) -> String {
+fn verdict(
+    report: &Report,
+    configuration: Option<Health>,
+    migration: Option<String>,
+    paint: Paint,
+) -> String {
     let mut out = String::new();
     let live: u64 = report.copies.iter().map(|copies| copies.live).sum();
     let old: u64 = report.copies.iter().map(|copies| copies.old_key).sum();
@@ -175,8 +177,8 @@ fn verdict(report: &Report, configuration: Option<Health>, paint: Paint) -> Stri
             "A key has the right name but does not decrypt: its value differs, or the data was damaged or moved."
         );
     }
-    if let Some(command) = migration(report) {
-        let _ = writeln!(out, "{MIGRATE}{command}");
+    if let Some(command) = migration {
+        let _ = writeln!(out, "When every server encrypts them with the key that you want: {command}");
     }
     let history: u64 = report
         .copies

@@ -324,7 +324,8 @@ fn groups<'a, T>(items: &'a [T], consumer: impl Fn(&'a T) -> &'a Consumer) -> Ve
     groups.into_values().collect()
 }
 
-/// The finding on a certificate that has expired or expires soon.
+/// The finding on a certificate that has expired or expires soon. The console highlights a finding that starts with
+/// "the certificate expires", because the released [`crate::Row`] cannot gain a field.
 pub(crate) fn certificate(
     expiry: i64,
     inventory: &Inventory,

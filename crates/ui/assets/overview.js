@@ -170,6 +170,7 @@ function cells(row) {
     h("a.name", link, muted(`${row.namespace}/`), row.name),
     row.findings.map((finding, index) => [
       index > 0 && "; ",
+      // A row has only the text of its findings. This one comes from `certificate` in trace/src/judge.rs.
       finding.startsWith("the certificate expires") ? badge("warning", finding) : finding,
     ]),
     row.sync === "synced" ? muted(row.sync) : row.sync && badge("stale", row.sync),

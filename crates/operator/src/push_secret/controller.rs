@@ -482,6 +482,7 @@ impl Controller {
             json!({})
         } else {
             tracing::warn!(push_secret = %object.meta.key(), error = message, "a PushSecret failed");
+            // The message lists only the first errors, so it may or may not show the limit already.
             let limit =
                 Budget::current().exceeded().map(String::from).filter(|limit| !message.contains(limit));
             let message = limit.map_or_else(|| message.to_owned(), |limit| format!("{message}: {limit}"));

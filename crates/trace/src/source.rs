@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use coffer_model::annotations::SOURCE_VERSIONS;
 use coffer_model::eso::external_secret::{Find, RemoteRef, SourceRef, Spec};
-use coffer_model::eso::{self, Condition, store};
+use coffer_model::eso::{self, Condition, DecodeError, store};
 use coffer_model::{ObjectRef, tree};
 use coffer_providers::registry;
 use coffer_resolver::compare::{self, Comparison};
 use coffer_resolver::fetch::EntryPath;
-use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
+use coffer_resolver::spec::{self, CreationPolicy, ExternalSecret};
 use coffer_resolver::{CLUSTER_SECRET_STORES, Config, SECRET_STORES};
 use coffer_runtime::api::{Api, ObjectKey};
 use coffer_runtime::random::SystemRandom;
@@ -69,18 +69,17 @@ impl Store {
 
 /// The name of the target of an ExternalSecret.
 pub(crate) fn target_name(external: &Object) -> String {
-    target_of(external, &declared(external)).to_owned()
+    let spec = eso::decode(&external.spec).unwrap_or_else(|_| salvaged(external));
+    target_of(external, &spec).to_owned()
 }
 
 /// An invalid spec is still reported, without the fields that cannot be decoded. The report shows no rewrite,
 /// so one that another release accepts must not hide its entry.
-fn declared(external: &Object) -> Spec {
-    eso::decode(&external.spec).unwrap_or_else(|_| {
-        let mut spec = external.spec.clone();
-        let entries = spec.get_mut("dataFrom").and_then(Json::as_array_mut).into_iter().flatten();
-        entries.filter_map(Json::as_object_mut).for_each(|entry| drop(entry.remove("rewrite")));
-        eso::decode_partly(&spec)
-    })
+fn salvaged(external: &Object) -> Spec {
+    let mut spec = external.spec.clone();
+    let entries = spec.get_mut("dataFrom").and_then(Json::as_array_mut).into_iter().flatten();
+    entries.filter_map(Json::as_object_mut).for_each(|entry| drop(entry.remove("rewrite")));
+    eso::decode_partly(&spec)
 }
 
 fn target_of<'a>(external: &'a Object, spec: &'a Spec) -> &'a str {
@@ -90,35 +89,41 @@ fn target_of<'a>(external: &'a Object, spec: &'a Spec) -> &'a str {
 impl External {
     /// The ExternalSecret and its target. `None` if it writes no Secret.
     pub(crate) fn new(object: &Object, now: Timestamp) -> Option<(ObjectKey, Self)> {
-        let (metadata, spec) = (&object.metadata, declared(object));
+        let (metadata, decoded) = (&object.metadata, eso::decode::<Spec>(&object.spec));
+        let spec = match &decoded {
+            Ok(spec) => spec,
+            Err(_) => &salvaged(object),
+        };
         let policy = CreationPolicy::parse(&spec.target.creation_policy);
         let is_generic = spec.target.manifest.as_ref().is_some_and(|it| !matches!(&*it.kind, "" | "Secret"));
         if policy == Some(CreationPolicy::None) || is_generic {
             return None;
         }
-        let checked = checked(object)?;
         let versions =
             serde_json::from_str(string(&metadata.annotations[SOURCE_VERSIONS])).unwrap_or_default();
-        let status = &checked.status;
-        let ready = Condition::ready(&status.conditions).cloned().unwrap_or_default();
         let store =
             spec.secret_store_ref.as_ref().and_then(|it| origin(&metadata.namespace, &it.kind, &it.name));
+        let entries = entries(&metadata.namespace, spec, &versions, store.as_ref());
+        let refresh_interval = spec.refresh_interval.clone().unwrap_or_default();
+        let target = ObjectKey::new(&metadata.namespace, target_of(object, spec));
+        let checked = checked(object, decoded)?;
+        let status = &checked.status;
+        let ready = Condition::ready(&status.conditions).cloned().unwrap_or_default();
         let reference = object.reference(kinds::EXTERNAL_SECRETS.kind);
         let source = Source {
             external_secret: reference.to_string(),
-            entries: entries(&metadata.namespace, &spec, &versions, store.as_ref()),
+            entries,
             store: store.as_ref().map(ToString::to_string).unwrap_or_default(),
             ready: ready.holds(),
             reason: if ready.reason.is_empty() { "never synced".to_owned() } else { ready.reason },
             message: ready.message,
             last_sync: status.refresh_time.map(|time| time.to_string()).unwrap_or_default(),
             outdated: !status.synced.is_empty() && status.synced_generation() != Some(metadata.generation),
-            refresh_interval: spec.refresh_interval.clone().unwrap_or_default(),
+            refresh_interval,
             overdue: compare::is_overdue(&checked, now),
             ..Source::default()
         };
         let merges = policy.is_some_and(CreationPolicy::keeps_foreign_keys);
-        let target = ObjectKey::new(&metadata.namespace, target_of(object, &spec));
         Some((target, Self { object: reference, store, source, merges, checked }))
     }
 
@@ -127,15 +132,18 @@ impl External {
     }
 }
 
-fn checked(object: &Object) -> Option<ExternalSecret> {
+fn checked(object: &Object, decoded: Result<Spec, DecodeError>) -> Option<ExternalSecret> {
     let mut reduced = coffer_model::Object::default();
     reduced.metadata.name = Some(object.metadata.name.clone());
     reduced.metadata.namespace = Some(object.metadata.namespace.clone());
     reduced.metadata.uid = Some(object.metadata.uid.clone());
     reduced.metadata.generation = Some(object.metadata.generation);
-    (reduced.spec, reduced.status) = (object.spec.clone(), object.status.clone());
+    reduced.status = object.status.clone();
     reduced.problem = tree::measure(&object.spec).err();
-    ExternalSecret::new(reduced, None, None)
+    let mut checked = ExternalSecret::new(reduced, None, None)?;
+    // `reduced` has no spec, so only its `problem` can be an error so far.
+    checked.spec = checked.spec.and_then(|_| spec::Spec::from_decoded(decoded?, &object.spec).map(Arc::new));
+    Some(checked)
 }
 
 /// Reports on each ExternalSecret that writes the Secret, its owner first.

@@ -18,6 +18,16 @@ pub(super) fn parse_spec(spec: &Json, engine: Option<&Engine>) -> Result<Spec, E
     checked(eso::decode(spec)?, spec, engine)
 }
 
+impl Spec {
+    /// Checks a spec that the caller has decoded from `json`. Any mention of a random function counts as a call.
+    ///
+    /// # Errors
+    /// If the spec is invalid.
+    pub fn from_decoded(decoded: declared::Spec, json: &Json) -> Result<Self, Error> {
+        checked(decoded, json, None)
+    }
+}
+
 /// The digests cover `spec`, the JSON that `raw` was decoded from.
 fn checked(raw: declared::Spec, spec: &Json, engine: Option<&Engine>) -> Result<Spec, Error> {
     let interval = floored(raw.interval()?);

@@ -68,13 +68,6 @@ pub struct Unavailable {
     pub hint: String,
 }
 
-impl Unavailable {
-    /// The cluster or the command line lacks what the report describes.
-    pub fn absent(message: &str) -> Self {
-        Self { cause: Cause::Absent, message: message.to_owned(), hint: String::new() }
-    }
-}
-
 /// The kind of an [`Unavailable`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]

@@ -175,13 +175,10 @@ impl Reports for Commands {
     async fn keys(&self, site: Site) -> Result<Assessment, Unavailable> {
         let server = match site {
             Site::Local => &self.server,
-            Site::Peer => {
-                self.peer.as_ref().ok_or_else(|| Unavailable::absent("no other site was specified"))?
-            }
+            Site::Peer => self.peer.as_ref().ok_or_else(|| absent("no other site was specified"))?,
         };
         let report = Cluster::new(&self.global, server.clone()).report_if_set_up().await?;
-        let report =
-            report.ok_or_else(|| Unavailable::absent("key rotation is not set up on this cluster"))?;
+        let report = report.ok_or_else(|| absent("key rotation is not set up on this cluster"))?;
         let now = self.options.clock.now();
         let notes = Vec::from_iter((!report.is_current(now)).then(|| print::keys::NO_MANAGER.to_owned()));
         Ok(Assessment { notes, ..Assessment::new(json!(report), report.health(now)) })
@@ -222,6 +219,11 @@ where
         });
     });
     receiver.await.map_err(|_| Failure::problem("reading the store was interrupted"))?
+}
+
+/// The cluster or the command line lacks what the report describes.
+fn absent(message: &str) -> Unavailable {
+    Unavailable { cause: Cause::Absent, message: message.to_owned(), hint: String::new() }
 }
 
 impl From<Failure> for Unavailable {

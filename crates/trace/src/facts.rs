@@ -30,6 +30,8 @@ pub(crate) struct Facts<'a> {
     pub(crate) searched: Vec<Search>,
     /// The gaps that were noticed while gathering.
     pub(crate) not_checked: Vec<String>,
+    /// Whether reading the containers was requested, even if none could be read.
+    pub(crate) verify: bool,
 }
 
 /// The report on one Secret: a [`Life`], and the typed facts for which that has no field.
@@ -43,7 +45,7 @@ pub struct Trace {
     #[serde(skip)]
     kinds: Vec<UseKind>,
     #[serde(skip)]
-    exec_attempted: bool,
+    verify: bool,
 }
 
 impl Trace {
@@ -53,7 +55,6 @@ impl Trace {
             findings.iter().filter(|it| it.severity == severity).map(ToString::to_string).collect()
         };
         let kinds = facts.holders.iter().map(|holder| holder.kind).collect();
-        let exec_attempted = facts.holders.iter().any(|holder| holder.exec_attempted);
         let mut sources = facts.sources.into_iter().map(|(_, source)| source);
         #[expect(deprecated, reason = "released fields stay filled")]
         let life = Life {
@@ -77,7 +78,7 @@ impl Trace {
             verdict,
             summary,
         };
-        Self { life, kinds, exec_attempted }
+        Self { life, kinds, verify: facts.verify }
     }
 
     /// The consumers that use the Secret in this way.
@@ -86,10 +87,9 @@ impl Trace {
         consumers.filter(move |(_, found)| **found == kind).map(|(consumer, _)| consumer)
     }
 
-    /// Whether a consumer is unknown or possibly stale, and no attempt was made to read a container.
+    /// Whether a consumer is unknown or possibly stale, and reading the containers was not requested.
     pub fn needs_verification(&self) -> bool {
-        !self.exec_attempted
-            && self.life.consumers.iter().any(|it| !it.certain && it.verdict != Verdict::Current)
+        !self.verify && self.life.consumers.iter().any(|it| !it.certain && it.verdict != Verdict::Current)
     }
 }
 
@@ -106,5 +106,30 @@ pub struct Traces {
 impl Traces {
     pub(crate) fn new(items: Vec<Trace>) -> Self {
         Self { verdict: items.iter().map(|it| it.life.verdict).max().unwrap_or(Verdict::Current), items }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn verification_is_not_suggested_once_it_was_requested() {
+        for verify in [false, true] {
+            let conclusion = Conclusion {
+                findings: Vec::new(),
+                not_checked: Vec::new(),
+                verdict: Verdict::Unknown,
+                summary: String::new(),
+            };
+            let mut trace =
+                Trace::new(&ObjectKey::new("ns", "db"), Facts { verify, ..Facts::default() }, conclusion);
+            trace.life.consumers.push(Consumer {
+                verdict: Verdict::Unknown,
+                certain: false,
+                ..Consumer::default()
+            });
+            assert_eq!(trace.needs_verification(), !verify);
+        }
     }
 }

@@ -184,6 +184,7 @@ impl Tracer<'_> {
             sources: source::check(self.client, self.options, self.inventory, subject).await,
             referrers: local.references(key, timeline),
             searched: local.searched.clone(),
+            verify: self.options.verify,
             ..Facts::default()
         };
         let mut evaluator = Evaluator::new(local, self.options, key, timeline);

@@ -30,8 +30,6 @@ const MOUNT_FAILURE_AGE: i64 = 600;
 pub(crate) struct Holder<'a> {
     pub(crate) pod: &'a Pod,
     pub(crate) kind: UseKind,
-    /// Whether verification applied to it, whatever the outcome.
-    pub(crate) exec_attempted: bool,
     pub(crate) consumer: Consumer,
 }
 
@@ -145,7 +143,6 @@ impl<'a, 's> Evaluator<'a, 's> {
             }
             _ => None,
         };
-        let exec_attempted = read.is_some();
         let finding = match read {
             Some(Ok(finding)) => finding,
             Some(Err(why)) => {
@@ -156,7 +153,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             }
             None => inferred,
         };
-        Holder { exec_attempted, ..self.holder(pod, usage, finding) }
+        self.holder(pod, usage, finding)
     }
 
     fn holder(&self, pod: &'a Pod, usage: &Use, finding: Finding) -> Holder<'a> {
@@ -180,7 +177,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             evidence: finding.evidence,
             message: finding.message,
         };
-        Holder { pod, kind: usage.kind, exec_attempted: false, consumer }
+        Holder { pod, kind: usage.kind, consumer }
     }
 
     fn used_keys(&self, usage: &Use) -> BTreeSet<String> {

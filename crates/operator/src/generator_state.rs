@@ -1,8 +1,8 @@
 //! A GeneratorState: the durable record of one credential that has to be revoked.
 
 use coffer_model::eso::external_secret::Manifest;
-use coffer_model::eso::generator::{GROUP, VERSION};
-use coffer_model::{Object, hash};
+use coffer_model::eso::generator::{GROUP, StateSpec, VERSION};
+use coffer_model::{Object, eso, hash};
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::Resource;
 use coffer_runtime::events::Reference;
@@ -84,6 +84,7 @@ pub(crate) struct State {
 impl State {
     pub(crate) fn of(object: &Object) -> Self {
         let (metadata, note) = (&object.metadata, Note::of(object));
+        let spec: StateSpec = eso::decode_partly(&object.spec);
         let issued = note.as_ref().and_then(|note| note.issued.parse().ok());
         let has = |key: &str| metadata.annotations.as_ref().is_some_and(|all| all.contains_key(key));
         Self {
@@ -93,7 +94,7 @@ impl State {
             issued: issued.or(metadata.creation_timestamp.as_ref().map(|time| time.0)),
             confirmed: !has(UNCONFIRMED),
             holder: note.map(|note| note.holder),
-            deadline: object.spec["garbageCollectionDeadline"].as_str().and_then(|time| time.parse().ok()),
+            deadline: spec.garbage_collection_deadline.and_then(|time| time.parse().ok()),
         }
     }
 }
@@ -114,6 +115,8 @@ pub(crate) fn manifest(owner: &Reference, key: &str, note: &Note, resource: &Jso
     let prefix = format!("gen-{}-{name}-", kind.to_lowercase());
     let digest = hash::text_hash(&json!([uid, key, note.issued, state]).to_string());
     let name_of_state: String = prefix.chars().take(PREFIX_LENGTH).chain(digest.chars().take(12)).collect();
+    let mut spec = StateSpec::default();
+    (spec.resource, spec.state) = (resource.clone(), state.clone());
     json!({
         "apiVersion": GENERATOR_STATES.api_version(),
         "kind": GENERATOR_STATES.kind,
@@ -124,17 +127,30 @@ pub(crate) fn manifest(owner: &Reference, key: &str, note: &Note, resource: &Jso
             "finalizers": [FINALIZER],
             "ownerReferences": [{"apiVersion": api_version, "kind": kind, "name": name, "uid": uid}],
         },
-        "spec": {"resource": resource, "state": state},
+        "spec": spec,
     })
 }
 
 /// The patch that has a credential revoked at `time`.
 pub(crate) fn deadline_patch(time: Timestamp) -> Json {
-    json!({"spec": {"garbageCollectionDeadline": rfc3339(time)}})
+    let mut spec = StateSpec::default();
+    spec.garbage_collection_deadline = Some(rfc3339(time));
+    json!({"spec": spec})
 }
 
 /// The path that lists the states of one generator entry.
 pub(crate) fn list_path(owner: &Reference, key: &str) -> String {
     let path = GENERATOR_STATES.path(&owner.namespace, "", "");
     format!("{path}?labelSelector={OWNER_KEY_LABEL}%3D{}", owner_key(owner, key))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deadline_patch_removes_no_other_field() {
+        let expected = json!({"spec": {"garbageCollectionDeadline": "1970-01-01T00:00:00Z"}});
+        assert_eq!(deadline_patch(Timestamp::UNIX_EPOCH), expected);
+    }
 }

@@ -1,7 +1,7 @@
 //! References to generators, ClusterGenerator and GeneratorState. The generators' own specs belong to their providers.
 
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
 
 use super::SpecError;
@@ -64,22 +64,26 @@ pub struct ClusterSpec {
 }
 
 /// The input for cleaning up after one run of a generator.
-#[derive(Clone, Default, Deserialize, JsonSchema)]
+// Unset fields are left out, because a null in a merge patch would remove them.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 #[schemars(extend("required" = ["resource", "state"]))]
 #[non_exhaustive]
 pub struct StateSpec {
     /// Time at which the operator cleans up and deletes this object.
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "common::time")]
     pub garbage_collection_deadline: Option<String>,
     /// The generator's manifest when it ran.
+    #[serde(skip_serializing_if = "Json::is_null")]
     pub resource: Json,
     /// Generator-specific data that identifies the generated credential.
+    #[serde(skip_serializing_if = "Json::is_null")]
     pub state: Json,
 }
 
 /// Progress of the cleanup.
-#[derive(Clone, Default, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct StateStatus {

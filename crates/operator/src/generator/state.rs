@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_model::eso::external_secret::Manifest;
-use coffer_model::eso::generator::StateStatus;
+use coffer_model::eso::generator::{StateSpec, StateStatus};
 use coffer_model::{Object, eso};
 use coffer_resolver::spec::{CreationPolicy, Spec};
 use coffer_runtime::api::{ApiError, ObjectKey, Preconditions, SECRETS};
@@ -45,7 +45,7 @@ async fn step(shared: &Shared, key: &ObjectKey) -> Result<Outcome, ApiError> {
     let Some(object) = shared.api.get::<Object>(&GENERATOR_STATES, key).await? else {
         return Ok(Outcome::Done);
     };
-    let case = Case { shared, key, object: &object };
+    let case = Case { shared, key, object: &object, spec: eso::decode_partly(&object.spec) };
     let has_finalizer = object.metadata.finalizers.iter().flatten().any(|finalizer| finalizer == FINALIZER);
     match (object.metadata.deletion_timestamp.is_some(), has_finalizer) {
         (true, false) => Ok(Outcome::Done),
@@ -59,6 +59,7 @@ struct Case<'a> {
     shared: &'a Shared,
     key: &'a ObjectKey,
     object: &'a Object,
+    spec: StateSpec,
 }
 
 impl Case<'_> {
@@ -94,7 +95,7 @@ impl Case<'_> {
     }
 
     async fn finalize(&self) -> Result<Outcome, ApiError> {
-        let resource = self.object.spec["resource"].clone();
+        let resource = self.spec.resource.clone();
         let kind = resource["kind"].as_str().unwrap_or_default().to_owned();
         let Some(generator) = implementation(self.shared, &kind) else {
             return self.failed(&format!("could not get generator: unknown kind {kind:?}")).await;
@@ -154,7 +155,7 @@ impl Case<'_> {
 
     async fn revoke(&self, resolved: &Resolved, _: Unused) -> Result<Outcome, ApiError> {
         let (recording, context) = self.shared.resolver.connections.cleanup_context(&self.key.namespace);
-        let state = &self.object.spec["state"];
+        let state = &self.spec.state;
         let Err(error) = resolved.generator.cleanup(&resolved.resource["spec"], state, &context).await else {
             return self.set_finalizer(false).await;
         };
@@ -236,7 +237,7 @@ impl Case<'_> {
     async fn abandon(&self, why: &str) -> Result<Outcome, ApiError> {
         // Removing the finalizer fails if a deadline was set since the state was read.
         let outcome = self.set_finalizer(false).await?;
-        let (kind, id) = (&self.object.spec["resource"]["kind"], &self.object.spec["state"]);
+        let (kind, id) = (&self.spec.resource["kind"], &self.spec.state);
         tracing::error!(state = %self.key, %kind, %id, why, "a generated credential stays valid; revoke it by hand once nothing uses it");
         Ok(outcome)
     }
@@ -250,9 +251,14 @@ impl Case<'_> {
     }
 
     async fn report(&self, reason: &str, message: &str) -> Result<(), ApiError> {
-        let old = eso::decode_partly::<StateStatus>(&self.object.status).conditions;
-        let new = set_condition(&old, "Ready", (false, reason, message), self.shared.clock.now());
-        if old == new { Ok(()) } else { self.patch(json!({"status": {"conditions": new}})).await }
+        let mut status: StateStatus = eso::decode_partly(&self.object.status);
+        let new =
+            set_condition(&status.conditions, "Ready", (false, reason, message), self.shared.clock.now());
+        if new == status.conditions {
+            return Ok(());
+        }
+        status.conditions = new;
+        self.patch(json!({"status": status})).await
     }
 
     async fn set_finalizer(&self, wanted: bool) -> Result<Outcome, ApiError> {

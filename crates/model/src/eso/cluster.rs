@@ -60,11 +60,12 @@ pub struct ChildMetadata {
 }
 
 /// The namespaces that have the ExternalSecret.
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct ClusterExternalSecretStatus {
     /// Current name of the ExternalSecrets.
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub external_secret_name: String,
     #[serde(flatten)]
     pub namespaces: Namespaces,
@@ -74,11 +75,12 @@ pub struct ClusterExternalSecretStatus {
 }
 
 /// The namespaces that have the PushSecret.
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct ClusterPushSecretStatus {
     /// Current name of the PushSecrets.
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub push_secret_name: String,
     #[serde(flatten)]
     pub namespaces: Namespaces,

@@ -1,8 +1,5 @@
 //! The kinds of the External Secrets Operator. One struct per kind decodes its objects and gives its schema.
 //!
-//! The operator patches single fields of a GeneratorState and of the status of the cluster kinds, so those structs
-//! mostly serve as schemas.
-//!
 //! The doc comments of these structs and their fields become the descriptions in the CRDs, so a field has none
 //! where the comment of its type applies.
 //!

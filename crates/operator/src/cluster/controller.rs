@@ -23,6 +23,7 @@ use super::child::{self, Child, Readiness};
 use super::removal::{self, Existing, Goal, Removal, SELECTORS};
 use super::report::{NAMESPACES_FAILED, Report};
 use super::spec::Spec;
+use super::status::Status;
 use crate::external_secret::takeover;
 use crate::metrics::KindMetrics;
 use crate::object::{Meta, kept, merge_diff, retry};
@@ -37,7 +38,10 @@ pub(super) struct Parent {
     pub(super) meta: Meta,
     /// The spec with its refresh time, or the reason why it is invalid.
     pub(super) spec: Result<(Spec, Duration), String>,
+    /// As it is stored, so that a patch also removes what cannot be decoded.
     status: Json,
+    /// The children's name in `status`.
+    child_name: String,
 }
 
 impl Parent {
@@ -46,6 +50,7 @@ impl Parent {
             meta,
             spec: coffer_model::tree::check(object).and_then(|()| Self::parse_spec(kind, &object["spec"])),
             status: object["status"].clone(),
+            child_name: (kind.decode_status)(&object["status"]).child_name,
         }
     }
 
@@ -133,7 +138,7 @@ impl Controller {
         }
         if change.new.is_none() {
             // It may have been in the way of another parent's child.
-            self.enqueue_where(|parent| parent.status[self.kind.name_field] == change.key.name);
+            self.enqueue_where(|parent| parent.child_name == change.key.name);
         }
     }
 
@@ -210,8 +215,8 @@ impl Controller {
         let finalizer = format!("{NAMESPACE_FINALIZER}{}", parent.meta.name);
         let keep = |namespace: &Meta| namespace.has_finalizer(&finalizer) && !namespace.is_deleting();
         self.hold_namespaces(&parent.meta, keep, &mut report).await;
-        let mut status = parent.status.clone();
-        status["failedNamespaces"] = json!([Failure::new("unknown", error.to_string())]);
+        let mut status = (self.kind.decode_status)(&parent.status);
+        status.namespaces.failed_namespaces = vec![Failure::new("unknown", error.to_string())];
         if self.kind.is_external_secret() {
             self.write_status(parent, status, "", NAMESPACES_FAILED).await?;
         } else {
@@ -287,7 +292,7 @@ impl Controller {
             return Ok(Outcome::Retry);
         }
 
-        self.write_status(parent, report.status(self.kind, name), "", report.message()).await?;
+        self.write_status(parent, report.status(name), "", report.message()).await?;
         Ok(match refresh {
             _ if report.retry => Outcome::Retry,
             Duration::ZERO => Outcome::Done,
@@ -450,13 +455,13 @@ impl Controller {
     async fn write_status(
         &self,
         parent: &Parent,
-        mut status: Json,
+        status: Status,
         reason: &str,
         message: &str,
     ) -> Result<(), ApiError> {
         let condition = Condition::new("Ready", (message.is_empty(), reason, message), String::new());
         self.metrics.condition(&parent.meta.name, "", &condition);
-        status["conditions"] = json!([condition]);
+        let status = (self.kind.encode_status)(status, condition);
         if status != parent.status {
             parent
                 .meta

@@ -6,16 +6,19 @@ mod promotion;
 mod removal;
 mod report;
 pub(crate) mod spec;
+mod status;
 mod succession;
 
 use std::sync::Arc;
 
+use coffer_model::eso::Condition;
 use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_runtime::api::Resource;
 use coffer_runtime::metrics::Registry;
 use serde_json::Value as Json;
 
 use self::controller::Controller;
+use self::status::Status;
 use crate::push_secret::PUSH_SECRETS;
 use crate::watches::Watches;
 
@@ -42,13 +45,15 @@ struct Kind {
     child: Resource,
     /// The child's kind in messages.
     noun: &'static str,
-    /// The status field that holds the children's name.
+    /// The field that holds the children's name, for messages.
     name_field: &'static str,
     /// Keeps a deleted parent until its children have passed to their successors.
     finalizer: &'static str,
     /// Names of the condition and duration metrics.
     metrics: (&'static str, &'static str),
     parse: fn(&Json) -> Result<spec::Spec, serde_json::Error>,
+    decode_status: fn(&Json) -> Status,
+    encode_status: fn(Status, Condition) -> Json,
 }
 
 const CLUSTER_EXTERNAL_SECRET: Kind = Kind {
@@ -60,6 +65,8 @@ const CLUSTER_EXTERNAL_SECRET: Kind = Kind {
     finalizer: "externalsecrets.external-secrets.io/clusterexternalsecret-cleanup",
     metrics: ("clusterexternalsecret_status_condition", "clusterexternalsecret_reconcile_duration"),
     parse: spec::Spec::of_external_secrets,
+    decode_status: Status::of_external_secrets,
+    encode_status: Status::for_external_secrets,
 };
 
 const CLUSTER_PUSH_SECRET: Kind = Kind {
@@ -71,6 +78,8 @@ const CLUSTER_PUSH_SECRET: Kind = Kind {
     finalizer: "externalsecrets.external-secrets.io/coffer-succession",
     metrics: ("clusterpushsecret_status_condition", "clusterpushsecret_reconcile_duration"),
     parse: spec::Spec::of_push_secrets,
+    decode_status: Status::of_push_secrets,
+    encode_status: Status::for_push_secrets,
 };
 
 impl Kind {

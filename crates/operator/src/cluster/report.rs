@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::eso::cluster::{Failure, Namespaces};
 use coffer_runtime::api::{ApiError, ObjectKey};
-use serde_json::{Value as Json, json};
 
 use super::Kind;
 use super::child::Readiness;
 use super::removal::Hold;
+use super::status::Status;
 
 pub(super) const NAMESPACES_FAILED: &str = "one or more namespaces failed";
 /// It has no counts, so that the status is not written again for each child that becomes ready.
@@ -94,16 +94,13 @@ impl Report {
         self.fail(&key.namespace, format!("{} {} is kept: {why}", kind.noun, key.name));
     }
 
-    /// The status without its conditions.
-    pub(super) fn status(&self, kind: &Kind, name: &str) -> Json {
+    pub(super) fn status(&self, child_name: &str) -> Status {
         let mut namespaces = Namespaces::default();
         namespaces.provisioned_namespaces.extend(self.provisioned.iter().cloned());
         let failed =
             self.failed.iter().map(|(namespace, reasons)| Failure::new(namespace, reasons.join("; ")));
         namespaces.failed_namespaces.extend(failed);
-        let mut status = json!(namespaces);
-        status[kind.name_field] = name.into();
-        status
+        Status { child_name: child_name.to_owned(), namespaces }
     }
 
     /// The message of the Ready condition, which is empty if the parent is ready.

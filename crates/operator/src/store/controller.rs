@@ -126,7 +126,7 @@ impl Controller {
         let interval = match &store.refresh_interval {
             Ok(interval) => interval.unwrap_or(self.shared.settings.store_requeue_interval),
             Err(why) => {
-                tracing::warn!(store = %key, error = why, "invalid refreshInterval in a store");
+                tracing::warn!(store = %key, error = why.to_string(), "invalid refreshInterval in a store");
                 return Outcome::Retry;
             }
         };

@@ -213,7 +213,7 @@ impl Connections {
 
     /// The provider of a store.
     pub fn provider(&self, store: &Store) -> Result<(Arc<dyn Provider>, serde_json::Value), ProviderError> {
-        let (key, spec) = store.provider.clone().map_err(ProviderError::Config)?;
+        let (key, spec) = store.provider.clone().map_err(|error| ProviderError::Config(error.into()))?;
         let provider = self.provider_by_key(&key).cloned().ok_or_else(|| {
             let name = &store.key.name;
             ProviderError::Config(format!(

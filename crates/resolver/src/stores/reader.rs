@@ -60,7 +60,7 @@ impl StoreReader {
         let cluster = store["kind"] == "ClusterSecretStore";
         let store = Store::parse(store, cluster)
             .ok_or_else(|| config("the store has no name, or its metadata is invalid".to_owned()))?;
-        let (key, spec) = store.provider.map_err(config)?;
+        let (key, spec) = store.provider.map_err(|error| config(error.into()))?;
         let provider = coffer_providers::registry::store(&key);
         let provider = provider.ok_or_else(|| config(format!("there is no provider {key:?}")))?;
         let scope = Scope { cluster, store: store.key.name, namespace: namespace.to_owned() };

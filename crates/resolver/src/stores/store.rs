@@ -14,6 +14,8 @@ use coffer_template::{Meter, Regexp};
 use serde::Deserialize as _;
 use serde_json::{Map, Value as Json};
 
+use crate::{Error, ErrorKind};
+
 /// The allowance for the namespace patterns of a SecretStore, which any tenant can write and nothing uses.
 const PATTERN_STEPS: usize = 100_000;
 const PATTERN_MEMORY: usize = 2 << 20;
@@ -40,12 +42,12 @@ pub struct Store {
     /// Its controller class, or "".
     pub class: String,
     /// The provider's key and its specification, or why there is not exactly one.
-    pub provider: Result<(String, Json), String>,
+    pub provider: Result<(String, Json), Error>,
     pub(crate) retry: Option<RetrySettings>,
     /// Names the part of `retrySettings` that is invalid and has no effect.
     pub retry_warning: Option<String>,
     /// The time between validations, if it sets one.
-    pub refresh_interval: Result<Option<Duration>, String>,
+    pub refresh_interval: Result<Option<Duration>, Error>,
     pub(crate) admits: Vec<Admission>,
     /// What the last validation found that it can do.
     pub capabilities: String,
@@ -74,13 +76,13 @@ impl Store {
         let key = StoreKey::new(cluster, &metadata.namespace.unwrap_or_default(), &name);
         let (spec, problem) = match eso::decode::<store::Spec>(&object.spec) {
             Ok(spec) => (spec, None),
-            Err(error) => (eso::decode_partly(&object.spec), Some(error.to_string())),
+            Err(error) => (eso::decode_partly(&object.spec), Some(error.into())),
         };
-        let problem = object.problem.map(|problem| problem.to_string()).or(problem);
+        let problem = object.problem.map(|it| Error::caused_by(ErrorKind::InvalidSpec, "", it)).or(problem);
         let status: store::Status = eso::decode_partly(&object.status);
         let meter = if cluster { Meter::default() } else { Meter::new(PATTERN_STEPS, PATTERN_MEMORY, 0) };
         Some(Self {
-            provider: problem.map_or_else(|| provider(&name, spec.provider), Err),
+            provider: problem.map_or_else(|| provider(&name, spec.provider).map_err(invalid), Err),
             key,
             uid: metadata.uid.unwrap_or_default(),
             resource_version: metadata.resource_version.unwrap_or_default(),
@@ -92,7 +94,7 @@ impl Store {
             class: spec.controller,
             retry: spec.retry_settings.as_ref().map(retry),
             retry_warning: spec.retry_settings.as_ref().and_then(retry_warning),
-            refresh_interval: refresh_interval(&spec.refresh_interval),
+            refresh_interval: refresh_interval(&spec.refresh_interval).map_err(invalid),
             admits: spec.conditions.into_iter().map(|condition| admission(&meter, condition)).collect(),
             capabilities: status.capabilities,
             conditions: status.conditions,
@@ -100,7 +102,7 @@ impl Store {
     }
 
     /// Rejects namespace patterns that do not compile, with the messages of upstream's webhook.
-    pub fn check_conditions(&self) -> Result<(), String> {
+    pub fn check_conditions(&self) -> Result<(), Error> {
         let mut errors = Vec::new();
         for (condition, admission) in self.admits.iter().enumerate() {
             for (index, (regex, _)) in admission.regexes.iter().enumerate() {
@@ -109,7 +111,7 @@ impl Store {
                 }));
             }
         }
-        if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
+        if errors.is_empty() { Ok(()) } else { Err(invalid(errors.join("\n"))) }
     }
 
     /// Whether its Ready condition is True.
@@ -134,6 +136,10 @@ impl Store {
         }
         Ok(false)
     }
+}
+
+fn invalid(message: String) -> Error {
+    Error::new(ErrorKind::InvalidSpec, message)
 }
 
 fn provider(name: &str, members: Map<String, Json>) -> Result<(String, Json), String> {
@@ -222,7 +228,7 @@ mod tests {
         let cases = [(json!({}), 0), (json!({"vault": {}, "fake": {}}), 2)];
         for (union, found) in cases {
             assert_eq!(
-                store(json!({"provider": union})).provider.unwrap_err(),
+                store(json!({"provider": union})).provider.unwrap_err().to_string(),
                 format!(
                     "store error for s: secret stores must only have exactly one backend specified, found {found}"
                 )
@@ -237,7 +243,7 @@ mod tests {
             json!({"controller": "other", "provider": {"fake": {}}, "conditions": {"namespaces": ["a"]}}),
         );
         assert_eq!(store.class, "other");
-        assert_eq!(store.provider.unwrap_err(), "spec.conditions does not match the schema");
+        assert_eq!(store.provider.unwrap_err().to_string(), "spec.conditions does not match the schema");
     }
 
     #[test]
@@ -253,7 +259,7 @@ mod tests {
         ];
         for (interval, expected) in cases {
             let found = store(json!({"refreshInterval": interval})).refresh_interval;
-            assert_eq!(found, expected.map_err(str::to_owned), "{interval}");
+            assert_eq!(found.map_err(String::from), expected.map_err(str::to_owned), "{interval}");
         }
     }
 

@@ -24,32 +24,31 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const WRITERS: usize = 4;
 
 impl Controller {
-    /// Call this before the queue runs. It takes the synced objects out of the queue. The result lists the Secrets,
-    /// and then queues those objects again.
-    pub(crate) fn first_look(self: Arc<Self>) -> impl Future<Output = ()> + Send {
+    /// Takes the synced objects out of the queue, lists the Secrets, and queues those objects again. Poll this
+    /// before the queue, in the same task.
+    pub(crate) async fn first_look(self: Arc<Self>) {
+        // On a Standby, what the lists return would be outdated by the time of a failover.
+        if self.shared.idle.subscribe().wait_for(|idle| !idle).await.is_err() {
+            return;
+        }
         let cache = &self.shared.caches.external_secrets;
         let mut synced = cache.select("", |_, object| Some(object.clone()));
         synced.retain(|object| self.settled(object).is_some() && object.status.synced == object.current());
-        let is_worthwhile = WORTHWHILE <= synced.len();
-        let waiting: Vec<ObjectKey> =
-            synced.iter().filter(|_| is_worthwhile).map(|object| self.withdraw(object)).collect();
-        async move {
-            // On a Standby, what the lists return would be outdated by the time of a failover.
-            if !is_worthwhile || self.shared.idle.subscribe().wait_for(|idle| !idle).await.is_err() {
-                return;
-            }
-            tokio::select! {
-                listed = self.list_targets() => {
-                    if let Err(error) = listed {
-                        tracing::debug!(%error, "cannot list the targets, so each is read by itself");
-                    }
+        if synced.len() < WORTHWHILE {
+            return;
+        }
+        let waiting: Vec<ObjectKey> = synced.into_iter().map(|object| self.withdraw(&object)).collect();
+        tokio::select! {
+            listed = self.list_targets() => {
+                if let Err(error) = listed {
+                    tracing::debug!(%error, "cannot list the targets, so each is read by itself");
                 }
-                () = self.shared.clock.sleep(TIMEOUT) => {}
             }
-            for key in waiting {
-                let lane = self.shared.caches.external_secrets.get(&key).map(|object| object.lane());
-                self.queue.add(key, lane.unwrap_or_default(), Urgency::Periodic);
-            }
+            () = self.shared.clock.sleep(TIMEOUT) => {}
+        }
+        for key in waiting {
+            let lane = cache.get(&key).map(|object| object.lane());
+            self.queue.add(key, lane.unwrap_or_default(), Urgency::Periodic);
         }
     }
 
@@ -59,7 +58,8 @@ impl Controller {
         if let Some(now) = self.shared.caches.external_secrets.get(&object.key)
             && !Arc::ptr_eq(&now, object)
         {
-            self.queue.add(now.key.clone(), now.lane(), Urgency::Fresh);
+            let urgency = if now.deleting { Urgency::Deletion } else { Urgency::Fresh };
+            self.queue.add(now.key.clone(), now.lane(), urgency);
         }
         object.key.clone()
     }

@@ -153,7 +153,7 @@ async fn move_to_an_occupied_address(test: &Pushing) {
     });
     test.world.settle().await;
     test.expect_event("p", "it may be the only copy");
-    assert_ne!(test.world.api.get(STORES, "ns", "s").unwrap()["metadata"]["finalizers"], json!([]));
+    assert!(test.world.api.get(STORES, "ns", "s").unwrap()["metadata"]["finalizers"][0].is_string());
 }
 
 #[tokio::test]

@@ -291,6 +291,11 @@ impl Case<'_> {
             ));
         };
         if self.spec.target.template.is_some() || self.secret.is_none() {
+            if !self.data.is_empty() {
+                return Err(unknown(
+                    "the store's values are rendered together with a generator's, which a plan does not run",
+                ));
+            }
             return Ok(finding(
                 Verdict::Unchanged,
                 "not compared: it is rendered from a generator at each refresh",

@@ -73,6 +73,23 @@ async fn a_plan_names_every_difference_but_writes_nothing_and_shows_no_value() {
 }
 
 #[tokio::test]
+async fn a_template_that_mixes_stored_and_generated_values_is_unknown() {
+    let world = World::new();
+    world.store("s", json!({}));
+    world.remote.set("k", "v");
+    world.api.put("passwords", "ns", "p", json!({"spec": {"length": 24}}));
+    let template = |text: &str| json!({"template": {"data": {"url": text}}});
+    let pure = with(generated("Password", "p", "1h"), "target", template("{{ .password }}"));
+    let mixed = with(external_secret("s", "1h", &["k=k"]), "dataFrom", pure["spec"]["dataFrom"].clone());
+    world.api.put(ES, "ns", "mixed", with(mixed, "target", template("{{ .k }}:{{ .password }}")));
+    world.api.put(ES, "ns", "pure", pure);
+    world.start("operator", |_| {}).await.end().await;
+    let report = plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+    let verdicts = Vec::from_iter(report.items.iter().map(|entry| entry.verdict.to_string()));
+    assert_eq!(verdicts, ["unknown", "unchanged"]);
+}
+
+#[tokio::test]
 async fn a_plan_fails_if_it_cannot_list() {
     let world = World::new();
     world.api.install(ES, false);

@@ -99,6 +99,7 @@ impl Controller {
                 let why = match self.decide(object, spec, now).await? {
                     Decision::Refresh(why) => why,
                     Decision::Wait(time) => {
+                        self.export_conditions(object, &object.status);
                         self.correct_condition(object, spec).boxed().await?;
                         return Ok(time.map_or(Outcome::Done, Outcome::After));
                     }
@@ -165,10 +166,15 @@ impl Controller {
         if spec.followed_template().is_none() {
             return false;
         }
-        let Ok(now) = self.load_sources(object, spec).await.map(|sources| sources.fingerprint()) else {
-            return false;
-        };
-        self.remember(object, |memory| memory.failed || *memory.sources.get_or_insert(now) != now)
+        let Ok(sources) = self.load_sources(object, spec).await else { return false };
+        let now = sources.fingerprint();
+        self.remember(object, |memory| {
+            // After a start, only the times tell of an edit that no operator saw.
+            let was_missed = || object.status.refresh_time.is_some_and(|time| sources.written_after(time));
+            memory.failed
+                || (memory.sources.is_none() && was_missed())
+                || *memory.sources.get_or_insert(now) != now
+        })
     }
 
     async fn load_sources(&self, object: &ExternalSecret, spec: &Spec) -> Result<TemplateSources, Error> {
@@ -309,11 +315,15 @@ impl Controller {
         new
     }
 
-    /// Writes what differs in `new`, and updates the metrics.
-    pub(super) async fn write_status(&self, object: &ExternalSecret, new: &Status) -> Result<(), ApiError> {
-        for condition in &new.conditions {
+    fn export_conditions(&self, object: &ExternalSecret, status: &Status) {
+        for condition in &status.conditions {
             self.shared.metrics.external_secret.condition(&object.key.name, &object.key.namespace, condition);
         }
+    }
+
+    /// Writes what differs in `new`, and updates the metrics.
+    pub(super) async fn write_status(&self, object: &ExternalSecret, new: &Status) -> Result<(), ApiError> {
+        self.export_conditions(object, new);
         match status::patch(&object.uid, &object.status, new) {
             Some(patch) => self.patch(&object.key, "status", &patch).await,
             None => Ok(()),

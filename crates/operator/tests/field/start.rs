@@ -1,9 +1,12 @@
 //! A start without the definitions (O35), and a restart with many Secrets.
 
+use std::sync::Arc;
+
+use coffer_runtime::metrics::Registry;
 use serde_json::json;
 
 use crate::world::{
-    CLUSTER_STORES, ES, SECRETS, STORES, World, encode, external_secret, generated, seconds, shown,
+    CLUSTER_STORES, ES, SECRETS, STORES, World, encode, external_secret, generated, seconds, shown, with,
 };
 
 #[tokio::test]
@@ -86,5 +89,26 @@ async fn a_list_that_hangs_delays_no_new_or_edited_object_and_the_others_by_ten_
     assert_eq!(shown(world.secret("es-3")), "k=rotated");
     world.pass(seconds(10)).await;
     assert_eq!(shown(world.secret("es-2")), "k=rotated");
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_restart_exports_the_conditions_of_objects_that_are_not_due() {
+    let world = stopped().await;
+    let orphan = with(external_secret("s", "1h", &["k=k"]), "target", json!({"creationPolicy": "Orphan"}));
+    world.api.put(ES, "ns", "lost", orphan);
+    let operator = world.start("second", |_| {}).await;
+    world.api.delete_object(SECRETS, "ns", "lost");
+    world.settle().await;
+    operator.end().await;
+
+    let registry = Arc::new(Registry::default());
+    let operator = world.start("third", |config| config.metrics = registry.clone()).await;
+    let text = registry.render();
+    let holding = |status: &str| {
+        let conditions = text.lines().filter(|line| line.starts_with("externalsecret_status_condition{"));
+        conditions.filter(|line| line.ends_with(&format!("status=\"{status}\"}} 1"))).count()
+    };
+    assert_eq!([holding("True"), holding("False")], [101, 1]);
     operator.end().await;
 }

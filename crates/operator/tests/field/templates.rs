@@ -177,6 +177,34 @@ async fn an_edited_template_source_is_rendered_at_once_and_a_broken_one_changes_
 }
 
 #[tokio::test]
+async fn a_template_source_that_changed_while_no_operator_ran_is_rendered_at_the_start() {
+    let world = World::new();
+    world.remote.set("k", "old");
+    world.store("s", json!({}));
+    let put = |name: &str, text: &str| {
+        let time = coffer_types::time::rfc3339(coffer_types::time::Clock::now(&world.clock));
+        let metadata = json!({"managedFields": [{"manager": "kubectl", "time": time}]});
+        world.api.put("configmaps", "ns", name, json!({"metadata": metadata, "data": {"a": text}}));
+    };
+    let names = ["same", "edited", "deleted"];
+    for name in names {
+        put(name, "1{{ .k }}");
+        let from = json!([{"configMap": {"name": name, "items": [{"key": "a"}]}}]);
+        let target = json!({"template": {"templateFrom": from}});
+        world.api.put(ES, "ns", name, with(external_secret("s", "1h", &["k=k"]), "target", target));
+    }
+    world.start("first", |_| {}).await.end().await;
+    world.pass(seconds(10)).await;
+    world.remote.set("k", "new");
+    put("edited", "2{{ .k }}");
+    world.api.delete_object("configmaps", "ns", "deleted");
+    let operator = world.start("second", |_| {}).await;
+    assert_eq!(names.map(|name| shown(world.secret(name))), ["a=1old", "a=2new", "a=1old"]);
+    assert_eq!(ready(&world.api.get(ES, "ns", "deleted").unwrap()), "False SecretSyncedError");
+    operator.end().await;
+}
+
+#[tokio::test]
 async fn generic_targets_are_disabled_by_default() {
     let world = World::new();
     let target = json!({"manifest": {"apiVersion": "v1", "kind": "ConfigMap"}});

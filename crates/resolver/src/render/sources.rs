@@ -11,6 +11,7 @@ use coffer_providers::budget::{self, Budget};
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{CONFIG_MAPS, ObjectKey, Resource, SECRETS};
 use coffer_types::SecretBytes;
+use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
 use crate::{Error, ErrorKind, Resolver};
@@ -22,7 +23,11 @@ pub fn source_resource(kind: SourceKind) -> &'static Resource {
 
 /// The ConfigMaps and Secrets that a template's `templateFrom` can read, by name.
 #[derive(Clone, Default)]
-pub struct TemplateSources(BTreeMap<(SourceKind, String), Arc<SecretMap>>);
+pub struct TemplateSources {
+    data: BTreeMap<(SourceKind, String), Arc<SecretMap>>,
+    /// The latest write that the API server recorded for one of them. A missing source counts as just written.
+    written: Option<Timestamp>,
+}
 
 impl TemplateSources {
     /// Adds the manifest of a ConfigMap or Secret.
@@ -57,13 +62,13 @@ impl TemplateSources {
             }
         }
         let size = budget::size(&data);
-        self.0.insert((kind, name.to_owned()), Arc::new(data));
+        self.data.insert((kind, name.to_owned()), Arc::new(data));
         Ok(size)
     }
 
     pub(super) fn text(&self, kind: SourceKind, name: &str, key: &str) -> Result<&[u8], String> {
         let resource = source_resource(kind);
-        let data = self.0.get(&(kind, name.to_owned()));
+        let data = self.data.get(&(kind, name.to_owned()));
         let data = data.ok_or_else(|| format!("{} {name:?} not found", resource.plural))?;
         let missing = || format!("error in {} {name}: missing key {key}", resource.kind.to_lowercase());
         data.get(key).map(SecretBytes::expose).ok_or_else(missing)
@@ -71,8 +76,18 @@ impl TemplateSources {
 
     /// Changes when the data of a source does.
     pub fn fingerprint(&self) -> u64 {
-        self.0.values().fold(1, |before, data| hash::fingerprint(&before, data.as_ref()))
+        self.data.values().fold(1, |before, data| hash::fingerprint(&before, data.as_ref()))
     }
+
+    /// Whether a source is missing, or was written after `time` by the API server's clock.
+    pub fn written_after(&self, time: Timestamp) -> bool {
+        Some(time) < self.written
+    }
+}
+
+fn last_write(metadata: &Json) -> Option<Timestamp> {
+    let updates = metadata["managedFields"].as_array().into_iter().flatten().map(|entry| &entry["time"]);
+    updates.chain([&metadata["creationTimestamp"]]).filter_map(|time| time.as_str()?.parse().ok()).max()
 }
 
 impl Resolver {
@@ -88,13 +103,15 @@ impl Resolver {
             let found = self.api.get::<Json>(source_resource(kind), &ObjectKey::new(namespace, name)).await;
             let failed =
                 |error| Error::caused_by(ErrorKind::Api, "error fetching templateFrom data: ", error);
-            if let Some(object) = found.map_err(failed)? {
-                let size = sources
-                    .insert(kind, name, &object)
-                    .map_err(|why| Error::new(ErrorKind::Template, why))?;
-                drop(object);
-                Budget::current().keep(size).await?;
-            }
+            let Some(object) = found.map_err(failed)? else {
+                sources.written = Some(Timestamp::MAX);
+                continue;
+            };
+            sources.written = sources.written.max(last_write(&object["metadata"]));
+            let size =
+                sources.insert(kind, name, &object).map_err(|why| Error::new(ErrorKind::Template, why))?;
+            drop(object);
+            Budget::current().keep(size).await?;
         }
         Ok(sources)
     }

@@ -291,7 +291,7 @@ impl Case<'_> {
             ));
         };
         if self.spec.target.template.is_some() || self.secret.is_none() {
-            if !self.data.is_empty() {
+            if !self.data.is_empty() || self.is_partial {
                 return Err(unknown(
                     "the store's values are rendered together with a generator's, which a plan does not run",
                 ));
@@ -303,6 +303,11 @@ impl Case<'_> {
         }
         let mut keys = difference::between(existing, &self.wanted().await?);
         keys.retain(|key| self.data.contains_key(key));
+        if keys.is_empty() && self.is_partial {
+            return Err(unknown(
+                "the store lacks an entry, and a plan cannot tell its keys from the generator's",
+            ));
+        }
         Ok(compared(keys, "generated keys are not compared: they change at each refresh"))
     }
 

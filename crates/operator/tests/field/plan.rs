@@ -81,12 +81,19 @@ async fn a_template_that_mixes_stored_and_generated_values_is_unknown() {
     let template = |text: &str| json!({"template": {"data": {"url": text}}});
     let pure = with(generated("Password", "p", "1h"), "target", template("{{ .password }}"));
     let mixed = with(external_secret("s", "1h", &["k=k"]), "dataFrom", pure["spec"]["dataFrom"].clone());
-    world.api.put(ES, "ns", "mixed", with(mixed, "target", template("{{ .k }}:{{ .password }}")));
+    let mut target = template("{{ .k }}:{{ .password }}");
+    target["deletionPolicy"] = "Delete".into();
+    world.api.put(ES, "ns", "mixed", with(mixed.clone(), "target", target));
+    world.api.put(ES, "ns", "plain", with(mixed, "target", json!({"deletionPolicy": "Delete"})));
     world.api.put(ES, "ns", "pure", pure);
     world.start("operator", |_| {}).await.end().await;
-    let report = plan::run(world.config("plan"), world.options.clone()).await.unwrap();
-    let verdicts = Vec::from_iter(report.items.iter().map(|entry| entry.verdict.to_string()));
-    assert_eq!(verdicts, ["unknown", "unchanged"]);
+    let verdicts = async || {
+        let report = plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+        Vec::from_iter(report.items.iter().map(|entry| entry.verdict.to_string()))
+    };
+    assert_eq!(verdicts().await, ["unknown", "unchanged", "unchanged"]);
+    world.remote.remove("k");
+    assert_eq!(verdicts().await, ["unknown", "unknown", "unchanged"]);
 }
 
 #[tokio::test]

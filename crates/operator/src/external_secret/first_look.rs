@@ -1,6 +1,6 @@
 //! After a start, checks the Secrets of the synced ExternalSecrets with lists instead of one request each.
 //!
-//! This only saves requests. A Secret that no list returned in its current version is read as at any other time.
+//! The lists only save requests. A Secret that no list returned in its current version is read as at any other time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,20 +24,24 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const WRITERS: usize = 4;
 
 impl Controller {
-    /// Takes the synced objects out of the queue, lists the Secrets, and queues those objects again. Poll this
-    /// before the queue, in the same task.
+    /// Exports every condition. Then takes the synced objects out of the queue, lists the Secrets, and queues those
+    /// objects again. Poll this before the queue, in the same task.
     pub(crate) async fn first_look(self: Arc<Self>) {
         // On a Standby, what the lists return would be outdated by the time of a failover.
         if self.shared.idle.subscribe().wait_for(|idle| !idle).await.is_err() {
             return;
         }
         let cache = &self.shared.caches.external_secrets;
-        let mut synced = cache.select("", |_, object| Some(object.clone()));
-        synced.retain(|object| self.settled(object).is_some() && object.status.synced == object.current());
-        if synced.len() < WORTHWHILE {
+        let mut objects = cache.select("", |_, object| Some(object.clone()));
+        // An alert must not resolve while its object waits for a slow store.
+        for object in objects.iter().filter(|object| self.shared.manages(object)) {
+            self.export_conditions(object, &object.status);
+        }
+        objects.retain(|object| self.settled(object).is_some() && object.status.synced == object.current());
+        if objects.len() < WORTHWHILE {
             return;
         }
-        let waiting: Vec<ObjectKey> = synced.into_iter().map(|object| self.withdraw(&object)).collect();
+        let waiting: Vec<ObjectKey> = objects.into_iter().map(|object| self.withdraw(&object)).collect();
         tokio::select! {
             listed = self.list_targets() => {
                 if let Err(error) = listed {

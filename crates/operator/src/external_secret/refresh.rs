@@ -5,11 +5,11 @@ use std::time::Duration;
 use coffer_model::eso::external_secret::{DEFAULT_INTERVAL, Status};
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::SecretMap;
-use coffer_resolver::Error;
 use coffer_resolver::fetch::{self, FetchError, Unmatched};
 use coffer_resolver::render::{TemplateSources, source_resource};
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_resolver::stores::WINDOW;
+use coffer_resolver::{Error, ErrorKind};
 use coffer_runtime::api::ApiError;
 use coffer_runtime::events::Severity;
 use coffer_runtime::queue::Outcome;
@@ -157,24 +157,29 @@ impl Controller {
             Some(kind) => self.is_generic_intact(object, spec, kind).await?,
             None => self.is_secret_intact(object, spec).await?,
         };
-        let current = intact && !self.sources_changed(object, spec).await;
+        let current = intact && !self.sources_changed(object, spec).await?;
         Ok(if current { Decision::Wait(wait) } else { Decision::Refresh(Why::Drifted) })
     }
 
     /// Whether the target has to be rendered again because of an edit to a `templateFrom` source.
-    async fn sources_changed(&self, object: &ExternalSecret, spec: &Spec) -> bool {
-        if spec.followed_template().is_none() {
-            return false;
-        }
-        let Ok(sources) = self.load_sources(object, spec).await else { return false };
+    async fn sources_changed(&self, object: &ExternalSecret, spec: &Spec) -> Result<bool, ApiError> {
+        let Some(template) = spec.followed_template() else { return Ok(false) };
+        let sources = match self.load_sources(object, spec).await {
+            Ok(sources) => sources,
+            Err(error) if error.kind() == ErrorKind::Api => {
+                return Err(ApiError::unreachable(error.to_string()));
+            }
+            // The refresh reports it.
+            Err(_) => return Ok(true),
+        };
         let now = sources.fingerprint();
-        self.remember(object, |memory| {
-            // After a start, only the times tell of an edit that no operator saw.
-            let was_missed = || object.status.refresh_time.is_some_and(|time| sources.written_after(time));
-            memory.failed
-                || (memory.sources.is_none() && was_missed())
-                || *memory.sources.get_or_insert(now) != now
-        })
+        // After a start, there is no fingerprint to tell of an edit that no operator saw.
+        if self.remember(object, |memory| memory.sources.is_none())
+            && object.status.refresh_time.is_some_and(|time| sources.may_have_changed(template, time))
+        {
+            return Ok(true);
+        }
+        Ok(self.remember(object, |memory| memory.failed || *memory.sources.get_or_insert(now) != now))
     }
 
     async fn load_sources(&self, object: &ExternalSecret, spec: &Spec) -> Result<TemplateSources, Error> {
@@ -315,7 +320,7 @@ impl Controller {
         new
     }
 
-    fn export_conditions(&self, object: &ExternalSecret, status: &Status) {
+    pub(super) fn export_conditions(&self, object: &ExternalSecret, status: &Status) {
         for condition in &status.conditions {
             self.shared.metrics.external_secret.condition(&object.key.name, &object.key.namespace, condition);
         }

@@ -93,7 +93,7 @@ async fn a_list_that_hangs_delays_no_new_or_edited_object_and_the_others_by_ten_
 }
 
 #[tokio::test]
-async fn a_restart_exports_the_conditions_of_objects_that_are_not_due() {
+async fn a_restart_exports_the_conditions_of_objects_that_are_not_due_or_wait_for_a_store() {
     let world = stopped().await;
     let orphan = with(external_secret("s", "1h", &["k=k"]), "target", json!({"creationPolicy": "Orphan"}));
     world.api.put(ES, "ns", "lost", orphan);
@@ -101,6 +101,8 @@ async fn a_restart_exports_the_conditions_of_objects_that_are_not_due() {
     world.api.delete_object(SECRETS, "ns", "lost");
     world.settle().await;
     operator.end().await;
+    world.store("dead", json!({"hangs": true}));
+    world.api.edit(ES, "ns", "es-1", |object| object["spec"]["secretStoreRef"]["name"] = "dead".into());
 
     let registry = Arc::new(Registry::default());
     let operator = world.start("third", |config| config.metrics = registry.clone()).await;

@@ -1,6 +1,8 @@
 //! Templates applied to Secrets and generic targets.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use coffer_operator::TemplateSources;
 use coffer_runtime::random::SystemRandom;
@@ -186,9 +188,10 @@ async fn a_template_source_that_changed_while_no_operator_ran_is_rendered_at_the
         let metadata = json!({"managedFields": [{"manager": "kubectl", "time": time}]});
         world.api.put("configmaps", "ns", name, json!({"metadata": metadata, "data": {"a": text}}));
     };
-    let names = ["same", "edited", "deleted"];
+    let random = "{{ $_ := randAlphaNum 8 }}1{{ .k }}";
+    let names = ["same", "edited", "deleted", "emptied", "random"];
     for name in names {
-        put(name, "1{{ .k }}");
+        put(name, if name == "random" { random } else { "1{{ .k }}" });
         let from = json!([{"configMap": {"name": name, "items": [{"key": "a"}]}}]);
         let target = json!({"template": {"templateFrom": from}});
         world.api.put(ES, "ns", name, with(external_secret("s", "1h", &["k=k"]), "target", target));
@@ -198,9 +201,23 @@ async fn a_template_source_that_changed_while_no_operator_ran_is_rendered_at_the
     world.remote.set("k", "new");
     put("edited", "2{{ .k }}");
     world.api.delete_object("configmaps", "ns", "deleted");
-    let operator = world.start("second", |_| {}).await;
-    assert_eq!(names.map(|name| shown(world.secret(name))), ["a=1old", "a=2new", "a=1old"]);
-    assert_eq!(ready(&world.api.get(ES, "ns", "deleted").unwrap()), "False SecretSyncedError");
+    world.api.edit("configmaps", "ns", "emptied", |object| object["data"] = json!({}));
+    put("random", random);
+    let (inner, has_failed) = (world.api.client("second"), Arc::new(AtomicBool::new(false)));
+    let fails_once = tower::service_fn(move |request: http::Request<kube::client::Body>| {
+        let fails = request.uri().path().ends_with("/configmaps/edited") && !has_failed.swap(true, Relaxed);
+        let inner = inner.clone();
+        async move { if fails { Err(kube::Error::Service("reset".into())) } else { inner.send(request).await } }
+    });
+    let operator =
+        world.start("second", |config| config.client = kube::Client::new(fails_once, "default")).await;
+    world.pass(seconds(5)).await;
+    assert_eq!(
+        names.map(|name| shown(world.secret(name))),
+        ["a=1old", "a=2new", "a=1old", "a=1old", "a=1old"]
+    );
+    let is_ready = names.map(|name| ready(&world.api.get(ES, "ns", name).unwrap()).starts_with("True"));
+    assert_eq!(is_ready, [true, true, false, false, true]);
     operator.end().await;
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use coffer_model::eso::template::{SourceKind, Template};
+use coffer_model::eso::template::{SourceKind, Template, TemplateFrom};
 use coffer_model::hash;
 use coffer_providers::budget::{self, Budget};
 use coffer_providers::contract::SecretMap;
@@ -14,6 +14,7 @@ use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
+use crate::spec::random::{calls_random_function, mentions_random_function};
 use crate::{Error, ErrorKind, Resolver};
 
 /// The resource of the objects of `kind`.
@@ -25,7 +26,7 @@ pub fn source_resource(kind: SourceKind) -> &'static Resource {
 #[derive(Clone, Default)]
 pub struct TemplateSources {
     data: BTreeMap<(SourceKind, String), Arc<SecretMap>>,
-    /// The latest write that the API server recorded for one of them. A missing source counts as just written.
+    /// The latest write that the API server recorded for one of them.
     written: Option<Timestamp>,
 }
 
@@ -79,9 +80,17 @@ impl TemplateSources {
         self.data.values().fold(1, |before, data| hash::fingerprint(&before, data.as_ref()))
     }
 
-    /// Whether a source is missing, or was written after `time` by the API server's clock.
-    pub fn written_after(&self, time: Timestamp) -> bool {
+    /// Whether `template`, last rendered at `time`, has lost a text since or may have another one. A later write may
+    /// have changed only a label, which is no reason to replace a random value.
+    pub fn may_have_changed(&self, template: &Template, time: Timestamp) -> bool {
+        let references = template.template_from.iter().flat_map(TemplateFrom::references);
+        let texts = references.flat_map(|(kind, source)| {
+            source.items.iter().map(move |item| self.text(kind, &source.name, &item.key))
+        });
+        let Ok(texts) = texts.collect::<Result<Vec<_>, _>>() else { return true };
         Some(time) < self.written
+            && !calls_random_function(template, None)
+            && !texts.into_iter().any(mentions_random_function)
     }
 }
 
@@ -103,10 +112,7 @@ impl Resolver {
             let found = self.api.get::<Json>(source_resource(kind), &ObjectKey::new(namespace, name)).await;
             let failed =
                 |error| Error::caused_by(ErrorKind::Api, "error fetching templateFrom data: ", error);
-            let Some(object) = found.map_err(failed)? else {
-                sources.written = Some(Timestamp::MAX);
-                continue;
-            };
+            let Some(object) = found.map_err(failed)? else { continue };
             sources.written = sources.written.max(last_write(&object["metadata"]));
             let size =
                 sources.insert(kind, name, &object).map_err(|why| Error::new(ErrorKind::Template, why))?;

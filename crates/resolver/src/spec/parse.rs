@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use coffer_model::eso::external_secret::{self as declared, SEVERAL_SOURCES};
-use coffer_model::eso::template::Template;
 use coffer_model::eso::{self, SyncWindows};
 use coffer_providers::contract::{Find, RemoteKey, RemoteRef};
 use coffer_template::Engine;
 use serde_json::Value as Json;
 
+use super::random::calls_random_function;
 use super::{
     CreationPolicy, DataEntry, DeletionPolicy, FromEntry, MIN_INTERVAL, RefreshPolicy, Source, Spec, Target,
 };
@@ -136,27 +136,4 @@ fn from_entry(entry: declared::DataFrom) -> Result<FromEntry, Error> {
     };
     let refuse_null_bytes = null_bytes == "Fail";
     Ok(FromEntry { source, conversion, decoding, refuse_null_bytes, rewrites: entry.rewrite, store })
-}
-
-/// Whether the inline text of a template calls a function that makes a credential. A salted hash is none.
-/// Any mention counts without an `engine`, which has the delimiters, and in a text that it cannot read.
-fn calls_random_function(template: &Template, engine: Option<&Engine>) -> bool {
-    const PREFIXES: [&str; 9] = [
-        "randAlpha",
-        "randAscii",
-        "randBytes",
-        "randNumeric",
-        "uuidv4",
-        "genPrivateKey",
-        "genCA",
-        "genSelfSignedCert",
-        "genSignedCert",
-    ];
-    let literals = template.template_from.iter().filter_map(|from| from.literal.as_ref());
-    let mut texts = template.data.values().chain(literals);
-    let is_random = |name: &str| PREFIXES.iter().any(|prefix| name.starts_with(prefix));
-    texts.any(|text| {
-        let calls = engine.and_then(|engine| engine.calls(text.as_bytes(), is_random).ok());
-        calls.unwrap_or_else(|| PREFIXES.iter().any(|prefix| text.contains(prefix)))
-    })
 }

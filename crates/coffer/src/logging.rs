@@ -69,9 +69,13 @@ mod tests {
 
     use super::*;
 
+    /// While a subscriber exists, its level affects `enabled!` on every thread.
+    static SUBSCRIBER: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+
     /// The spans of the libraries on the way of every request cost nothing when nobody reads them.
     #[test]
     fn what_is_not_logged_is_not_built() {
+        let _alone = SUBSCRIBER.lock();
         for (filter, expected) in [
             (wanted(0), LevelFilter::WARN),
             (wanted(1), LevelFilter::INFO),
@@ -91,6 +95,7 @@ mod tests {
 
     #[test]
     fn modules_that_print_bodies_are_silent_whatever_is_asked_for() {
+        let _alone = SUBSCRIBER.lock();
         let asked = EnvFilter::new("trace,kube_client=trace");
         tracing::subscriber::with_default(tracing_subscriber::registry().with(lines(asked)), || {
             assert!(!tracing::enabled!(target: "kube_client::client", Level::ERROR));

@@ -174,8 +174,10 @@ impl Controller {
         };
         let now = sources.fingerprint();
         // After a start, there is no fingerprint to tell of an edit that no operator saw.
+        let has_failed = object.status.ready() == "False" && !machine::says_missing(&object.status);
         if self.remember(object, |memory| memory.sources.is_none())
-            && object.status.refresh_time.is_some_and(|time| sources.may_have_changed(template, time))
+            && (has_failed
+                || object.status.refresh_time.is_some_and(|time| sources.may_have_changed(template, time)))
         {
             return Ok(true);
         }

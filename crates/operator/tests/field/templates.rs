@@ -203,15 +203,16 @@ async fn a_template_source_that_changed_while_no_operator_ran_is_rendered_at_the
     world.api.delete_object("configmaps", "ns", "deleted");
     world.api.edit("configmaps", "ns", "emptied", |object| object["data"] = json!({}));
     put("random", random);
-    let (inner, has_failed) = (world.api.client("second"), Arc::new(AtomicBool::new(false)));
-    let fails_once = tower::service_fn(move |request: http::Request<kube::client::Body>| {
-        let fails = request.uri().path().ends_with("/configmaps/edited") && !has_failed.swap(true, Relaxed);
+    let (inner, is_down) = (world.api.client("second"), Arc::new(AtomicBool::new(true)));
+    let fault = is_down.clone();
+    let faulty = tower::service_fn(move |request: http::Request<kube::client::Body>| {
+        let fails = request.uri().path().ends_with("/configmaps/edited") && fault.load(Relaxed);
         let inner = inner.clone();
         async move { if fails { Err(kube::Error::Service("reset".into())) } else { inner.send(request).await } }
     });
-    let operator =
-        world.start("second", |config| config.client = kube::Client::new(fails_once, "default")).await;
-    world.pass(seconds(5)).await;
+    let operator = world.start("second", |config| config.client = kube::Client::new(faulty, "default")).await;
+    is_down.store(false, Relaxed);
+    world.pass(seconds(30)).await;
     assert_eq!(
         names.map(|name| shown(world.secret(name))),
         ["a=1old", "a=2new", "a=1old", "a=1old", "a=1old"]
@@ -219,6 +220,10 @@ async fn a_template_source_that_changed_while_no_operator_ran_is_rendered_at_the
     let is_ready = names.map(|name| ready(&world.api.get(ES, "ns", name).unwrap()).starts_with("True"));
     assert_eq!(is_ready, [true, true, false, false, true]);
     operator.end().await;
+
+    put("deleted", random);
+    world.start("third", |_| {}).await.end().await;
+    assert_eq!(shown(world.secret("deleted")), "a=1new", "a failed refresh is tried again");
 }
 
 #[tokio::test]

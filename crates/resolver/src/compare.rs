@@ -20,6 +20,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::fetch::EntryPath;
 use crate::lookup::Snapshot;
+use crate::mixed::MixedKeys;
 use crate::spec::{ExternalSecret, Spec};
 use crate::stores::reads::WINDOW;
 use crate::{Config, Error, ErrorKind, Resolver, managed, render};
@@ -39,7 +40,7 @@ pub struct Comparison {
     pub differing: BTreeSet<String>,
     /// The number of keys that a sync would add. A template can render their names from values.
     pub added: usize,
-    /// The keys whose template uses randomness, the time or a generator.
+    /// The keys whose value may depend on randomness, the time or a generator.
     pub incomparable: BTreeSet<String>,
     /// The entries that their store does not have.
     pub absent_entries: Vec<EntryPath>,
@@ -129,9 +130,11 @@ async fn compare(
     let versions = fetched.versions.known().into_iter().map(|(key, version)| (key.into(), version.into()));
     let mut found =
         Comparison { versions: versions.collect(), ..Comparison::with_absent(spec, fetched.absent) };
-    let template = spec.target.template.as_deref();
+    let (template, is_partial) = (spec.target.template.as_deref(), !found.absent_entries.is_empty());
     if template.is_some() && spec.has_generators() {
-        found.incomparable.extend(secret.data.keys().filter(|_| !fetched.data.is_empty()).cloned());
+        found
+            .incomparable
+            .extend(secret.data.keys().filter(|_| !fetched.data.is_empty() || is_partial).cloned());
         return Ok(found);
     }
     let sources = resolver.template_sources(&object.key.namespace, template).await?;
@@ -147,7 +150,12 @@ async fn compare(
             Some(_) => found.incomparable.extend([key.clone()]),
         }
     }
-    if !spec.has_generators() {
+    if spec.has_generators() {
+        let mixed = MixedKeys::of(object, spec, secret, &wanted, is_partial);
+        found.differing.retain(|key| !mixed.overridden.contains(key));
+        found.differing.extend(mixed.dropped);
+        found.incomparable.extend(mixed.uncertain);
+    } else {
         let own = managed::own_keys(object, spec, secret);
         found.differing.extend(own.into_iter().filter(|key| !wanted.contains_key(key)));
     }

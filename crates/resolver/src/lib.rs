@@ -27,6 +27,7 @@ mod error;
 pub mod fetch;
 mod lookup;
 pub mod managed;
+pub mod mixed;
 pub mod render;
 mod resolver;
 pub mod spec;

@@ -228,7 +228,7 @@ fn apply(source: &mut Source, comparison: &Comparison) {
     } else if !incomparable.is_empty() {
         (
             Verdict::Unknown,
-            format!("the template of {} uses a generator, randomness or the time", text::keys(&incomparable)),
+            format!("{} may depend on a generator, randomness or the time", text::keys(&incomparable)),
         )
     } else if !source.entries.is_empty() && source.entries.iter().all(|entry| entry.generated) {
         (Verdict::Current, "all values are generated, so no store has a newer one".to_owned())

@@ -13,3 +13,11 @@ pub const HASH_ANNOTATION: &str = "reconcile.external-secrets.io/data-hash";
 pub const SOURCE_VERSIONS: &str = "coffer.dev/source-versions";
 /// The time of the last notification about an ExternalSecret. It is not copied to the target.
 pub const NOTIFIED: &str = "coffer.dev/notified-at";
+/// The start of the name of every [`provenance`] annotation.
+pub const PROVENANCE_PREFIX: &str = "coffer.dev/provenance-";
+
+/// The annotation of a target that records the last refresh by the ExternalSecret `name`. Several can merge into one
+/// Secret, so each has its own.
+pub fn provenance(name: &str) -> String {
+    format!("{PROVENANCE_PREFIX}{}", &crate::hash::text_hash(name)[..12])
+}

@@ -6,15 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::eso::generator::GeneratorRef;
-use coffer_model::hash;
 use coffer_model::secret::Secret;
+use coffer_model::{annotations, hash};
 use coffer_providers::contract::SecretMap;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, RefreshPolicy, Spec};
 use coffer_runtime::informer::Informer;
 use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-const PREFIX: &str = "coffer.dev/provenance-";
 /// A longer record is left out. All annotations of an object share 256 KiB.
 const MAX_BYTES: usize = 64 * 1024;
 /// Each value is searched for in the whole Secret. Real generators return fewer than twenty.
@@ -50,7 +49,7 @@ pub(crate) struct Provenance {
 struct Generated {
     /// Its [`identity`].
     generator: String,
-    /// The key, offset and length of each value.
+    /// The key, offset and length of each value. [`coffer_resolver::mixed`] reads this too.
     values: BTreeMap<String, (String, usize, usize)>,
     hash: String,
 }
@@ -161,7 +160,8 @@ impl Provenance {
     fn of_others(secret: &Secret, owner: &ExternalSecret) -> Vec<(String, Self)> {
         let own = annotation(owner);
         let annotations = secret.metadata.annotations.iter().flatten();
-        let others = annotations.filter(|(name, _)| name.starts_with(PREFIX) && **name != own);
+        let others =
+            annotations.filter(|(name, _)| name.starts_with(annotations::PROVENANCE_PREFIX) && **name != own);
         others.filter_map(|(name, text)| Some((name.clone(), serde_json::from_str(text).ok()?))).collect()
     }
 
@@ -328,9 +328,9 @@ fn inputs(owner: &ExternalSecret, spec: &Spec) -> Option<String> {
     Some(hash::text_hash(&format!("{digest} {}", hash::metadata_hash(&BTreeMap::new(), &annotations))))
 }
 
-/// Several ExternalSecrets can merge into one Secret, so each name has its own annotation.
+/// The name of the annotation of `owner`.
 pub(super) fn annotation(owner: &ExternalSecret) -> String {
-    format!("{PREFIX}{}", &hash::text_hash(&owner.key.name)[..12])
+    annotations::provenance(&owner.key.name)
 }
 
 impl Generated {

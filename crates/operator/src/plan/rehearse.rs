@@ -8,6 +8,7 @@ use coffer_model::secret::Secret;
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Scope, SecretMap};
 use coffer_resolver::fetch::Unmatched;
+use coffer_resolver::mixed::MixedKeys;
 use coffer_resolver::render::{TemplateSources, check_syntax};
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_resolver::stores::WINDOW;
@@ -290,7 +291,10 @@ impl Case<'_> {
                 "its generator may run, because the target is missing or out of date",
             ));
         };
-        if self.spec.target.template.is_some() || self.secret.is_none() {
+        if self.object.status.ready() == "False" {
+            return Err(unknown("its last refresh failed, and a plan does not run its generator"));
+        }
+        let Some(secret) = self.secret.as_ref().filter(|_| self.spec.target.template.is_none()) else {
             if !self.data.is_empty() || self.is_partial {
                 return Err(unknown(
                     "the store's values are rendered together with a generator's, which a plan does not run",
@@ -300,13 +304,13 @@ impl Case<'_> {
                 Verdict::Unchanged,
                 "not compared: it is rendered from a generator at each refresh",
             ));
-        }
+        };
+        let mixed = MixedKeys::of(self.object, self.spec, secret, &self.data, self.is_partial);
         let mut keys = difference::between(existing, &self.wanted().await?);
-        keys.retain(|key| self.data.contains_key(key));
-        if keys.is_empty() && self.is_partial {
-            return Err(unknown(
-                "the store lacks an entry, and a plan cannot tell its keys from the generator's",
-            ));
+        keys.retain(|key| self.data.contains_key(key) && !mixed.overridden.contains(key));
+        keys.extend(mixed.dropped);
+        if keys.is_empty() && !mixed.uncertain.is_empty() {
+            return Err(unknown("nothing records which keys are generated, so the store may have lost one"));
         }
         Ok(compared(keys, "generated keys are not compared: they change at each refresh"))
     }

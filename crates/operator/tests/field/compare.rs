@@ -1,5 +1,7 @@
 //! The comparison of a Secret with its stores.
 
+use coffer_model::secret::Secret;
+use coffer_operator::plan;
 use coffer_providers::contract::SecretMap;
 use coffer_resolver::fetch::EntryPath;
 use coffer_resolver::spec::ExternalSecret;
@@ -8,7 +10,7 @@ use coffer_runtime::api::Api;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
-use crate::world::{ES, World, external_secret};
+use crate::world::{ES, SECRETS, World, external_secret, generated};
 
 #[tokio::test]
 async fn an_absent_entry_does_not_hide_the_failure_of_a_later_one() {
@@ -35,4 +37,38 @@ async fn an_absent_entry_does_not_hide_the_failure_of_a_later_one() {
         let result = result.map(|it| (it.blocked, it.absent_entries)).map_err(|error| error.kind());
         assert_eq!(result, expected, "{policy} {store}");
     }
+}
+
+#[tokio::test]
+async fn a_comparison_and_a_plan_tell_stored_keys_from_generated_ones() {
+    let world = World::new();
+    world.store("s", json!({}));
+    world.remote.set("k", r#"{"user": "u", "old": "1", "password": "overridden"}"#);
+    world.api.put("passwords", "ns", "p", json!({"spec": {"length": 24}}));
+    let mut object = generated("Password", "p", "1h");
+    object["spec"]["secretStoreRef"] = json!({"name": "s"});
+    object["spec"]["dataFrom"] = json!([{"extract": {"key": "k"}}, object["spec"]["dataFrom"][0]]);
+    world.api.put(ES, "ns", "es", object);
+    world.start("operator", |_| {}).await.end().await;
+    let judge = async || {
+        let owner = ExternalSecret::parse(&world.api.get(ES, "ns", "es").unwrap()).unwrap();
+        let secret: Secret = serde_json::from_value(world.api.get(SECRETS, "ns", "es").unwrap()).unwrap();
+        let operator = world.config("trace");
+        let mut config = Config::new(Api::new(operator.client), operator.clock, operator.random);
+        config.providers = operator.providers;
+        let found = compare::run(config, &owner, (&secret.metadata, &secret.data)).await.unwrap();
+        let report = plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+        let entry = &report.items[0];
+        format!("{:?} {:?}; {} {:?}", found.differing, found.incomparable, entry.verdict, entry.keys)
+    };
+    assert_eq!(judge().await, "{} {}; unchanged []");
+    world.remote.set("k", r#"{"user": "u"}"#);
+    assert_eq!(judge().await, r#"{"old"} {}; would change ["old"]"#);
+
+    // ESO writes no provenance.
+    world.api.edit(SECRETS, "ns", "es", |secret| {
+        let annotations = secret["metadata"]["annotations"].as_object_mut().unwrap();
+        annotations.retain(|name, _| !name.contains("provenance"));
+    });
+    assert_eq!(judge().await, r#"{} {"old", "password"}; unknown []"#);
 }

@@ -93,7 +93,9 @@ async fn a_template_that_mixes_stored_and_generated_values_is_unknown() {
     };
     assert_eq!(verdicts().await, ["unknown", "unchanged", "unchanged"]);
     world.remote.remove("k");
-    assert_eq!(verdicts().await, ["unknown", "unknown", "unchanged"]);
+    assert_eq!(verdicts().await, ["unknown", "would change", "unchanged"]);
+    world.api.edit(ES, "ns", "pure", |object| object["status"]["conditions"][0]["status"] = "False".into());
+    assert_eq!(verdicts().await[2], "unknown");
 }
 
 #[tokio::test]

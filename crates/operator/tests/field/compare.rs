@@ -43,11 +43,13 @@ async fn an_absent_entry_does_not_hide_the_failure_of_a_later_one() {
 async fn a_comparison_and_a_plan_tell_stored_keys_from_generated_ones() {
     let world = World::new();
     world.store("s", json!({}));
-    world.remote.set("k", r#"{"user": "u", "old": "1", "password": "overridden"}"#);
+    for key in ["password", "pin", "port"] {
+        world.remote.set(key, "stored");
+    }
     world.api.put("passwords", "ns", "p", json!({"spec": {"length": 24}}));
     let mut object = generated("Password", "p", "1h");
     object["spec"]["secretStoreRef"] = json!({"name": "s"});
-    object["spec"]["dataFrom"] = json!([{"extract": {"key": "k"}}, object["spec"]["dataFrom"][0]]);
+    object["spec"]["dataFrom"] = json!([{"find": {"path": "p"}}, object["spec"]["dataFrom"][0]]);
     world.api.put(ES, "ns", "es", object);
     world.start("operator", |_| {}).await.end().await;
     let judge = async || {
@@ -62,13 +64,14 @@ async fn a_comparison_and_a_plan_tell_stored_keys_from_generated_ones() {
         format!("{:?} {:?}; {} {:?}", found.differing, found.incomparable, entry.verdict, entry.keys)
     };
     assert_eq!(judge().await, "{} {}; unchanged []");
-    world.remote.set("k", r#"{"user": "u"}"#);
-    assert_eq!(judge().await, r#"{"old"} {}; would change ["old"]"#);
+    world.remote.remove("password");
+    world.remote.remove("pin");
+    assert_eq!(judge().await, r#"{"pin"} {}; would change ["pin"]"#);
 
     // ESO writes no provenance.
     world.api.edit(SECRETS, "ns", "es", |secret| {
         let annotations = secret["metadata"]["annotations"].as_object_mut().unwrap();
         annotations.retain(|name, _| !name.contains("provenance"));
     });
-    assert_eq!(judge().await, r#"{} {"old", "password"}; unknown []"#);
+    assert_eq!(judge().await, r#"{} {"password", "pin"}; unknown []"#);
 }

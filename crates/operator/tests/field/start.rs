@@ -97,11 +97,11 @@ async fn a_restart_exports_the_conditions_of_objects_that_are_not_due_or_wait_fo
     let world = stopped().await;
     let orphan = with(external_secret("s", "1h", &["k=k"]), "target", json!({"creationPolicy": "Orphan"}));
     world.api.put(ES, "ns", "lost", orphan);
+    world.store("dead", json!({"hangs": true}));
     let operator = world.start("second", |_| {}).await;
     world.api.delete_object(SECRETS, "ns", "lost");
     world.settle().await;
     operator.end().await;
-    world.store("dead", json!({"hangs": true}));
     world.api.edit(ES, "ns", "es-1", |object| object["spec"]["secretStoreRef"]["name"] = "dead".into());
 
     let registry = Arc::new(Registry::default());

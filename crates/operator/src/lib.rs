@@ -14,6 +14,7 @@
 //! ```
 
 mod caches;
+mod cascade;
 pub mod certs;
 mod cluster;
 pub mod crd;

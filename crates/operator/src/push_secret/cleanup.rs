@@ -185,6 +185,7 @@ impl Attempt<'_> {
                     }
                 }
                 summary(errors)?;
+                tracing::info!(push_secret = %meta.key(), value = record.describe(), "deleted a pushed value");
             }
         }
         self.survey.ledger.remove(record);

@@ -43,7 +43,7 @@ use crate::{cluster, shutdown};
 pub(super) const FINALIZER: &str = "pushsecret.externalsecrets.io/finalizer";
 /// Keeps a store until the PushSecrets that must delete from it are gone.
 const STORE_FINALIZER: &str = "secretstore.externalsecrets.io/finalizer";
-const ERRORED: &str = "Errored";
+pub(super) const ERRORED: &str = "Errored";
 const KEPT: &str = "PushSecret synced successfully. Existing secrets in providers unchanged. To replace them \
     with new values, change the force-sync annotation.";
 const NO_SOURCE: &str = "No Secret matches spec.selector, so nothing was pushed.";
@@ -326,8 +326,11 @@ impl Controller {
             Err(message) => return self.fail(&mut attempt, &message).await.map(|_| Outcome::Done),
         };
         let (key, started) = (object.meta.key(), self.shared.clock.monotonic());
-        let (due, has_failed) =
-            (object.next_push(interval, now), object.status.conditions.iter().any(|it| it.reason == ERRORED));
+        if object.is_restored(now) {
+            attempt.survey.ledger.mark_restored();
+            return attempt.save(json!({"refreshTime": null})).await.map(|()| Outcome::After(Duration::ZERO));
+        }
+        let (due, has_failed) = (object.next_push(interval, now), object.has_failed());
         if let Some(origin) = object.generated_once(spec)
             && due.is_none()
             && object.ledger.records().any(|record| record.origin.is_none())
@@ -350,7 +353,7 @@ impl Controller {
         let search = if is_waiting { self.search(object, spec, started).await } else { None };
         let followed = self.followed.wait(&key, started).filter(|_| has_failed || !interval.is_zero());
         let wait = due.into_iter().chain(followed).chain(search).min();
-        if wait != Some(Duration::ZERO) {
+        if wait != Some(Duration::ZERO) && (has_failed || !attempt.survey.has_moved().await) {
             // Any other outcome would reset the backoff of a failing push.
             if has_failed {
                 return Ok(Outcome::Retry);

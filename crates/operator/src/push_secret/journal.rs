@@ -82,6 +82,7 @@ impl<'a> Journal<'a> {
         passed.stale = !is_exact && known.is_none_or(|known| known.stale);
         passed.replica = record.replica;
         passed.version = record.version.clone().filter(|_| is_exact);
+        passed.identity.clone_from(&record.identity);
         let origin = known.and_then(|known| known.origin.clone()).or_else(|| journal.current.origin.clone());
         let run = record.origin.as_ref().map(|origin| origin.run.clone()).unwrap_or_default();
         passed.origin = origin.map(|origin| origin.in_run(run));

@@ -47,7 +47,8 @@ impl Location {
 /// of those counts as another writer's, which blocks the push and destroys nothing.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Input {
-    /// The name of the source Secret, and its resource version. Both are empty for a generator.
+    /// The name of the source Secret, and its resource version. Both are empty for a generator, and the version is
+    /// empty in a record from a backup.
     pub(super) secret: String,
     pub(super) version: String,
     /// The generation of the PushSecret.
@@ -73,6 +74,8 @@ pub(super) struct Record {
     pub(super) input: Option<Input>,
     /// The store's version when the value was written once or found equal, or "" if it is unknown.
     pub(super) version: Option<String>,
+    /// The identity of the remote secret at the last write, if the store has one.
+    pub(super) identity: Option<String>,
 }
 
 /// Identifies a record. Records of one remote object are adjacent.
@@ -96,6 +99,7 @@ impl Record {
             origin: None,
             input: None,
             version: None,
+            identity: None,
         }
     }
 
@@ -119,6 +123,11 @@ impl Record {
         } else {
             self.standing
         }
+    }
+
+    /// Whether it comes from a backup, and no push has read its source since.
+    pub(super) fn is_restored(&self) -> bool {
+        self.input.as_ref().is_some_and(|input| !input.secret.is_empty() && input.version.is_empty())
     }
 
     /// The address, or the entry's key while that is unknown.
@@ -150,6 +159,8 @@ struct Stored {
     input: Option<Input>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     version: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    identity: Option<String>,
 }
 
 /// All records of one PushSecret.
@@ -172,8 +183,17 @@ impl Ledger {
                 // Records that cannot be read permit nothing without an inspection.
                 ledger.put(Record::new(store, &holder, None, Standing::Uncertain));
             }
-            for Stored { standing, address: location, entry, stale, replica, origin, input, version } in
-                stored
+            for Stored {
+                standing,
+                address: location,
+                entry,
+                stale,
+                replica,
+                origin,
+                input,
+                version,
+                identity,
+            } in stored
             {
                 let entry = entry.unwrap_or_else(|| holder.clone());
                 ledger.put(Record {
@@ -186,6 +206,7 @@ impl Ledger {
                     origin,
                     input,
                     version,
+                    identity,
                 });
             }
         }
@@ -288,6 +309,14 @@ impl Ledger {
         }
     }
 
+    /// Notes that all records come from a backup.
+    pub(super) fn mark_restored(&mut self) {
+        self.0
+            .values_mut()
+            .filter_map(|record| record.input.as_mut())
+            .for_each(|input| input.version.clear());
+    }
+
     /// Marks the records for which `is_unwanted` holds as stale.
     pub(super) fn retire(&mut self, is_unwanted: impl Fn(&Key, &Record) -> bool) {
         for (key, record) in &mut self.0 {
@@ -325,6 +354,7 @@ fn encode_entry(records: &[&Record]) -> Entry {
         origin: record.origin.clone(),
         input: record.input.clone(),
         version: record.version.clone(),
+        identity: record.identity.clone(),
     });
     let stored = json!(stored.collect::<Vec<_>>());
     holder.metadata.get_or_insert_with(|| json!({}))[RECORDS] = stored;

@@ -126,6 +126,26 @@ impl PushSecret {
         })
     }
 
+    /// Whether no periodic push reverts a value that someone else has replaced.
+    fn writes_once(&self) -> bool {
+        self.seeds() || self.spec.as_ref().is_ok_and(|spec| interval(spec) == Ok(Duration::ZERO))
+    }
+
+    /// Whether its status has the records of an earlier object. A clock that is behind must not make it seem so.
+    fn is_restored(&self, now: Timestamp) -> bool {
+        let is_older = self.pushed().is_some_and(|pushed| Some(pushed) < self.created);
+        is_older && self.created <= Some(now) && self.origin.is_none()
+    }
+
+    /// The time of the last complete push.
+    fn pushed(&self) -> Option<Timestamp> {
+        self.status.refresh_time.as_ref()?.parse().ok()
+    }
+
+    fn has_failed(&self) -> bool {
+        self.status.conditions.iter().any(|condition| condition.reason == controller::ERRORED)
+    }
+
     /// Whether a push could keep some generated values and write others. A value that was only found stays even
     /// under Replace, unless it is adopted.
     fn may_mix(&self, rules: Rules) -> bool {
@@ -144,9 +164,8 @@ impl PushSecret {
     /// Whether this object has pushed its current spec. Otherwise an absent source may be a mistyped name, or
     /// may come later in a restore that brought the status back.
     fn has_pushed_source(&self) -> bool {
-        let pushed = self.status.refresh_time.as_ref().and_then(|time| time.parse::<Timestamp>().ok());
         self.status.synced_resource_version.starts_with(&format!("{}-", self.meta.generation))
-            && self.created <= pushed
+            && self.created <= self.pushed()
     }
 
     pub(crate) fn uses_cluster_stores(&self) -> bool {
@@ -180,8 +199,7 @@ impl PushSecret {
         if self.status.synced_resource_version != self.version() {
             return Some(Duration::ZERO);
         }
-        let last = self.status.refresh_time.as_ref().and_then(|time| time.parse::<Timestamp>().ok());
-        let wait = last.map_or(Duration::ZERO, |last| self.wait_after(last, interval, now));
+        let wait = self.pushed().map_or(Duration::ZERO, |last| self.wait_after(last, interval, now));
         (!interval.is_zero()).then_some(wait)
     }
 

@@ -1,19 +1,13 @@
-//! Finds out whether a deletion was an orphaning one. The garbage collector soon removes the finalizer that shows it.
+//! Finds out whether a deletion was an orphaning one.
 
 use std::collections::HashMap;
 
 use coffer_runtime::api::{Api, ApiError};
-use coffer_runtime::informer;
-use kube::api::{ListParams, VersionMatch};
 use parking_lot::Mutex;
 
 use super::PUSH_SECRETS;
+use crate::cascade::Propagation;
 use crate::object::Meta;
-use crate::wire;
-
-const ORPHAN: &str = "orphan";
-/// The most earlier states of one object that are read.
-const STATES: usize = 32;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cascade {
@@ -51,7 +45,11 @@ impl Deletions {
         if let Some(known) = seen().filter(|it| *it != Cascade::Unknown) {
             return Ok(known);
         }
-        let recalled = recall(api, meta).await?;
+        let recalled = match Propagation::recall(api, &PUSH_SECRETS, &meta.reference(&PUSH_SECRETS)).await? {
+            Some(Propagation::Orphan) => Cascade::Orphans,
+            Some(Propagation::Background | Propagation::Foreground) => Cascade::Deletes,
+            None => Cascade::Unknown,
+        };
         let mut seen = self.0.lock();
         let known = seen.entry(meta.uid.clone()).or_insert(Cascade::Deletes);
         if *known != Cascade::Orphans && recalled != Cascade::Unknown {
@@ -63,32 +61,5 @@ impl Deletions {
 
 /// Whether this state shows a deletion with `--cascade=orphan`.
 pub(super) fn is_shown(meta: &Meta) -> bool {
-    meta.is_deleting() && meta.has_finalizer(ORPHAN)
-}
-
-/// Reads the earlier states of the object, back to the start of its deletion.
-async fn recall(api: &Api, meta: &Meta) -> Result<Cascade, ApiError> {
-    let objects: kube::Api<wire::Watched> =
-        informer::dynamic(api.client().clone(), &PUSH_SECRETS, &meta.namespace);
-    let mut version = meta.resource_version.clone();
-    for _ in 0..STATES {
-        // At the version 0, a list has any state.
-        let Some(before) = version.parse::<u64>().ok().filter(|it| 1 < *it).map(|it| it - 1) else { break };
-        let params = ListParams::default().fields(&format!("metadata.name={}", meta.name));
-        let params = params.at(&before.to_string()).matching(VersionMatch::Exact);
-        let list = match objects.list_metadata(&params).await.map_err(ApiError::from) {
-            Err(error) if matches!(error.code, 400 | 410 | 422) => break,
-            list => list?,
-        };
-        let mut states = list.items.into_iter().map(|item| item.metadata);
-        let Some(state) = states.find(|state| state.uid.as_ref() == Some(&meta.uid)) else { break };
-        if state.deletion_timestamp.is_none() {
-            return Ok(Cascade::Deletes);
-        }
-        if state.finalizers.iter().flatten().any(|name| name == ORPHAN) {
-            return Ok(Cascade::Orphans);
-        }
-        version = state.resource_version.unwrap_or_default();
-    }
-    Ok(Cascade::Unknown)
+    meta.is_deleting() && Propagation::shown(&meta.finalizers) == Some(Propagation::Orphan)
 }

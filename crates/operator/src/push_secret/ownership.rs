@@ -33,7 +33,9 @@
 //! | A wanted address may be the same under another server name | leave |
 //! | It may be the source Secret | leave |
 //! | It existed before the first write, and the adopt annotation is not set | leave |
+//! | Its source Secret is no longer selected, but is not known to be deleted | hold |
 //! | The provider requires its marker, and that is gone | leave |
+//! | Its remote secret was created again | leave |
 //! | It was written once, and the store's versions do not show it unchanged | leave |
 //! | It is a receipt | delete |
 //! | The value is marked or equal | delete |
@@ -200,6 +202,8 @@ pub(super) enum Reason {
     MayBeReplaced,
     #[error("it may be the only copy, because the remaining address of its key had a value already")]
     OnlyCopy,
+    #[error("its source Secret is no longer selected, or has not been restored")]
+    Deselected,
     #[error("its marker was removed")]
     Unmarked,
     #[error("it may be a value that is still pushed under another server name")]

@@ -37,14 +37,25 @@ pub(crate) async fn rehearse(view: &View, cache: &Informer<PushSecret>, object: 
         effects: Vec::new(),
     };
     rehearsal.survey.locate_legacy().await;
+    if object.is_restored(view.clock.now()) {
+        rehearsal.survey.ledger.mark_restored();
+    }
     let recorded = rehearsal.survey.ledger.clone();
     if !object.meta.is_deleting()
         && let Err(error) = rehearsal.push().await
     {
         rehearsal.note(Action::Unknown, "", &error);
     }
+    if object.has_failed() && !object.meta.is_deleting() && !rehearsal.fails() {
+        rehearsal.note(
+            Action::Unknown,
+            "",
+            "its last push failed, and only a write shows whether the cause remains",
+        );
+    }
     let push = std::mem::take(&mut rehearsal.effects);
     rehearsal.survey.ledger = recorded;
+    rehearsal.survey.versions.clear();
     rehearsal.delete().await;
     let (namespace, name) = (object.meta.namespace.clone(), object.meta.name.clone());
     PushEntry { namespace, name, push, deletion: rehearsal.effects }
@@ -120,9 +131,7 @@ impl Rehearsal<'_> {
                 .among(rules, object.origin.as_ref(), self.survey.records())
                 .rules(rules, |at| blocked(view, at))?;
         }
-        let fails =
-            self.effects.iter().any(|effect| matches!(effect.action, Action::Blocked | Action::Unknown));
-        if !fails && !sources.is_empty() {
+        if !self.fails() && !sources.is_empty() {
             if let Err(mistake) = self.survey.check_selectors(spec, &sources, &self.wanted).await {
                 self.note(Action::Blocked, "", &mistake);
                 return Ok(());
@@ -138,6 +147,10 @@ impl Rehearsal<'_> {
             self.retract(&stale, &sources).await;
         }
         Ok(())
+    }
+
+    fn fails(&self) -> bool {
+        self.effects.iter().any(|effect| matches!(effect.action, Action::Blocked | Action::Unknown))
     }
 
     /// Why nothing would be written to `store`. Other errors are reported with their entries.
@@ -178,7 +191,11 @@ impl Rehearsal<'_> {
         // Unlike the controller, the plan reads even where it has a receipt, to report whether the value changes.
         let found = remote.inspect(source, write).await;
         let (input, seen) = (self.survey.input(source), *found.as_ref().unwrap_or(&Found::Unknown));
-        let prior = match self.survey.ledger.best(&location) {
+        let known = match super::seed::claim(&mut self.survey, remote, (source, write), &location).await {
+            Ok(known) => known,
+            Err(error) => return self.add(Action::Unknown, &record, &error),
+        };
+        let prior = match &known {
             Some(prior) if rules.without_reading(Some(prior.standing)).is_some() => Some(prior.standing),
             Some(prior) => {
                 match super::seed::standing(view, remote, prior, (rules.policy, &input, seen)).await {

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::entries::Write;
 use super::guards;
-use super::ledger::Location;
+use super::ledger::{Location, Record};
 use super::ownership::Proof;
 use super::seed::Seed;
 use crate::object::Meta;
@@ -25,7 +25,7 @@ pub(super) const STOPPING: &str = "the operator is shutting down";
 /// After so many transient failures in a row the store counts as down, so that its remaining entries do not each
 /// wait for a timeout ahead of the other stores.
 const OUTAGE_CALLS: u32 = 5;
-/// A longer version of a remote secret is not recorded.
+/// A longer version or identity of a remote secret is not recorded.
 const VERSION_BYTES: usize = 128;
 
 /// At shutdown a read is abandoned, a write in flight continues, and no call starts.
@@ -113,6 +113,21 @@ impl Remote {
     pub(super) async fn version(&self, entry: &Entry) -> String {
         let read = until(&self.stop, self.reader.current_version(&entry.route.remote_ref.remote_key)).await;
         read.ok().and_then(Result::ok).flatten().filter(|it| it.len() <= VERSION_BYTES).unwrap_or_default()
+    }
+
+    /// The identity of the remote secret of `entry`, if it exists and has one.
+    pub(super) async fn identity(&self, entry: &Entry) -> Result<Option<String>, String> {
+        let identity = until(&self.stop, self.writer.identity(&destination(entry))).await?;
+        identity
+            .map(|identity| identity.filter(|it| it.len() <= VERSION_BYTES))
+            .or_else(|error| self.count(Err(error)))
+    }
+
+    /// Whether someone has deleted the remote secret of `record`, and created another of its name.
+    pub(super) async fn is_recreated(&self, record: &Record) -> Result<bool, String> {
+        let Some(written) = &record.identity else { return Ok(false) };
+        self.check()?;
+        Ok(self.identity(&record.entry).await?.is_some_and(|now| now != *written))
     }
 
     /// Compares the value of `entry` with the one in the `written` version.

@@ -140,14 +140,10 @@ impl<'a> Review<'a> {
         if unwanted.predates() && !survey.object.adopts() {
             return Ok(Verdict::Leave(Reason::Predates));
         }
-        if may_be_only_copy(survey, record) {
+        if let Some(reason) = reason_to_hold(survey, record) {
             // A record would keep its store from being deleted.
             let stays = survey.view.store(&survey.key_of(&record.store)).is_some_and(|store| !store.deleting);
-            return Ok(if stays {
-                Verdict::Hold(Reason::OnlyCopy)
-            } else {
-                Verdict::Leave(Reason::OnlyCopy)
-            });
+            return Ok(if stays { Verdict::Hold(reason) } else { Verdict::Leave(reason) });
         }
         let routes = routes.as_ref().map_err(String::clone)?;
         let Some(remote) = routes.first() else { return Ok(Verdict::Leave(Reason::Moved)) };
@@ -227,6 +223,11 @@ async fn predict<T>(
 ) -> Result<T, String> {
     let result = budget.clone().scope(prediction).await;
     if budget.exceeded() == Some(Limit::Wait) { Err(Limit::Wait.into()) } else { result }
+}
+
+fn reason_to_hold(survey: &Survey<'_>, record: &Record) -> Option<Reason> {
+    let deselected = survey.is_deselected(record).then_some(Reason::Deselected);
+    may_be_only_copy(survey, record).then_some(Reason::OnlyCopy).or(deselected)
 }
 
 /// Whether `record` was written once, and its entry has moved to an address that had another value.

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use coffer_model::eso::push_secret::UpdatePolicy;
-use coffer_providers::contract::Found;
+use coffer_providers::contract::{Found, SourceSecret};
 
-use super::ledger::{Input, Key, Record};
+use super::entries::Write;
+use super::ledger::{Input, Key, Location, Record};
 use super::ownership::{Reason, Standing, differs};
 use super::remote::Remote;
 use super::survey::Survey;
@@ -31,6 +32,26 @@ impl Seed {
             (Self::Unknown, _) => Err(Reason::MayBeReplaced),
         }
     }
+}
+
+/// The strongest record for `location`. It loses its claim if the remote secret was created again, or if it comes
+/// from a backup and the store has another value, which may be newer.
+pub(super) async fn claim(
+    survey: &mut Survey<'_>,
+    remote: &Remote,
+    (source, write): (&SourceSecret, &Write<'_>),
+    location: &Location,
+) -> Result<Option<Record>, String> {
+    let Some(mut record) = survey.ledger.best(location).cloned() else { return Ok(None) };
+    let is_doubtful = record.is_restored() && !survey.object.seeds();
+    if !survey.object.adopts()
+        && (remote.is_recreated(&record).await?
+            || is_doubtful && differs(remote.inspect(source, write).await?))
+    {
+        (record.standing, record.version, record.identity) = (Standing::Skipped, None, None);
+        survey.ledger.put(record.clone());
+    }
+    Ok(Some(record))
 }
 
 /// [`Record::standing_at`], and also whether someone changed a value that was found equal while its source changed.
@@ -61,10 +82,15 @@ pub(super) type Seeds = BTreeMap<Key, Result<Seed, String>>;
 pub(super) async fn compare(survey: &mut Survey<'_>, stale: &[Record]) -> Seeds {
     let mut seeds = Seeds::new();
     for record in stale {
-        let Some(version) = &record.version else { continue };
+        if record.version.is_none() && record.identity.is_none() {
+            continue;
+        }
         let mut seed = Ok(Seed::Unknown);
         for remote in survey.routes(record).await.iter().flatten() {
-            seed = remote.compare(&record.entry, version).await;
+            seed = match (remote.is_recreated(record).await, &record.version) {
+                (Ok(false), Some(version)) => remote.compare(&record.entry, version).await,
+                (is_recreated, _) => is_recreated.map(|it| if it { Seed::Replaced } else { Seed::Ours }),
+            };
             if seed.is_ok() {
                 break;
             }

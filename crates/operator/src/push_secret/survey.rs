@@ -9,6 +9,7 @@ use coffer_model::eso::store::StoreKey;
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{SecretMap, SourceSecret};
 use coffer_resolver::stores::Store;
+use coffer_runtime::api::ObjectKey;
 use coffer_template::Meter;
 use tokio_util::sync::CancellationToken;
 
@@ -154,6 +155,30 @@ impl<'a> Survey<'a> {
     /// Where `store` leads the entry of `record` now.
     pub(super) async fn locate(&mut self, store: &str, record: &Record) -> Result<Location, String> {
         self.open(store).await?.locate(&record.entry).await
+    }
+
+    /// Whether a store was edited and now leads elsewhere. One record of each is enough. A store that fails is left
+    /// for the next push to report.
+    pub(super) async fn has_moved(&mut self) -> bool {
+        let current = self.records().filter(|record| !record.stale && record.location.is_some());
+        let samples: BTreeMap<&String, &Record> = current.map(|record| (&record.store, record)).collect();
+        for record in Vec::from_iter(samples.into_values().cloned()) {
+            if self.locate(&record.store, &record).await.is_ok_and(|now| Some(now) != record.location) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Whether the push has read other Secrets than the source of `record`, which is not known to be deleted.
+    pub(super) fn is_deselected(&self, record: &Record) -> bool {
+        let source = self.object.spec.as_ref().ok().and_then(|spec| spec.selector.secret.as_ref());
+        let name = record.input.as_ref().map_or("", |input| &input.secret);
+        source.is_some_and(|source| source.name.is_none())
+            && !self.versions.is_empty()
+            && !self.versions.contains_key(name)
+            && (record.is_restored()
+                || self.view.caches.secrets.get(&ObjectKey::new(&self.object.meta.namespace, name)).is_some())
     }
 
     /// The stores of this PushSecret that lead to the address of `record`. There are none if its own store leads

@@ -317,7 +317,8 @@ impl<'a> Attempt<'a> {
         self.admit(&record)?;
         write.check_key()?;
         let _guard = self.controller.locks.acquire(remote.lock_name(location)).await;
-        let known = self.survey.ledger.best(location).cloned();
+        let known = seed::claim(&mut self.survey, remote, (source, write), location).await?;
+        record.identity = known.as_ref().and_then(|known| known.identity.clone());
         record.replica = known.as_ref().is_some_and(|known| known.replica);
         record.version = known.as_ref().and_then(|known| known.version.clone());
         let earlier = known.as_ref().and_then(|known| known.origin.as_ref());
@@ -325,7 +326,7 @@ impl<'a> Attempt<'a> {
         let prior = known.as_ref().map(|known| known.standing);
         let (controller, object) = (self.controller, self.survey.object);
         // Until its version is read, nothing shows that a seeded value is still ours.
-        let unread = (object.seeds() && remote.has_versions(&write.entry).await?).then(String::new);
+        let unread = (object.writes_once() && remote.has_versions(&write.entry).await?).then(String::new);
         let mut is_equal = false;
         let step = match rules.without_reading(prior).filter(|_| !write.is_empty()) {
             Some(step) => step,
@@ -398,7 +399,9 @@ impl<'a> Attempt<'a> {
             self.survey.ledger.remove(&record);
         }
         let version = if is_watched { record.version.clone() } else { unread };
-        let receipt = Record { location: Some(delivered?), standing, input: Some(input), version, ..record };
+        let (location, identity) =
+            (Some(delivered?), remote.identity(&write.entry).await.unwrap_or_default());
+        let receipt = Record { location, standing, input: Some(input), version, identity, ..record };
         self.seeded.extend((is_watched || receipt.version.is_some()).then(|| receipt.clone()));
         self.wanted.insert(receipt.key());
         self.survey.ledger.put(receipt);

@@ -51,7 +51,7 @@ impl Seen {
 struct State {
     objects: BTreeMap<Place, Json>,
     version: u64,
-    /// The states of PushSecrets since the last compaction, by their resource versions.
+    /// The states of PushSecrets and of deleted objects since the last compaction, by their resource versions.
     history: BTreeMap<u64, (Place, Json)>,
     watches: Vec<Watch>,
     seen: Vec<Seen>,
@@ -261,7 +261,7 @@ impl Server {
             }
         }
         drop_nulls(&mut new["metadata"]);
-        if place.0 == "pushsecrets" {
+        if place.0 == "pushsecrets" || new["metadata"]["deletionTimestamp"].is_string() {
             state.history.insert(state.version, (place.clone(), new.clone()));
         }
         let finalizers = new["metadata"]["finalizers"].as_array().is_some_and(|list| !list.is_empty());
@@ -290,7 +290,7 @@ impl Server {
         for (place, old) in state.objects.clone() {
             if old["metadata"]["ownerReferences"][0]["uid"] == *uid {
                 let mut new = old.clone();
-                new["metadata"]["ownerReferences"] = json!([]);
+                new["metadata"]["ownerReferences"].as_array_mut().unwrap().remove(0);
                 self.store(state, place, Some(old), new, false);
             }
         }
@@ -488,10 +488,14 @@ fn parse(path: &str) -> (Place, bool) {
 fn list(state: &State, place: &Place, query: &BTreeMap<String, String>, partly: bool) -> (Answer, usize) {
     let number = |key: &str| query.get(key).and_then(|text| text.parse::<usize>().ok());
     let (start, limit) = (number("continue").unwrap_or(0), number("limit").unwrap_or(usize::MAX));
+    // Only the simplest selector of Secrets applies.
+    let label = query.get("labelSelector").and_then(|text| text.split_once("%3D"));
+    let label = label.filter(|(key, _)| place.0 == "secrets" && !key.contains('%'));
     let all = state
         .objects
         .iter()
         .filter(|(key, _)| key.0 == place.0 && (place.1.is_empty() || key.1 == place.1))
+        .filter(|(_, object)| label.is_none_or(|(key, value)| object["metadata"]["labels"][key] == value))
         .map(|(_, object)| if partly { partial(object) } else { object.clone() });
     let mut items: Vec<Json> = all.skip(start).take(limit.saturating_add(1)).collect();
     let mut metadata = json!({"resourceVersion": state.version.to_string()});
@@ -509,7 +513,7 @@ fn earlier(state: &State, place: &Place, query: &BTreeMap<String, String>) -> (A
     assert_eq!(query["resourceVersionMatch"], "Exact");
     let name = query["fieldSelector"].strip_prefix("metadata.name%3D").unwrap();
     let mut states = state.history.range(..=query["resourceVersion"].parse::<u64>().unwrap()).rev();
-    match states.find(|(_, (at, _))| at.1 == place.1 && at.2 == name) {
+    match states.find(|(_, (at, _))| at.0 == place.0 && at.1 == place.1 && at.2 == name) {
         Some((_, (_, object))) => success(json!({"metadata": {}, "items": [partial(object)]})),
         None => failure(410, "Expired", "the resource version is too old"),
     }

@@ -297,7 +297,7 @@ async fn a_busy_secret_causes_few_searches_for_new_matches() {
     test.apply("p", with(push_secret(&["a>k"]), "selector", by_label)).await;
     api.take();
     for _ in 0..30 {
-        // The server ignores selectors, so the Secret is gone before it could match.
+        // An empty selector matches all, so the Secret is gone before it could match.
         api.put(SECRETS, "ns", "busy", json!({}));
         api.delete_object(SECRETS, "ns", "busy");
         test.world.pass(seconds(1)).await;
@@ -350,4 +350,91 @@ async fn a_property_that_a_whole_push_would_erase_is_rejected() {
     test.apply("part", with(push_secret(&["a>l#extra"]), "secretStoreRefs", json!([{"name": "twin"}]))).await;
     test.world.pass(seconds(60)).await;
     test.expect_message("part", "would be erased");
+}
+
+/// Pushes the keys of all Secrets, of which there are now `source` and `second`.
+async fn push_selected(test: &Pushing) {
+    test.world.api.put(SECRETS, "ns", "second", json!({"data": {"c": encode("3")}}));
+    let selected = with(push_secret(&[]), "selector", json!({"secret": {"selector": {"matchLabels": {}}}}));
+    test.apply("p", with(selected, "dataTo", json!([{"storeRef": {"name": "s"}}]))).await;
+    assert_eq!(test.backends.shown(), "main/a=1 main/b=2 main/c=3");
+}
+
+#[tokio::test]
+async fn a_secret_that_is_no_longer_selected_keeps_its_values_until_it_is_deleted() {
+    let test = Pushing::new();
+    test.world.api.edit(SECRETS, "ns", "source", |secret| secret["metadata"]["labels"] = json!({"x": "z"}));
+    test.start().await;
+    push_selected(&test).await;
+    test.edit("p", "selector", json!({"secret": {"selector": {"matchLabels": {"x": "z"}}}})).await;
+    assert_eq!(test.backends.shown(), "main/a=1 main/b=2 main/c=3");
+    test.expect_event("p", "is no longer selected");
+    test.world.api.delete_object(SECRETS, "ns", "second");
+    test.world.pass(seconds(3600)).await;
+    assert_eq!(test.backends.shown(), "main/a=1 main/b=2");
+}
+
+#[tokio::test]
+async fn a_restored_status_neither_deletes_nor_rolls_back_a_value() {
+    let test = Pushing::new();
+    let (_, operator) = test.start().await;
+    push_selected(&test).await;
+    operator.abort();
+    let (api, backup) = (&test.world.api, test.get("p"));
+    api.edit(PUSHES, "ns", "p", |object| object["metadata"]["finalizers"] = json!([]));
+    api.delete_object(PUSHES, "ns", "p");
+    api.delete_object(SECRETS, "ns", "second");
+    test.world.pass(seconds(60)).await;
+    api.put(PUSHES, "ns", "p", backup);
+    test.backends.set("main/a", "", "newer");
+    test.start().await;
+    test.world.pass(seconds(3600)).await;
+    assert_eq!(test.backends.shown(), "main/a=newer main/b=2 main/c=3");
+    test.expect_message("p", "was not written by this PushSecret");
+    test.source("newer");
+    test.world.pass(seconds(3600)).await;
+    test.expect_message("p", "synced successfully");
+    assert_eq!(test.backends.shown(), "main/a=newer main/b=2 main/c=3");
+    assert_eq!(test.finalize("p").await, "main/a=newer");
+}
+
+#[tokio::test]
+async fn a_store_that_leads_elsewhere_causes_a_push() {
+    let test = Pushing::new();
+    test.start().await;
+    test.apply("p", with(push_secret(&["a>k"]), "refreshInterval", json!("0s"))).await;
+    test.source("later");
+    test.store("s", json!({"unrelated": true}));
+    test.world.pass(seconds(60)).await;
+    assert_eq!(test.backends.shown(), "main/k=1");
+    test.store("s", json!({"backend": "other"}));
+    test.world.pass(seconds(60)).await;
+    assert_eq!(test.backends.shown(), "main/k=1 other/k=later");
+}
+
+#[tokio::test]
+async fn a_value_that_was_replaced_after_the_only_push_is_not_deleted() {
+    let test = Pushing::new();
+    test.store("s", json!({"versions": "all"}));
+    test.start().await;
+    test.apply("p", with(push_secret(&["a>k#a", "b>k#b"]), "refreshInterval", json!("0s"))).await;
+    test.backends.set("main/k", "a", "rotated");
+    assert_eq!(test.finalize("p").await, "main/k#a=rotated");
+}
+
+#[tokio::test]
+async fn a_remote_secret_that_someone_created_again_is_foreign() {
+    for pushes in [true, false] {
+        let test = Pushing::new();
+        test.store("s", json!({"identities": true}));
+        test.start().await;
+        test.apply("p", push_secret(&["a>k"])).await;
+        test.backends.set("main/k", "", "theirs");
+        test.backends.objects.lock().get_mut("main/k").unwrap().identity += 1;
+        if pushes {
+            test.world.pass(seconds(3600)).await;
+            test.expect_message("p", "was not written by this PushSecret");
+        }
+        assert_eq!(test.finalize("p").await, "main/k=theirs");
+    }
 }

@@ -22,6 +22,7 @@ pub(crate) struct Object {
     pub(crate) marked: bool,
     /// Whether the writer refuses to delete it.
     pub(crate) controlled: bool,
+    pub(crate) identity: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,6 +75,7 @@ impl Backends {
     /// - `alias`: what addresses call the backend. "" imitates a third-party writer.
     /// - `token`: the Secret that it logs in with.
     /// - `marker`: whether it marks what it writes.
+    /// - `identities`: whether it tells a secret from an earlier one of that name.
     /// - `versions`: "all" if it can read every version, and "newest" if it only numbers them.
     ///
     /// The key `guarded` declares that it requires its marker, and `cluster` that it writes Kubernetes Secrets.
@@ -270,6 +272,14 @@ fn fields(push: &Push<'_>) -> Option<BTreeMap<String, String>> {
 impl SecretWriter for Writer {
     fn version_prefix(&self) -> Option<&'static str> {
         self.spec["versions"].is_string().then_some("")
+    }
+
+    async fn identity(&self, to: &Destination) -> Result<Option<String>, ProviderError> {
+        if self.spec["identities"] != true {
+            return Ok(None);
+        }
+        self.call(Verb::Read, to, |object| (!object.fields.is_empty()).then(|| object.identity.to_string()))
+            .await
     }
 
     async fn push(&self, push: &Push<'_>) -> Result<(), ProviderError> {

@@ -54,6 +54,12 @@ pub trait SecretWriter: Send + Sync {
         None
     }
 
+    /// What tells the remote secret at `destination` from an earlier one of its name. `None` if it is absent, or if
+    /// the store has no such thing.
+    async fn identity(&self, _destination: &Destination) -> Result<Option<String>> {
+        Ok(None)
+    }
+
     /// Pushes, and returns the receipt.
     async fn deliver(&self, push: &Push<'_>) -> Result<Receipt> {
         let destination = push.destination();

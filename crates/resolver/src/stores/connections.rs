@@ -472,6 +472,10 @@ impl SecretWriter for InvalidatingWriter {
         self.writer.exists(remote).await
     }
 
+    async fn identity(&self, destination: &Destination) -> Result<Option<String>, ProviderError> {
+        self.writer.identity(destination).await
+    }
+
     async fn address_of(&self, destination: &Destination) -> Result<Address, ProviderError> {
         self.writer.address_of(destination).await
     }

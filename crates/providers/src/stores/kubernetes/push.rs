@@ -98,6 +98,12 @@ impl SecretWriter for Client {
         Ok(Address::new(backend("kubernetes", url, &[("namespace", &namespace)]), key, property))
     }
 
+    async fn identity(&self, destination: &Destination) -> Result<Option<String>> {
+        let (_, namespace) = self.resolve(destination)?;
+        let secret = self.get(&namespace, &destination.remote.key).await?;
+        Ok(secret.and_then(|secret| secret.uid()))
+    }
+
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
         let (_, namespace) = self.resolve(&push.destination())?;
         let Some(current) = self.get(&namespace, &push.remote.key).await? else { return Ok(Found::Absent) };

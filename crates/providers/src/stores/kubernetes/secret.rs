@@ -51,6 +51,10 @@ impl Secret {
         serde_json::from_slice(body.expose()).map_err(|_| malformed())
     }
 
+    pub(super) fn uid(&self) -> Option<String> {
+        self.metadata.other.get("uid")?.as_str().map(str::to_owned)
+    }
+
     /// Whether it has a controller, or an ExternalSecret has written it under any creation policy. ESO's label
     /// and annotation prove nothing, because a push copies them from its source.
     pub(super) fn is_controlled(&self) -> bool {

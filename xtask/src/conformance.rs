@@ -7,6 +7,7 @@ use anyhow::Context as _;
 
 use crate::binaries::Suite;
 use crate::clippy::linting_cargo;
+use crate::keys::PACKAGED;
 use crate::peers::{cache, cargo, install, install_eso, module, root, run, stdout};
 
 /// Histories of concurrent clients under faults, each kind of run for so many minutes.
@@ -155,6 +156,17 @@ pub(crate) fn switch() -> anyhow::Result<()> {
         .args(["test", "--workspace", "--all-features", "--test", "conformance"])
         .args(["--config", ISOLATED, "switch::", "--", "--nocapture"])
         .env("COFFER_PEERS", cache()?))
+}
+
+/// The operator beside kube-apiserver and kube-controller-manager.
+pub(crate) fn collector() -> anyhow::Result<()> {
+    let [server, controllers] =
+        ["kube-apiserver", "kube-controller-manager"].map(|name| format!("{name}-{PACKAGED}"));
+    install(&["etcd", "kubectl", &server, &controllers])?;
+    run(linting_cargo()
+        .args(["test", "--workspace", "--all-features", "--test", "conformance", "collector::"])
+        .env("COFFER_PEERS", cache()?)
+        .env("COFFER_KUBERNETES", PACKAGED))
 }
 
 /// Generated CEL expressions beside kube-apiserver's environment for so many seconds, others each time; the first

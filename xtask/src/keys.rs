@@ -11,7 +11,7 @@ const NEWEST: &str = "1.37";
 /// The oldest kube-apiserver that key rotation supports.
 const OLDEST: &str = "1.30";
 /// The newest version on conda-forge. Building kube-controller-manager takes longer than the tests.
-const PACKAGED: &str = "1.34";
+pub(crate) const PACKAGED: &str = "1.34";
 
 const MIGRATION: &str = "rotation::a_migration_survives_a_kill";
 const VOLUMES: &str = "dr::volumes::";

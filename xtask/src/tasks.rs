@@ -169,6 +169,8 @@ pub(crate) enum Conformance {
     Features,
     /// Switch between the External Secrets Operator and Coffer three times; needs unshare and ip
     Switch,
+    /// Delete and restore ExternalSecrets beside upstream's garbage collector (1.34); needs micromamba
+    Collector,
     /// Run the operator among foreign objects, faults and kills
     Simulation {
         /// How many seeds run
@@ -317,6 +319,7 @@ impl Conformance {
             Self::Providers { names } => conformance::providers(&borrow(&names)),
             Self::Witnesses { names } => conformance::witnesses(&borrow(&names)),
             Self::Features => conformance::features(),
+            Self::Collector => conformance::collector(),
             Self::Switch => conformance::switch(),
             Self::Simulation { seeds } => conformance::simulation(seeds),
             Self::Seeds => conformance::seeds(),

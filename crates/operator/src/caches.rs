@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coffer_model::annotations::{MANAGED_LABEL, OWNER_LABEL};
+use coffer_model::annotations::{MANAGED_LABEL, OWNER_LABEL, TAKEN_OVER};
 use coffer_model::eso::store::StoreKey;
 use coffer_model::{Labels, Object};
 use coffer_resolver::Lookup;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_resolver::stores::Store;
-use coffer_runtime::api::ObjectKey;
+use coffer_runtime::api::{NAMESPACES, ObjectKey, SERVICE_ACCOUNTS};
 use coffer_runtime::informer::{Informer, Kept};
 use coffer_template::Engine;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
 use crate::generator_state::State;
 use crate::wire;
@@ -39,6 +40,17 @@ pub(crate) struct SecretMeta {
     pub(crate) created_by: String,
     /// The UID of the controller owner, or "".
     pub(crate) controller: String,
+    /// Whether one of its owners [`is_anchor`].
+    pub(crate) anchored: bool,
+    /// Whether it has the annotation [`TAKEN_OVER`].
+    pub(crate) taken_over: bool,
+}
+
+/// Whether `reference` is the second owner that the operator gives to a Secret that cannot be written again.
+pub(crate) fn is_anchor(reference: &OwnerReference) -> bool {
+    let OwnerReference { api_version, kind, name, controller, block_owner_deletion, .. } = reference;
+    (api_version.as_str(), controller, block_owner_deletion) == ("v1", &Some(false), &Some(false))
+        && (kind == NAMESPACES.kind || kind == SERVICE_ACCOUNTS.kind && name == "default")
 }
 
 impl Lookup for Caches {
@@ -77,12 +89,15 @@ pub(crate) fn keep_store(object: Object) -> Option<Kept<Store>> {
 }
 
 pub(crate) fn keep_secret(mut object: Object) -> Option<Kept<SecretMeta>> {
-    let mut owners = object.metadata.owner_references.take().into_iter().flatten();
+    let owners = object.metadata.owner_references.take().unwrap_or_default();
     let meta = SecretMeta {
         uid: object.metadata.uid.take().unwrap_or_default(),
         managed: object.label(MANAGED_LABEL) == "true",
         created_by: object.label(OWNER_LABEL).to_owned(),
+        anchored: owners.iter().any(is_anchor),
+        taken_over: object.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(TAKEN_OVER)),
         controller: owners
+            .into_iter()
             .find(|owner| owner.controller == Some(true))
             .map(|owner| owner.uid)
             .unwrap_or_default(),

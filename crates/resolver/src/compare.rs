@@ -21,7 +21,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use crate::fetch::EntryPath;
 use crate::lookup::Snapshot;
 use crate::mixed::MixedKeys;
-use crate::spec::{ExternalSecret, Spec};
+use crate::spec::{DeletionPolicy, ExternalSecret, Spec};
 use crate::stores::reads::WINDOW;
 use crate::{Config, Error, ErrorKind, Resolver, managed, render};
 
@@ -99,6 +99,16 @@ pub fn is_overdue(owner: &ExternalSecret, now: Timestamp) -> bool {
     spec.is_periodic() && due.is_some_and(|due| due < earlier) && !blocked(now) && !blocked(earlier)
 }
 
+/// Whether a Secret lacks a key that `owner` names and that every successful sync writes.
+pub fn lacks_named_key(owner: &ExternalSecret, data: &SecretMap) -> bool {
+    let Ok(spec) = &owner.spec else { return false };
+    let template = spec.target.template.as_deref();
+    let keeps_fetched = template.is_none_or(|template| template.keeps_fetched());
+    let fetched = spec.data.iter().filter(|_| keeps_fetched).map(|entry| &*entry.secret_key);
+    let mut named = fetched.chain(template.iter().flat_map(|it| it.data.keys()).map(String::as_str));
+    spec.target.deletion == DeletionPolicy::Retain && named.any(|key| !data.contains_key(key))
+}
+
 /// Whether a Secret's data differs from what an operator last wrote. `None` if no operator marked it.
 pub fn is_edited(metadata: &ObjectMeta, data: &SecretMap) -> Option<bool> {
     let written = metadata.annotations.as_ref()?.get(HASH_ANNOTATION)?;
@@ -132,9 +142,7 @@ async fn compare(
         Comparison { versions: versions.collect(), ..Comparison::with_absent(spec, fetched.absent) };
     let (template, is_partial) = (spec.target.template.as_deref(), !found.absent_entries.is_empty());
     if template.is_some() && spec.has_generators() {
-        found
-            .incomparable
-            .extend(secret.data.keys().filter(|_| !fetched.data.is_empty() || is_partial).cloned());
+        found.incomparable.extend(secret.data.keys().filter(|_| spec.reads_stores()).cloned());
         return Ok(found);
     }
     let sources = resolver.template_sources(&object.key.namespace, template).await?;
@@ -152,7 +160,7 @@ async fn compare(
     }
     if spec.has_generators() {
         let mixed = MixedKeys::of(object, spec, secret, &wanted, is_partial);
-        found.differing.retain(|key| !mixed.overridden.contains(key));
+        found.differing.retain(|key| mixed.is_stored(key));
         found.differing.extend(mixed.dropped);
         found.incomparable.extend(mixed.uncertain);
     } else {

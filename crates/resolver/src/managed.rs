@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use coffer_model::annotations::HASH_ANNOTATION;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 
@@ -22,9 +23,13 @@ pub struct Owned {
 impl Owned {
     /// What `owner` has in `secret`.
     pub fn of(owner: &ExternalSecret, secret: &Secret) -> Self {
-        let (manager, mut owned) = (field_manager(owner, Some(secret)), Self::default());
-        let entries = secret.metadata.managed_fields.iter().flatten();
-        for entry in entries.filter(|entry| entry.manager.as_ref() == Some(&manager)) {
+        let manager = field_manager(owner, Some(secret));
+        Self::of_managers(secret, |name| name == manager)
+    }
+
+    fn of_managers(secret: &Secret, counts: impl Fn(&str) -> bool) -> Self {
+        let (entries, mut owned) = (secret.metadata.managed_fields.iter().flatten(), Self::default());
+        for entry in entries.filter(|entry| entry.manager.as_deref().is_some_and(&counts)) {
             let Some(fields) = &entry.fields_v1 else { continue };
             let keys = |path: &[&str]| {
                 let at = path.iter().try_fold(&fields.0, |value, key| value.get(*key));
@@ -37,6 +42,12 @@ impl Owned {
         }
         owned
     }
+}
+
+/// Whether someone else than an ExternalSecret wrote the hash annotation, as when a backup is applied.
+pub fn has_foreign_hash(secret: &Secret) -> bool {
+    let prefix = hash::unhashed_field_manager("");
+    Owned::of_managers(secret, |name| !name.starts_with(&prefix)).annotations.contains(HASH_ANNOTATION)
 }
 
 /// The field manager for a write to `existing`. ESO 0.16 does not hash long names; a Secret that it wrote keeps

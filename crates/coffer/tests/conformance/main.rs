@@ -1,5 +1,6 @@
 //! Runs that take long or need peers that are large: `cargo xtask conformance operator` starts them.
 
+mod collector;
 mod external_secrets;
 mod switch;
 

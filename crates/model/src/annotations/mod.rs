@@ -1,6 +1,7 @@
 //! The labels and annotations that one part of Coffer writes and another reads.
 
 pub mod key_changes;
+pub mod refresh;
 pub mod report;
 
 /// The label of every target of an ExternalSecret. Its value is "true".
@@ -13,6 +14,8 @@ pub const HASH_ANNOTATION: &str = "reconcile.external-secrets.io/data-hash";
 pub const SOURCE_VERSIONS: &str = "coffer.dev/source-versions";
 /// The time of the last notification about an ExternalSecret. It is not copied to the target.
 pub const NOTIFIED: &str = "coffer.dev/notified-at";
+/// Present if a Secret had values before an ExternalSecret first wrote to it. It outlasts hand-overs and releases.
+pub const TAKEN_OVER: &str = "coffer.dev/taken-over";
 /// The start of the name of every [`provenance`] annotation.
 pub const PROVENANCE_PREFIX: &str = "coffer.dev/provenance-";
 

@@ -18,6 +18,7 @@ use super::provenance::{self, Provenance};
 use super::target::Own;
 use super::triggers::{Indexes, Writing, counts};
 use super::{status, takeover};
+use crate::cascade::Propagation;
 use crate::cluster;
 use crate::generator::{Run, Undelivered};
 use crate::generator_state::Holder;
@@ -55,8 +56,6 @@ pub(super) struct Memory {
     pub(super) attempted: Option<u64>,
     /// The generated values of the last refresh, if it failed.
     pub(super) undelivered: Option<Box<Undelivered>>,
-    /// Whether the Secret had the reference of a waiting successor when it was last seen.
-    pub(super) is_awaited: bool,
     /// Whether the last refresh failed.
     pub(super) failed: bool,
     /// The exact time of the last refresh; the object holds whole seconds.
@@ -183,7 +182,7 @@ impl Controller {
         released?;
         if !work.cancelled.is_cancelled() {
             self.patch_metadata(object, None).await?;
-            Box::pin(self.reserve(object)).await?;
+            Box::pin(self.anchor(object)).await?;
         }
         Ok(outcome)
     }
@@ -264,7 +263,7 @@ impl Controller {
             return Ok(Outcome::Done);
         }
         // `kubectl delete --cascade=orphan` asks for the target to stay.
-        let orphans = left.iter().any(|finalizer| *finalizer == "orphan");
+        let orphans = Propagation::shown(&object.finalizers) == Some(Propagation::Orphan);
         // Any other Secret is simply written again by a parent's child.
         let is_irreplaceable = takeover::has_only_copy(object, None)
             || object.spec.as_deref().is_ok_and(|spec| spec.has_generators() || spec.renders_random);

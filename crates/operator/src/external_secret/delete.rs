@@ -1,5 +1,6 @@
 //! Deletions of Secrets, each with the proof that its ExternalSecret wrote and controls it.
 
+use coffer_model::annotations::TAKEN_OVER;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_resolver::managed;
@@ -103,7 +104,7 @@ impl Controller {
     ) -> Result<Deletion, ApiError> {
         let Some(proof) = Controlled::check(object, &secret) else {
             // The annotation outlasts the release, so a retry gives the same reason.
-            let is_taken_over = secret.annotation(origin::TAKEN_OVER).is_some();
+            let is_taken_over = secret.annotation(TAKEN_OVER).is_some();
             return Ok(if is_taken_over { Deletion::TakenOver } else { Deletion::NotOurs });
         };
         if origin::must_stay(object, &secret) {

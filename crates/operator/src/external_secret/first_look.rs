@@ -12,7 +12,6 @@ use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::queue::Urgency;
 
 use super::controller::Controller;
-use super::takeover;
 use super::triggers::Link;
 use crate::lookup::SecretPages;
 
@@ -75,8 +74,8 @@ impl Controller {
             && object.status.synced_generation() == Some(object.generation)
             && !object.deleting;
         let is_checked = spec.target.manifest.is_none() && spec.target.creation.repairs_drift();
-        // The first reconcile also protects lasting values for a successor, and notes the sources of a template.
-        let has_duties = takeover::has_only_copy(object, None) || spec.followed_template().is_some();
+        // The first reconcile also notes the sources of a template.
+        let has_duties = spec.followed_template().is_some();
         (is_synced && is_checked && !has_duties && self.shared.manages(object)).then_some(spec)
     }
 

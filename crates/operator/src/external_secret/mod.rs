@@ -1,5 +1,6 @@
 //! ExternalSecret: from a store's values to a Secret.
 
+mod anchor;
 pub(crate) mod controller;
 pub(crate) mod delete;
 mod first_look;
@@ -10,6 +11,7 @@ pub(crate) mod origin;
 pub(crate) mod provenance;
 mod refresh;
 mod release;
+pub(crate) mod restored;
 mod resume;
 pub(crate) mod status;
 pub(crate) mod takeover;

@@ -1,12 +1,11 @@
 //! How an ExternalSecret came by its Secret, which decides whether it may delete it. Pure.
 
+use coffer_model::annotations::TAKEN_OVER;
 use coffer_model::secret::Secret;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 
 use super::takeover;
 
-/// Present if the Secret had values before an ExternalSecret first wrote to it. It outlasts hand-overs and releases.
-pub(crate) const TAKEN_OVER: &str = "coffer.dev/taken-over";
 /// The UID of the successor that a deleted owner left lasting values to, until the next write.
 pub(crate) const HANDED_TO: &str = "coffer.dev/handed-to";
 

@@ -4,7 +4,9 @@
 //! that values which cannot be read again are still there, whatever became of the status and of other keys.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
 
+use coffer_model::annotations::refresh::{Generated, Record};
 use coffer_model::eso::generator::GeneratorRef;
 use coffer_model::secret::Secret;
 use coffer_model::{annotations, hash};
@@ -19,39 +21,16 @@ const MAX_BYTES: usize = 64 * 1024;
 /// Each value is searched for in the whole Secret. Real generators return fewer than twenty.
 const MAX_VALUES: usize = 64;
 
+/// A [`Record`], with the operator's rules for it.
 #[derive(Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Provenance {
-    /// The UID, spec digest and `syncedResourceVersion` of the ExternalSecret.
-    uid: String,
-    spec: String,
-    pub(crate) version: String,
-    /// The [`inputs`] of the refresh.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    inputs: Option<String>,
-    /// The time of the refresh.
-    time: String,
-    /// The keys that were written, and the hash of their values.
-    keys: Vec<String>,
-    hash: String,
-    /// The generator entries whose values appear unchanged in those keys, by index.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    generated: BTreeMap<String, Generated>,
-    /// The [`identity`] of each entry whose credentials may have been revoked once that ExternalSecret is gone.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    revocable: BTreeSet<String>,
-    /// Whether a periodic refresh was going to replace the values.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    rotates: bool,
-}
+pub(crate) struct Provenance(Record);
 
-#[derive(Serialize, Deserialize)]
-struct Generated {
-    /// Its [`identity`].
-    generator: String,
-    /// The key, offset and length of each value. [`coffer_resolver::mixed`] reads this too.
-    values: BTreeMap<String, (String, usize, usize)>,
-    hash: String,
+impl Deref for Provenance {
+    type Target = Record;
+
+    fn deref(&self) -> &Record {
+        &self.0
+    }
 }
 
 /// The facts of one refresh that its record needs.
@@ -76,34 +55,28 @@ impl Provenance {
     pub(crate) fn new(owner: &ExternalSecret, spec: &Spec, refresh: &Refresh<'_>, data: &SecretMap) -> Self {
         let generated = spec.generators().filter_map(|(index, reference)| {
             let key = index.to_string();
-            let generated = Generated::locate(
-                identity(spec, index, reference),
-                refresh.generated.get(key.as_str())?,
-                data,
-            )?;
+            let generated =
+                locate(identity(spec, index, reference), refresh.generated.get(key.as_str())?, data)?;
             Some((key, generated))
         });
-        Self {
-            uid: owner.uid.clone(),
-            spec: spec.digest.as_deref().unwrap_or_default().to_owned(),
-            version: owner.current(),
-            inputs: inputs(owner, spec),
-            time: refresh.time.to_string(),
-            keys: data.keys().cloned().collect(),
-            hash: hash::data_hash(data),
-            generated: generated.collect(),
-            revocable: spec
-                .generators()
-                .filter(|(index, _)| refresh.revocable.contains(&index.to_string()))
-                .map(|(index, reference)| identity(spec, index, reference))
-                .collect(),
-            rotates: spec.is_periodic() && !spec.target.immutable,
-        }
+        let revocable = spec.generators().filter(|(index, _)| refresh.revocable.contains(&index.to_string()));
+        let mut record = Record::default();
+        record.uid.clone_from(&owner.uid);
+        record.spec = spec.digest.as_deref().unwrap_or_default().to_owned();
+        record.version = owner.current();
+        record.inputs = inputs(owner, spec);
+        record.time = refresh.time.to_string();
+        record.keys = data.keys().cloned().collect();
+        record.hash = hash::data_hash(data);
+        record.generated = generated.collect();
+        record.revocable = revocable.map(|(index, reference)| identity(spec, index, reference)).collect();
+        record.rotates = spec.is_periodic() && !spec.target.immutable;
+        Self(record)
     }
 
     /// The record of `owner`, or of an earlier ExternalSecret of its name.
     pub(crate) fn of(secret: &Secret, owner: &ExternalSecret) -> Option<Self> {
-        serde_json::from_str(secret.annotation(&annotation(owner))?).ok()
+        Record::of(secret, &owner.key.name).map(Self)
     }
 
     /// The record of another name that `owner` continues from, if it has never synced and has none of its own.
@@ -138,7 +111,7 @@ impl Provenance {
             // A template hid the value, so any of the keys may have it.
             let is_hidden = record.is_generated() && record.generated.is_empty() && !record.is_revocable();
             if is_hidden && !record.has_spec(spec) && record.is_in(secret) {
-                keys.extend(record.keys);
+                keys.extend(record.0.keys);
             }
         }
         keys
@@ -268,7 +241,7 @@ impl Provenance {
         let entries = self.generated.values().filter(|entry| {
             !ignored.contains(&entry.generator)
                 && !self.revocable.contains(&entry.generator)
-                && entry.extract(&secret.data).is_some()
+                && extract(entry, &secret.data).is_some()
         });
         entries.flat_map(|entry| entry.values.values().map(|(key, ..)| key.clone())).collect()
     }
@@ -289,7 +262,9 @@ impl Provenance {
         !spec.renders_random
             && spec.generators().all(|(index, reference)| {
                 self.revocable.contains(&identity(spec, index, reference))
-                    || self.entry(spec, index, reference).is_some_and(|it| it.extract(&secret.data).is_some())
+                    || self
+                        .entry(spec, index, reference)
+                        .is_some_and(|it| extract(it, &secret.data).is_some())
             })
     }
 
@@ -298,7 +273,7 @@ impl Provenance {
         let recovered = spec.generators().filter_map(|(index, reference)| {
             let entry = self.entry(spec, index, reference)?;
             let revocable = self.revocable.contains(&entry.generator);
-            Some(Recovered { key: index.to_string(), values: entry.extract(&secret.data)?, revocable })
+            Some(Recovered { key: index.to_string(), values: extract(entry, &secret.data)?, revocable })
         });
         recovered.collect()
     }
@@ -333,30 +308,30 @@ pub(super) fn annotation(owner: &ExternalSecret) -> String {
     annotations::provenance(&owner.key.name)
 }
 
-impl Generated {
-    fn locate(generator: String, values: &SecretMap, data: &SecretMap) -> Option<Self> {
-        if MAX_VALUES < values.len() {
-            return None;
-        }
-        let located = values.iter().map(|(name, value)| {
-            let whole = data.iter().find(|(_, stored)| *stored == value).map(|(key, _)| (key, 0));
-            let (key, offset) = whole.or_else(|| {
-                let finder = memchr::memmem::Finder::new(value.expose());
-                data.iter().find_map(|(key, stored)| Some((key, finder.find(stored.expose())?)))
-            })?;
-            Some((name.clone(), (key.clone(), offset, value.expose().len())))
-        });
-        let located = located.collect::<Option<_>>()?;
-        Some(Self { generator, values: located, hash: hash::data_hash(values) })
+fn locate(generator: String, values: &SecretMap, data: &SecretMap) -> Option<Generated> {
+    if MAX_VALUES < values.len() {
+        return None;
     }
+    let located = values.iter().map(|(name, value)| {
+        let whole = data.iter().find(|(_, stored)| *stored == value).map(|(key, _)| (key, 0));
+        let (key, offset) = whole.or_else(|| {
+            let finder = memchr::memmem::Finder::new(value.expose());
+            data.iter().find_map(|(key, stored)| Some((key, finder.find(stored.expose())?)))
+        })?;
+        Some((name.clone(), (key.clone(), offset, value.expose().len())))
+    });
+    let mut entry = Generated::default();
+    (entry.generator, entry.values, entry.hash) =
+        (generator, located.collect::<Option<_>>()?, hash::data_hash(values));
+    Some(entry)
+}
 
-    fn extract(&self, data: &SecretMap) -> Option<SecretMap> {
-        let values = self.values.iter().map(|(name, (key, offset, length))| {
-            let value = data.get(key)?.expose().get(*offset..offset.checked_add(*length)?)?;
-            Some((name.clone(), value.to_vec().into()))
-        });
-        values.collect::<Option<SecretMap>>().filter(|values| hash::data_hash(values) == self.hash)
-    }
+fn extract(entry: &Generated, data: &SecretMap) -> Option<SecretMap> {
+    let values = entry.values.iter().map(|(name, (key, offset, length))| {
+        let value = data.get(key)?.expose().get(*offset..offset.checked_add(*length)?)?;
+        Some((name.clone(), value.to_vec().into()))
+    });
+    values.collect::<Option<SecretMap>>().filter(|values| hash::data_hash(values) == entry.hash)
 }
 
 /// Tells the entries of one spec apart. Several may use one generator, and differ only in the keys that they fill.

@@ -5,15 +5,16 @@ use std::sync::Arc;
 use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL};
 use coffer_model::secret::Secret;
 use coffer_model::{Object, hash};
-use coffer_resolver::managed;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
+use coffer_resolver::{EXTERNAL_SECRETS, managed};
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_runtime::events::Severity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
 use super::controller::Controller;
 use super::provenance::Provenance;
-use super::{origin, takeover, target};
+use super::{anchor, origin, takeover, target};
+use crate::cascade::Propagation;
 
 impl Controller {
     /// Removes the owner reference once the policy is no longer Owner. That must not wait for a refresh, which may
@@ -48,21 +49,21 @@ impl Controller {
         mut secret: Secret,
         keeps_target: bool,
     ) -> Result<(), ApiError> {
-        let was_awaited = is_awaited(object, &secret);
-        // A successor that has not synced yet is no controller, but the Secret would be deleted with it.
-        let is_held =
-            takeover::is_labelled(object, &secret) && (was_awaited || origin::is_inherited(object, &secret));
-        if !(target::is_controlled_by(&secret, object) || is_held) {
-            return Ok(());
+        let was_anchored = anchor::remove(&mut secret.metadata);
+        if was_anchored && self.was_collected(object, key, &secret).await? {
+            let references = secret.metadata.owner_references.get_or_insert_default();
+            references.push(target::controller_reference(object));
         }
-        set_waiting(object, &mut secret, None);
+        // A successor that has not synced yet is no controller, but the Secret would be deleted with it.
+        let is_held = takeover::is_labelled(object, &secret) && origin::is_inherited(object, &secret);
+        let is_ours = target::is_controlled_by(&secret, object) || is_held;
         let mut released = secret.clone();
         disown(object, &mut released);
-        if keeps_target {
+        if is_ours && keeps_target {
             return self.update_metadata(object, key, &released).await;
         }
         // `kubectl delete --cascade=orphan` asks for the values to stay, so a successor has to pass a takeover.
-        if !object.finalizers.iter().any(|finalizer| finalizer == "orphan") {
+        if is_ours && Propagation::shown(&object.finalizers) != Some(Propagation::Orphan) {
             let waiting = self.waiting_for(key);
             if let Some(successor) = hand_over(object, &waiting, &mut released) {
                 self.update_metadata(object, key, &released).await?;
@@ -77,38 +78,35 @@ impl Controller {
                 return self.give_back(object, key, secret).await;
             }
         }
-        if was_awaited {
+        if was_anchored {
             self.update_metadata(object, key, &secret).await?;
         }
         Ok(())
     }
 
-    /// Makes a successor that would keep the lasting values of `object` a second owner of the Secret, for as long as
-    /// it waits. That keeps the garbage collector away in a foreground deletion, which precedes any hand-over.
-    pub(super) async fn reserve(&self, object: &ExternalSecret) -> Result<(), ApiError> {
-        let key = object.target();
-        if object.spec.is_err() || !object.targets_secret(&key) {
-            return Ok(());
+    /// Whether `secret` lost its reference to `object` in a foreground deletion. An orphaning one looks the same.
+    async fn was_collected(
+        &self,
+        object: &ExternalSecret,
+        key: &ObjectKey,
+        secret: &Secret,
+    ) -> Result<bool, ApiError> {
+        let has_controller =
+            secret.metadata.owner_references.iter().flatten().any(|it| it.controller == Some(true));
+        let has_written = object.status.binding == key.name && takeover::is_labelled(object, secret);
+        if !object.deleting || has_controller || !has_written {
+            return Ok(false);
         }
-        let mut waiting =
-            if takeover::has_only_copy(object, None) { self.waiting_for(&key) } else { Vec::new() };
-        waiting.retain(|other| other.uid != object.uid);
-        if waiting.is_empty() && !self.remember(object, |memory| memory.is_awaited) {
-            return Ok(());
+        let propagation = match Propagation::shown(&object.finalizers) {
+            None => Propagation::recall(&self.shared.api, &EXTERNAL_SECRETS, &object.reference()).await?,
+            shown => shown,
+        };
+        if propagation.is_none() {
+            let text =
+                format!("secret {} stays, because the deletion may have had --cascade=orphan", key.name);
+            self.event(object, Severity::Warning, "Released", text);
         }
-        let Some(mut secret) = self.shared.api.get::<Secret>(&SECRETS, &key).await? else { return Ok(()) };
-        let mut is_awaited = false;
-        if target::is_controlled_by(&secret, object) {
-            let (before, successor) =
-                (secret.metadata.owner_references.clone(), keeper(object, &waiting, &secret));
-            set_waiting(object, &mut secret, successor);
-            if secret.metadata.owner_references != before {
-                self.update_metadata(object, &key, &secret).await?;
-            }
-            is_awaited = successor.is_some();
-        }
-        self.remember(object, |memory| memory.is_awaited = is_awaited);
-        Ok(())
+        Ok(propagation == Some(Propagation::Foreground))
     }
 
     /// Removes the reference that [`hand_over`] gave to `object`, if it has not synced since. The label stays.
@@ -136,7 +134,6 @@ impl Controller {
         disown(object, &mut secret);
         secret.metadata.labels.get_or_insert_default().remove(MANAGED_LABEL);
         secret.metadata.annotations.get_or_insert_default().remove(HASH_ANNOTATION);
-        set_waiting(object, &mut secret, None);
         self.update_metadata(object, key, &secret).await?;
         let text = format!("secret {} was released instead of deleted, because it was taken over", key.name);
         self.event(object, Severity::Normal, "Released", text);
@@ -163,27 +160,14 @@ impl Controller {
     }
 }
 
+/// Also removes the references that were left for earlier successors.
 fn disown(owner: &ExternalSecret, secret: &mut Secret) {
-    secret.metadata.owner_references.get_or_insert_default().retain(|reference| reference.uid != owner.uid);
+    anchor::remove(&mut secret.metadata);
+    secret.metadata.owner_references.get_or_insert_default().retain(|reference| {
+        reference.uid != owner.uid
+            && (reference.controller == Some(true) || !target::is_external_secret(reference))
+    });
     secret.metadata.labels.get_or_insert_default().remove(OWNER_LABEL);
-}
-
-fn is_waiting(owner: &ExternalSecret, reference: &OwnerReference) -> bool {
-    target::is_external_secret(reference) && reference.controller != Some(true) && reference.uid != owner.uid
-}
-
-/// Whether `secret` has the reference of a successor of `owner`.
-pub(super) fn is_awaited(owner: &ExternalSecret, secret: &Secret) -> bool {
-    secret.metadata.owner_references.iter().flatten().any(|reference| is_waiting(owner, reference))
-}
-
-/// Makes `successor` the only one that waits for the Secret of `owner`.
-fn set_waiting(owner: &ExternalSecret, secret: &mut Secret, successor: Option<&ExternalSecret>) {
-    let references = secret.metadata.owner_references.get_or_insert_default();
-    references.retain(|reference| !is_waiting(owner, reference));
-    // A controller reference would pass for the successor's first write.
-    references
-        .extend(successor.map(|it| OwnerReference { controller: None, ..target::controller_reference(it) }));
 }
 
 /// The first of `waiting` that would keep the generated values of `owner` for good.
@@ -222,8 +206,9 @@ fn hand_over<'a>(
     let label = hash::owner_label(&successor.key.namespace, &successor.key.name);
     secret.metadata.labels.get_or_insert_default().insert(OWNER_LABEL.to_owned(), label);
     if spec.target.creation == CreationPolicy::Owner && !origin::must_stay(successor, secret) {
-        // The Secret goes with a successor that never syncs.
-        set_waiting(owner, secret, Some(successor));
+        // The Secret goes with a successor that never syncs. A controller reference would pass for its first write.
+        let reference = OwnerReference { controller: None, ..target::controller_reference(successor) };
+        secret.metadata.owner_references.get_or_insert_default().push(reference);
     }
     Some(successor)
 }
@@ -247,7 +232,7 @@ fn can_continue(owner: &ExternalSecret, successor: &ExternalSecret, spec: &Spec,
     };
     // After a reverted rename, the record may still be that of the successor's name.
     let record = Provenance::of(secret, owner).or_else(|| Provenance::of(secret, successor));
-    !matches!(spec.target.creation, CreationPolicy::Merge | CreationPolicy::None)
+    spec.target.creation != CreationPolicy::None
         && old_type == new_type
         && is_updatable
         && (!takeover::generates_once(spec) || record.is_some_and(|record| record.accounts_for(spec, secret)))

@@ -13,7 +13,7 @@ use super::machine::{self, Ending, Snapshot, Why};
 use super::provenance::{self, Provenance, Recovered};
 use super::refresh::{End, failed};
 use super::write::refused;
-use super::{generic, takeover, target};
+use super::{generic, restored, takeover, target};
 use crate::generator::Run;
 
 /// What the target says about a refresh that seems due.
@@ -30,6 +30,8 @@ pub(super) struct Evidence {
     renamed: bool,
     /// Whether a generic target may hold generated values that are meant to last.
     has_generic_values: bool,
+    /// Why a Secret that is missing must not be created.
+    awaited: Option<String>,
 }
 
 /// The proof that a refresh loses no generated value. Only [`Evidence::check`] constructs it.
@@ -88,14 +90,14 @@ impl Controller {
             return Ok(Evidence {
                 secret: Some(secret),
                 record,
-                completed: None,
                 keeps_values: true,
                 renamed: true,
-                has_generic_values: false,
+                ..Evidence::default()
             });
         }
         let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &key).await? else {
-            return Ok(Evidence::default());
+            let awaited = restored::obstacle(&self.shared.api, object, spec).await?;
+            return Ok(Evidence { awaited, ..Evidence::default() });
         };
         let secret = self.remember(object, |memory| memory.with_provenance(object, spec, secret));
         let predecessor =
@@ -191,7 +193,7 @@ impl Evidence {
         if self.has_generic_values {
             return takeover::blocked_generic(object);
         }
-        let secret = self.secret.as_ref()?;
+        let Some(secret) = &self.secret else { return self.awaited.clone() };
         // A rename deletes only a Secret that the ExternalSecret owns.
         let is_owned =
             spec.target.creation == CreationPolicy::Owner && target::is_controlled_by(secret, object);

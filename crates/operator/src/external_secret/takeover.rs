@@ -205,6 +205,18 @@ impl<'a> Write<'a> {
         filled.map(|(key, _)| key.clone()).collect()
     }
 
+    /// Adds the stored values that other ExternalSecrets merge into an `Orphan` target. Without them, the Secret would
+    /// be incomplete after each refresh, until they are repaired.
+    pub(crate) fn keep_merged(&self, data: &mut SecretMap) {
+        if self.spec.target.creation == CreationPolicy::Orphan {
+            let merges = |spec: &Spec| spec.target.creation.keeps_foreign_keys() && !spec.has_generators();
+            let keys = self.neighbours_values(merges);
+            for (key, value) in self.existing.data.iter().filter(|(key, _)| keys.contains(key)) {
+                data.entry(key.clone()).or_insert_with(|| value.clone());
+            }
+        }
+    }
+
     /// The keys of the other ExternalSecrets for whose spec `applies` holds.
     fn neighbours_values(&self, applies: fn(&Spec) -> bool) -> Vec<String> {
         let target = self.owner.target();

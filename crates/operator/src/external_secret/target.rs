@@ -5,12 +5,13 @@ use coffer_model::eso::{API_VERSION, GROUP};
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_providers::contract::SecretMap;
-use coffer_resolver::managed::{Owned, own_keys};
+use coffer_resolver::managed::{self, Owned, own_keys};
 use coffer_resolver::render::Rendered;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
 use super::provenance::{self, Provenance};
+use crate::caches::is_anchor;
 
 /// Why the Secret cannot become what is wanted; the text is upstream's event.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,7 +75,9 @@ pub(crate) fn is_intact(
         return true;
     }
     // An older copy has a hash that matches its own values.
-    if remembered.is_some() && spec.target.creation == CreationPolicy::Owner && !provenance::is_needed(spec) {
+    let may_be_older = remembered.is_some() && spec.target.creation == CreationPolicy::Owner
+        || spec.is_periodic() && managed::has_foreign_hash(secret);
+    if may_be_older && !provenance::is_needed(spec) {
         return false;
     }
     // Another ExternalSecret that drops the keys of this one also renews the hash.
@@ -141,7 +144,7 @@ pub(crate) fn is_controlled_by(secret: &Secret, owner: &ExternalSecret) -> bool 
 }
 
 /// Whether a sync of `owner` that brings `data` would leave the values of `secret` as they are.
-pub(super) fn holds(owner: &ExternalSecret, spec: &Spec, secret: &Secret, data: &SecretMap) -> bool {
+pub(crate) fn holds(owner: &ExternalSecret, spec: &Spec, secret: &Secret, data: &SecretMap) -> bool {
     data.iter().all(|(key, value)| secret.data.get(key) == Some(value))
         && own_keys(owner, spec, secret).iter().all(|key| data.contains_key(key))
 }
@@ -274,7 +277,7 @@ fn take_ownership(
         let is_labelled = label == Some(&hash::owner_label(&owner.key.namespace, &owner.key.name));
         references.retain(|reference| {
             let is_stale = is_labelled || reference.controller == Some(true) || reference.uid == owner.uid;
-            !(is_ours(reference) && is_stale)
+            !(is_ours(reference) && is_stale || is_anchor(reference))
         });
     }
     if references.is_empty() {

@@ -13,7 +13,7 @@ use coffer_runtime::informer::Change;
 use coffer_runtime::queue::Urgency;
 
 use super::controller::{Controller, FINALIZER};
-use super::{machine, takeover};
+use super::{anchor, machine};
 use crate::caches::SecretMeta;
 use crate::wire;
 
@@ -93,12 +93,6 @@ impl Controller {
             let target = old.target();
             self.wake(&target, &Link::Secret(&target.name), &|object| object.status.ready() != "True");
         }
-        // The owner of lasting values keeps track of the successor that waits for them.
-        for target in [&change.old, &change.new].into_iter().flatten().map(|object| object.target()) {
-            self.wake(&target, &Link::Secret(&target.name), &|object| {
-                object.key != *change.key && takeover::has_only_copy(object, None)
-            });
-        }
         let urgency = match (&change.old, &change.new) {
             (_, None) => Urgency::Deletion,
             (_, Some(new)) if new.deleting => Urgency::Deletion,
@@ -122,8 +116,10 @@ impl Controller {
         let managed = [&change.old, &change.new].into_iter().flatten().any(|meta| meta.managed);
         // A Secret of others concerns only those that could not take it.
         self.wake(change.key, &Link::Secret(&change.key.name), &|object| {
-            (managed || object.status.ready() != "True" || machine::says_missing(&object.status))
-                && !self.is_own_echo(&object.key, change)
+            let is_concerned =
+                managed || object.status.ready() != "True" || machine::says_missing(&object.status);
+            is_concerned && !self.is_own_echo(&object.key, change)
+                || change.new.as_ref().is_some_and(|meta| anchor::may_be_wrong(object, change.key, meta))
         });
         self.related_changed(SECRETS.kind, change.key, managed);
     }

@@ -13,11 +13,11 @@ use coffer_runtime::events::Severity;
 
 use super::controller::Controller;
 use super::machine::{self, Ending, Step};
+use super::origin;
 use super::provenance::{self, Provenance, Refresh};
 use super::refresh::{End, failed};
 use super::takeover::{self, Blocked, NothingOmitted, Replaceable};
 use super::target::{self, Refusal, Wanted};
-use super::{origin, release};
 use crate::generator::Delivery;
 
 /// What a refresh has for the Secret.
@@ -62,7 +62,6 @@ impl Controller {
         self.remember(object, |memory| {
             memory.saw(&key, secret.resource_version(), intact, None);
             memory.saw_provenance(object, secret);
-            memory.is_awaited = release::is_awaited(object, secret);
             if let Some(found) = found {
                 memory.own = found;
             }
@@ -253,13 +252,14 @@ impl Controller {
             Some(_) => failed(ending, format!("unable to mutate secret {name}: {why}")),
             None => failed(ending, why),
         };
-        let content = match content {
+        let mut content = match content {
             Err(_) if spec.target.immutable && current.is_some() => Rendered::default(),
             Err(why) => {
                 return Err(rejected(Ending::TemplateFailed, format!("could not apply template: {why}")));
             }
             Ok(content) => content,
         };
+        write.inspect(|write| write.keep_merged(&mut content.data));
         let wanted =
             target::build(object, spec, content, current).map_err(|refusal| refused(object, refusal))?;
         let Some(write) = write else { return Ok((wanted, None)) };

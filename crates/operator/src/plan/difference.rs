@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL, SOURCE_VERSIONS};
+use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL, SOURCE_VERSIONS, TAKEN_OVER};
 use coffer_resolver::fetch::UNMATCHED_PREFIX;
 use serde_json::Value as Json;
 
@@ -15,7 +15,7 @@ const BOOKKEEPING: [&str; 7] = [
     OWNER_LABEL,
     SOURCE_VERSIONS,
     coffer_model::annotations::key_changes::ANNOTATION,
-    origin::TAKEN_OVER,
+    TAKEN_OVER,
     origin::HANDED_TO,
 ];
 
@@ -23,6 +23,15 @@ const BOOKKEEPING: [&str; 7] = [
 pub(super) fn between(old: &Json, new: &Json) -> BTreeSet<String> {
     let (old, new) = (fields(old), fields(new));
     old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name)).cloned().collect()
+}
+
+/// Whether `new` has another controller than `old`, which decides what it is deleted with.
+pub(super) fn has_other_controller(old: &Json, new: &Json) -> bool {
+    let controller = |object: &Json| {
+        let mut owners = object["metadata"]["ownerReferences"].as_array().into_iter().flatten();
+        owners.find(|owner| owner["controller"] == true).map(|owner| owner["uid"].clone())
+    };
+    controller(old) != controller(new)
 }
 
 /// A key cannot contain a slash, so the names of other fields cannot collide with one.

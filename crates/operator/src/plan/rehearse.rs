@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use coffer_model::annotations::TAKEN_OVER;
 use coffer_model::eso::store::StoreKey;
 use coffer_model::secret::Secret;
 use coffer_providers::budget::Budget;
@@ -23,7 +24,7 @@ use crate::external_secret::generic::build::Inputs;
 use crate::external_secret::machine::{self, Ending, Snapshot, Step, Why};
 use crate::external_secret::provenance::Provenance;
 use crate::external_secret::takeover::{self, Blocked};
-use crate::external_secret::{delete, generic, origin, target};
+use crate::external_secret::{delete, generic, origin, restored, target};
 use crate::generator::{self, Unresolved};
 use crate::view::View;
 
@@ -191,6 +192,14 @@ impl Case<'_> {
                 "not compared: it is synced and does not refresh periodically",
             ));
         }
+        if !exists
+            && target.manifest.is_none()
+            && target.creation != CreationPolicy::None
+            && let Some(why) =
+                restored::obstacle(&self.view.api, self.object, self.spec).await.map_err(unknown)?
+        {
+            return Err(unknown(why));
+        }
         let is_empty = self.data.is_empty() && !self.spec.has_generators();
         match machine::fetched(is_empty, target.deletion, target.creation, exists) {
             Step::Leave(Ending::DeletionRefused) => {
@@ -203,7 +212,7 @@ impl Case<'_> {
                 Ok(finding(Verdict::Unchanged, "retained: the store returned no values"))
             }
             Step::Delete if exists && !self.is_deletable() => {
-                let cause = match self.secret.as_ref().and_then(|it| it.annotation(origin::TAKEN_OVER)) {
+                let cause = match self.secret.as_ref().and_then(|it| it.annotation(TAKEN_OVER)) {
                     Some(_) => "the target existed before it was taken over",
                     None => "this ExternalSecret did not write the target",
                 };
@@ -215,14 +224,7 @@ impl Case<'_> {
                 "the target does not exist and creationPolicy=Merge does not create it, so nothing is written",
             )),
             Step::Leave(_) | Step::Delete => Ok(finding(Verdict::Unchanged, "")),
-            Step::Write { .. } if target.immutable && self.secret.is_some() => {
-                match self.write().map(|write| write.check_kept()) {
-                    Some(Err(blocked)) => {
-                        Err(unknown(format!("the existing Secret is not taken over if {blocked}")))
-                    }
-                    _ => Ok(finding(Verdict::Unchanged, "immutable")),
-                }
-            }
+            Step::Write { .. } if target.immutable && self.secret.is_some() => self.judge_immutable().await,
             Step::Write { .. } if self.spec.has_generators() => {
                 self.judge_generated(out_of_date || !exists).await
             }
@@ -265,6 +267,23 @@ impl Case<'_> {
         })
     }
 
+    async fn judge_immutable(&self) -> Result<Finding, Finding> {
+        let (Self { object, spec, data, sources, .. }, write) = (self, self.write());
+        let mut detail = "immutable";
+        if let Some(write) = write {
+            if !spec.has_generators() {
+                let content = self.view.resolver.render(object, spec, data.clone(), sources).await;
+                if content.is_ok_and(|content| target::holds(object, spec, write.existing, &content.data)) {
+                    return Ok(finding(Verdict::Unchanged, detail));
+                }
+                detail = "immutable: it keeps other values, and must be deleted to get the new ones";
+            }
+            let blocked = |why| unknown(format!("the existing Secret is not taken over if {why}"));
+            write.check_kept().map_err(blocked)?;
+        }
+        Ok(finding(Verdict::Unchanged, detail))
+    }
+
     async fn judge_generated(&self, out_of_date: bool) -> Result<Finding, Finding> {
         let living = &self.view.caches.external_secrets;
         if let Some(secret) = &self.secret {
@@ -295,7 +314,7 @@ impl Case<'_> {
             return Err(unknown("its last refresh failed, and a plan does not run its generator"));
         }
         let Some(secret) = self.secret.as_ref().filter(|_| self.spec.target.template.is_none()) else {
-            if !self.data.is_empty() || self.is_partial {
+            if self.spec.reads_stores() {
                 return Err(unknown(
                     "the store's values are rendered together with a generator's, which a plan does not run",
                 ));
@@ -307,10 +326,10 @@ impl Case<'_> {
         };
         let mixed = MixedKeys::of(self.object, self.spec, secret, &self.data, self.is_partial);
         let mut keys = difference::between(existing, &self.wanted().await?);
-        keys.retain(|key| self.data.contains_key(key) && !mixed.overridden.contains(key));
+        keys.retain(|key| self.data.contains_key(key) && mixed.is_stored(key));
         keys.extend(mixed.dropped);
         if keys.is_empty() && !mixed.uncertain.is_empty() {
-            return Err(unknown("nothing records which keys are generated, so the store may have lost one"));
+            return Err(unknown("a key may be either generated, or changed or lost in the store"));
         }
         Ok(compared(keys, "generated keys are not compared: they change at each refresh"))
     }
@@ -321,7 +340,10 @@ impl Case<'_> {
             let keys = difference::between(&Json::Null, &wanted);
             return Ok(Finding { keys, ..finding(Verdict::WouldChange, "it would be created") });
         };
-        let keys = difference::between(existing, &wanted);
+        let mut keys = difference::between(existing, &wanted);
+        keys.extend(
+            difference::has_other_controller(existing, &wanted).then(|| "/ownerReferences".to_owned()),
+        );
         if keys.is_empty() {
             return Ok(compared(keys, ""));
         }
@@ -341,8 +363,9 @@ impl Case<'_> {
             let inputs = Inputs { owner: object, spec, kind, data, sources, engine };
             return inputs.build(self.existing.as_ref()).await.map_err(unknown);
         }
-        let content =
+        let mut content =
             self.view.resolver.render(object, spec, data.clone(), sources).await.map_err(unknown)?;
+        self.write().inspect(|write| write.keep_merged(&mut content.data));
         let wanted = target::build(object, spec, content, self.secret.as_ref());
         let wanted = wanted.map_err(|refusal| unknown(refusal.into_text()))?;
         // Without their values, the keys of a generator would seem to be dropped.

@@ -39,6 +39,42 @@ async fn an_absent_entry_does_not_hide_the_failure_of_a_later_one() {
     }
 }
 
+/// The differing and the incomparable keys of the Secret `es`, and what a plan says about it.
+async fn judge(world: &World) -> String {
+    let owner = ExternalSecret::parse(&world.api.get(ES, "ns", "es").unwrap()).unwrap();
+    let secret: Secret = serde_json::from_value(world.api.get(SECRETS, "ns", "es").unwrap()).unwrap();
+    let operator = world.config("trace");
+    let mut config = Config::new(Api::new(operator.client), operator.clock, operator.random);
+    config.providers = operator.providers;
+    let found = compare::run(config, &owner, (&secret.metadata, &secret.data)).await.unwrap();
+    let report = plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+    let entry = &report.items[0];
+    format!("{:?} {:?}; {} {:?}", found.differing, found.incomparable, entry.verdict, entry.keys)
+}
+
+#[tokio::test]
+async fn a_generated_key_is_neither_stale_nor_mistaken_for_a_stored_one() {
+    let (find, generator) =
+        (json!({"find": {"path": "pass"}}), generated("Password", "p", "1h")["spec"]["dataFrom"][0].clone());
+    let renamed = json!({
+        "sourceRef": {"generatorRef": {"kind": "Fake", "name": "f"}},
+        "rewrite": [{"regexp": {"source": "made", "target": "z"}}],
+    });
+    for (entries, expected) in [
+        (json!([find, generator, {"find": {"path": "k"}}]), r#"{} {"password"}; unknown []"#),
+        (json!([find, renamed]), r#"{"password"} {"z"}; would change ["password"]"#),
+    ] {
+        let world = crate::takeover::setting();
+        world.remote.set("password", "equal");
+        world.api.put("fakes", "ns", "f", json!({"spec": {"data": {"made": "equal"}}}));
+        let object = json!({"spec": {"secretStoreRef": {"name": "s"}, "dataFrom": entries}});
+        world.api.put(ES, "ns", "es", object);
+        world.start("operator", |_| {}).await.end().await;
+        world.remote.set("password", "rotated");
+        assert_eq!(judge(&world).await, expected);
+    }
+}
+
 #[tokio::test]
 async fn a_comparison_and_a_plan_tell_stored_keys_from_generated_ones() {
     let world = World::new();
@@ -52,26 +88,15 @@ async fn a_comparison_and_a_plan_tell_stored_keys_from_generated_ones() {
     object["spec"]["dataFrom"] = json!([{"find": {"path": "p"}}, object["spec"]["dataFrom"][0]]);
     world.api.put(ES, "ns", "es", object);
     world.start("operator", |_| {}).await.end().await;
-    let judge = async || {
-        let owner = ExternalSecret::parse(&world.api.get(ES, "ns", "es").unwrap()).unwrap();
-        let secret: Secret = serde_json::from_value(world.api.get(SECRETS, "ns", "es").unwrap()).unwrap();
-        let operator = world.config("trace");
-        let mut config = Config::new(Api::new(operator.client), operator.clock, operator.random);
-        config.providers = operator.providers;
-        let found = compare::run(config, &owner, (&secret.metadata, &secret.data)).await.unwrap();
-        let report = plan::run(world.config("plan"), world.options.clone()).await.unwrap();
-        let entry = &report.items[0];
-        format!("{:?} {:?}; {} {:?}", found.differing, found.incomparable, entry.verdict, entry.keys)
-    };
-    assert_eq!(judge().await, "{} {}; unchanged []");
+    assert_eq!(judge(&world).await, "{} {}; unchanged []");
     world.remote.remove("password");
     world.remote.remove("pin");
-    assert_eq!(judge().await, r#"{"pin"} {}; would change ["pin"]"#);
+    assert_eq!(judge(&world).await, r#"{"pin"} {}; would change ["pin"]"#);
 
     // ESO writes no provenance.
     world.api.edit(SECRETS, "ns", "es", |secret| {
         let annotations = secret["metadata"]["annotations"].as_object_mut().unwrap();
         annotations.retain(|name, _| !name.contains("provenance"));
     });
-    assert_eq!(judge().await, r#"{} {"password", "pin"}; unknown []"#);
+    assert_eq!(judge(&world).await, r#"{} {"password", "pin"}; unknown []"#);
 }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::world::{ES, SECRETS, World, encode, external_secret, seconds, shown};
+use crate::takeover::{reading, setting};
+use crate::world::{ES, SECRETS, World, encode, external_secret, seconds, shown, with};
 
 /// Writes of Secrets and ExternalSecrets, without the events.
 fn writes(world: &World) -> Vec<String> {
@@ -130,5 +131,39 @@ async fn o23_the_mark_of_an_own_write_is_restored() {
     });
     world.pass(seconds(5)).await;
     assert_eq!((hash(&world), shown(world.secret("es")).as_str()), (before, "k=v"));
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn an_older_copy_that_was_applied_while_no_operator_ran_is_repaired() {
+    for policy in ["Owner", "CreateOrMerge"] {
+        let world = setting();
+        world.api.put(ES, "ns", "es", reading(json!({"creationPolicy": policy})));
+        let operator = world.start("operator", |_| {}).await;
+        let backup = world.api.get(SECRETS, "ns", "es").unwrap();
+        world.remote.set("k", "new");
+        world.pass(seconds(3601)).await;
+        operator.end().await;
+        world.api.put(SECRETS, "ns", "es", backup.clone());
+        let operator = world.start("operator", |_| {}).await;
+        assert_eq!(shown(world.secret("es")), "k=new", "{policy}");
+        world.api.put(SECRETS, "ns", "es", backup);
+        world.settle().await;
+        assert_eq!(shown(world.secret("es")), "k=new", "{policy} while it runs");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn an_orphan_keeps_the_keys_that_another_external_secret_merges() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", reading(json!({"creationPolicy": "Orphan"})));
+    let merging = json!({"name": "es", "creationPolicy": "Merge"});
+    world.api.put(ES, "ns", "merging", with(external_secret("s", "1h", &["other=k"]), "target", merging));
+    let operator = world.start("operator", |_| {}).await;
+    world.api.take();
+    world.pass(seconds(4 * 3600)).await;
+    assert_eq!(shown(world.secret("es")), "k=v other=v");
+    assert!(!writes(&world).contains(&"PUT secrets es".to_owned()));
     operator.end().await;
 }

@@ -5,6 +5,7 @@
 mod access;
 mod api;
 mod budget;
+mod collector;
 mod compare;
 mod deletion;
 mod drift;

@@ -5,7 +5,8 @@ use http::Method;
 use serde_json::json;
 
 use crate::generators::Tokens;
-use crate::world::{ES, STORES, World, encode, external_secret, generated, with};
+use crate::takeover::{reading, setting};
+use crate::world::{ES, SECRETS, STORES, World, encode, external_secret, generated, with};
 
 #[tokio::test]
 async fn a_plan_names_every_difference_but_writes_nothing_and_shows_no_value() {
@@ -104,4 +105,36 @@ async fn a_plan_fails_if_it_cannot_list() {
     world.api.install(ES, false);
     let error = plan::run(world.config("plan"), world.options.clone()).await.unwrap_err();
     assert!(error.message.starts_with("cannot list externalsecrets: "), "{error}");
+}
+
+#[tokio::test]
+async fn a_plan_shows_a_new_owner_and_the_other_values_of_an_immutable_secret() {
+    let world = setting();
+    world.api.put(ES, "ns", "frozen", reading(json!({"immutable": true})));
+    world.api.put(ES, "ns", "unowned", reading(json!({})));
+    world.start("operator", |_| {}).await.end().await;
+    world.api.edit(SECRETS, "ns", "unowned", |secret| secret["metadata"]["ownerReferences"] = json!([]));
+    let run = async || plan::run(world.config("plan"), world.options.clone()).await.unwrap().items;
+    let items = run().await;
+    assert_eq!(
+        (items[0].detail.as_str(), items[1].keys.join(" ").as_str()),
+        ("immutable", "/ownerReferences")
+    );
+    world.remote.set("k", "new");
+    assert!(run().await[0].detail.contains("keeps other values"));
+}
+
+#[tokio::test]
+async fn a_template_with_a_generator_is_unknown_when_its_store_gives_nothing() {
+    let world = setting();
+    let template =
+        json!({"template": {"data": {"url": "{{ .k }}:{{ .password }}"}}, "deletionPolicy": "Merge"});
+    let mut object = with(generated("Password", "p", "1h"), "target", template);
+    object["spec"]["secretStoreRef"] = json!({"name": "s"});
+    object["spec"]["dataFrom"] = json!([{"find": {"path": "k"}}, object["spec"]["dataFrom"][0]]);
+    world.api.put(ES, "ns", "es", object);
+    world.start("operator", |_| {}).await.end().await;
+    world.remote.remove("k");
+    let report = plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+    assert_eq!(report.items[0].verdict, plan::Verdict::Unknown);
 }

@@ -5,11 +5,11 @@ use serde_json::{Value as Json, json};
 use crate::generators::Tokens;
 use crate::world::{ES, SECRETS, World, encode, external_secret, generated, ready, seconds, shown, with};
 
-const SYNCED: &str = "True SecretSynced";
-const FAILED: &str = "False SecretSyncedError";
-const MISSING: &str = "False SecretMissing";
+pub(crate) const SYNCED: &str = "True SecretSynced";
+pub(crate) const FAILED: &str = "False SecretSyncedError";
+pub(crate) const MISSING: &str = "False SecretMissing";
 
-fn setting() -> World {
+pub(crate) fn setting() -> World {
     let world = World::new();
     world.api.track_fields();
     world.api.put("passwords", "ns", "p", json!({"spec": {"length": 24}}));
@@ -18,31 +18,31 @@ fn setting() -> World {
     world
 }
 
-fn reading(target: Json) -> Json {
+pub(crate) fn reading(target: Json) -> Json {
     with(external_secret("s", "1h", &["k=k"]), "target", target)
 }
 
-fn once(object: Json) -> Json {
+pub(crate) fn once(object: Json) -> Json {
     with(object, "refreshPolicy", json!("CreatedOnce"))
 }
 
-fn password(target: Json) -> Json {
+pub(crate) fn password(target: Json) -> Json {
     once(with(generated("Password", "p", "1h"), "target", target))
 }
 
-fn rotating(target: Json) -> Json {
+pub(crate) fn rotating(target: Json) -> Json {
     with(generated("Password", "p", "1h"), "target", target)
 }
 
-fn object(world: &World, name: &str) -> Json {
+pub(crate) fn object(world: &World, name: &str) -> Json {
     world.api.get(ES, "ns", name).unwrap()
 }
 
-fn state(world: &World, name: &str) -> String {
+pub(crate) fn state(world: &World, name: &str) -> String {
     ready(&object(world, name))
 }
 
-fn message(world: &World, name: &str) -> String {
+pub(crate) fn message(world: &World, name: &str) -> String {
     object(world, name)["status"]["conditions"][0]["message"].as_str().unwrap().to_owned()
 }
 
@@ -62,7 +62,7 @@ fn records(world: &World, name: &str) -> usize {
     annotations.keys().filter(|key| key.starts_with("coffer.dev/provenance-")).count()
 }
 
-async fn adopt(world: &World) {
+pub(crate) async fn adopt(world: &World) {
     world.api.edit(ES, "ns", "es", |es| es["metadata"]["annotations"] = json!({"coffer.dev/adopt": "true"}));
     world.settle().await;
 }
@@ -965,6 +965,7 @@ async fn a_pruned_external_secret_hands_its_secret_over() {
         (reading(target.clone()), reading(target.clone()), None),
         (reading(target.clone()), once(other.clone()), Some("other=v")),
         (password(target.clone()), other.clone(), Some("other=v")),
+        (reading(target.clone()), reading(json!({"name": "t", "creationPolicy": "Merge"})), None),
     ] {
         let world = setting();
         world.api.put(ES, "ns", "old", old);
@@ -1094,7 +1095,7 @@ async fn a_secret_that_was_taken_over_is_released_instead_of_deleted() {
     }
 }
 
-fn owners(world: &World, name: &str) -> Vec<String> {
+pub(crate) fn owners(world: &World, name: &str) -> Vec<String> {
     let secret = world.api.get(SECRETS, "ns", name).unwrap_or_default();
     let references = secret["metadata"]["ownerReferences"].as_array().into_iter().flatten();
     references.map(|reference| reference["name"].as_str().unwrap().to_owned()).collect()
@@ -1127,57 +1128,6 @@ async fn a_periodic_generator_gets_a_lasting_password_only_by_a_hand_over() {
         world.api.delete_object(ES, "ns", "es");
         world.pass_collecting(seconds(5)).await;
         assert_eq!(world.secret("t").is_some(), outlasts, "{old}");
-        operator.end().await;
-    }
-}
-
-#[tokio::test]
-async fn a_waiting_successor_keeps_a_password_through_a_foreground_deletion() {
-    for (creation, expected) in [("Owner", &["es"][..]), ("Orphan", &[])] {
-        let world = setting();
-        world.api.put(ES, "ns", "old", password(json!({"name": "t"})));
-        let operator = world.start("operator", |_| {}).await;
-        let before = world.secret("t");
-        world.api.put(ES, "ns", "es", password(json!({"name": "t", "creationPolicy": creation})));
-        world.settle().await;
-        operator.end().await;
-        assert_eq!(owners(&world, "t"), ["old", "es"]);
-        // The garbage collector only removes the reference if another owner remains.
-        world.api.delete_object(ES, "ns", "old");
-        world.api.edit(SECRETS, "ns", "t", |secret| {
-            secret["metadata"]["ownerReferences"].as_array_mut().unwrap().remove(0);
-        });
-        let operator = world.start("operator", |_| {}).await;
-        world.pass_collecting(seconds(5)).await;
-        assert!(world.secret("t") == before, "{creation}");
-        assert_eq!(state(&world, "es"), SYNCED, "{creation}");
-        assert_eq!(owners(&world, "t"), expected);
-        world.api.delete_object(ES, "ns", "es");
-        world.pass_collecting(seconds(5)).await;
-        assert_eq!(world.secret("t").is_some(), creation == "Orphan");
-        operator.end().await;
-    }
-}
-
-#[tokio::test]
-async fn a_successor_that_stops_waiting_is_no_owner() {
-    for restarts in [false, true] {
-        let world = setting();
-        world.api.put(ES, "ns", "old", password(json!({"name": "t"})));
-        let mut operator = world.start("operator", |_| {}).await;
-        world.api.put(ES, "ns", "es", password(json!({"name": "t"})));
-        world.settle().await;
-        assert_eq!(owners(&world, "t"), ["old", "es"]);
-        let correct = || world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "es".into());
-        if restarts {
-            operator.end().await;
-            correct();
-            operator = world.start("operator", |_| {}).await;
-        } else {
-            correct();
-        }
-        world.pass(seconds(5)).await;
-        assert_eq!(owners(&world, "t"), ["old"], "{restarts}");
         operator.end().await;
     }
 }

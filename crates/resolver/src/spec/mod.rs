@@ -97,6 +97,11 @@ impl Spec {
         self.generators().next().is_some()
     }
 
+    /// Whether any entry reads a store.
+    pub fn reads_stores(&self) -> bool {
+        !self.data.is_empty() || self.data_from.iter().any(FromEntry::reads_store)
+    }
+
     /// Whether it refreshes at an interval.
     pub fn is_periodic(&self) -> bool {
         self.refresh == RefreshPolicy::Periodic && !self.interval.is_zero()
@@ -221,6 +226,12 @@ pub struct FromEntry {
     pub rewrites: Vec<Rewrite>,
     /// Overrides the spec's store.
     pub store: Option<StoreRef>,
+}
+
+impl FromEntry {
+    pub(crate) fn reads_store(&self) -> bool {
+        matches!(self.source, Source::Extract(_) | Source::Find(_))
+    }
 }
 
 /// Where the values of a `dataFrom` entry come from.

@@ -38,6 +38,10 @@ fn eso_and_coffer_take_turns_without_changing_a_secret() {
     };
     for (index, (operator, team_count)) in TURNS.into_iter().enumerate() {
         match index {
+            // Later versions of ESO cannot work without it.
+            0 if std::env::var_os(coffer_sim::peers::Eso::VARIABLE).is_some() => {
+                cluster.allow_namespace_updates()
+            }
             1 => report(plan_problems(&cluster)),
             3 => cluster.allow_namespace_updates(),
             6 => remove_finalizers(&cluster),

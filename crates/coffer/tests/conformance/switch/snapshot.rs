@@ -104,10 +104,13 @@ impl Snapshot {
             secret["metadata"]["resourceVersion"].take();
         }
         // ESO removes those records at its first refresh of a Secret that Coffer generated or took over.
-        if id.ends_with("/several-sources") || id.ends_with("/merge") {
+        // Coffer adds the second owner to one that ESO generated once.
+        if id.ends_with("/several-sources") || id.ends_with("/merge") || id.contains("/generated") {
             secret["metadata"]["resourceVersion"].take();
         }
+        // Only Coffer makes the namespace a second owner.
         let owners = items(&secret["metadata"]["ownerReferences"]).iter();
+        let owners = owners.filter(|owner| owner["kind"] != "Namespace");
         secret["owners"] = owners
             .map(|owner| json!([owner["apiVersion"], owner["kind"], owner["name"], owner["controller"]]))
             .collect();

@@ -1,0 +1,158 @@
+//! The garbage collector deletes no Secret that cannot be written again, unless the operator has let it go.
+
+use serde_json::{Value as Json, json};
+
+use crate::takeover::{
+    FAILED, SYNCED, adopt, message, object, owners, password, reading, rotating, setting, state,
+};
+use crate::world::{ES, SECRETS, World, encode, seconds, shown};
+
+/// Deletes an ExternalSecret with this finalizer of the garbage collector, which acts before the operator does.
+fn delete(world: &World, name: &str, target: &str, finalizer: &str) {
+    let edit = |change: &dyn Fn(&mut Vec<Json>)| {
+        world.api.edit(ES, "ns", name, |es| change(es["metadata"]["finalizers"].as_array_mut().unwrap()));
+    };
+    edit(&|finalizers| finalizers.push(finalizer.into()));
+    world.api.delete_object(ES, "ns", name);
+    if finalizer != "orphan" && owners(world, target) == [name] {
+        world.api.delete_object(SECRETS, "ns", target);
+    } else {
+        disown(world, name, target);
+    }
+    edit(&|finalizers| finalizers.retain(|it| it != finalizer));
+}
+
+fn disown(world: &World, name: &str, target: &str) {
+    world.api.edit(SECRETS, "ns", target, |secret| {
+        secret["metadata"]["ownerReferences"].as_array_mut().unwrap().retain(|it| it["name"] != name);
+    });
+}
+
+#[tokio::test]
+async fn a_password_outlasts_a_rename_in_the_foreground_while_no_operator_runs() {
+    for (creation, expected) in [("Owner", &["es", "ns"][..]), ("Orphan", &[])] {
+        let world = setting();
+        world.api.put(ES, "ns", "old", password(json!({"name": "t"})));
+        world.start("operator", |_| {}).await.end().await;
+        let before = world.secret("t");
+        world.api.put(ES, "ns", "es", password(json!({"name": "t", "creationPolicy": creation})));
+        delete(&world, "old", "t", "foregroundDeletion");
+        let operator = world.start("operator", |_| {}).await;
+        world.pass_collecting(seconds(5)).await;
+        assert!(world.secret("t") == before, "{creation}");
+        assert_eq!((state(&world, "es").as_str(), owners(&world, "t")), (SYNCED, strings(expected)));
+        world.api.delete_object(ES, "ns", "es");
+        world.pass_collecting(seconds(5)).await;
+        assert_eq!(world.secret("t").is_some(), creation == "Orphan");
+        operator.end().await;
+    }
+}
+
+fn strings(texts: &[&str]) -> Vec<String> {
+    texts.iter().map(ToString::to_string).collect()
+}
+
+#[tokio::test]
+async fn a_secret_that_was_taken_over_outlasts_a_foreground_deletion() {
+    let world = setting();
+    world.api.put(SECRETS, "ns", "theirs", json!({"data": {"k": encode("v")}}));
+    world.api.put(ES, "ns", "es", reading(json!({"name": "theirs"})));
+    let operator = world.start("operator", |_| {}).await;
+    delete(&world, "es", "theirs", "foregroundDeletion");
+    world.pass_collecting(seconds(5)).await;
+    assert_eq!((shown(world.secret("theirs")).as_str(), owners(&world, "theirs")), ("k=v", vec![]));
+    assert!(world.events("es").contains("was released"), "{}", world.events("es"));
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_password_goes_with_its_external_secret_only_if_the_deletion_asked_for_that() {
+    for (finalizer, is_compacted, stays) in
+        [("foregroundDeletion", false, false), ("foregroundDeletion", true, true), ("orphan", false, true)]
+    {
+        let world = setting();
+        world.api.put(ES, "ns", "es", password(json!({})));
+        world.start("operator", |_| {}).await.end().await;
+        delete(&world, "es", "es", finalizer);
+        world.pass(seconds(1)).await;
+        if is_compacted {
+            world.api.compact();
+        }
+        let operator = world.start("operator", |_| {}).await;
+        world.pass_collecting(seconds(5)).await;
+        let case = format!("{finalizer} {is_compacted}");
+        assert_eq!((world.secret("es").is_some(), owners(&world, "es")), (stays, vec![]), "{case}");
+        assert_eq!(world.events("es").contains("--cascade=orphan"), is_compacted, "{case}");
+        assert!(world.api.get(ES, "ns", "es").is_none(), "{case}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn only_a_controlled_secret_that_cannot_be_written_again_has_a_second_owner() {
+    let world = setting();
+    world.api.put(ES, "ns", "stored", reading(json!({})));
+    world.api.put(ES, "ns", "rotating", rotating(json!({})));
+    for name in ["edited", "detached"] {
+        world.api.put(ES, "ns", name, password(json!({})));
+    }
+    world.api.put(SECRETS, "ns", "es", json!({"data": {"k": encode("v")}}));
+    world.api.put(ES, "ns", "es", reading(json!({})));
+    let operator = world.start("operator", |_| {}).await;
+    let counts = || ["stored", "rotating", "edited", "detached", "es"].map(|name| owners(&world, name).len());
+    assert_eq!(counts(), [1, 1, 2, 2, 2]);
+    world.api.edit(ES, "ns", "edited", |es| es["spec"]["refreshPolicy"] = "Periodic".into());
+    disown(&world, "detached", "detached");
+    adopt(&world).await;
+    assert_eq!(counts(), [1, 1, 1, 0, 1]);
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_role_without_namespaces_makes_the_default_service_account_the_second_owner() {
+    let world = setting();
+    world.api.forbid("namespaces");
+    world.api.put("serviceaccounts", "ns", "default", json!({}));
+    world.api.put(ES, "ns", "es", password(json!({})));
+    let operator = world.start("operator", |config| config.namespace = "ns".to_owned()).await;
+    assert_eq!(owners(&world, "es"), ["es", "default"]);
+    world.api.delete_object(ES, "ns", "es");
+    world.pass_collecting(seconds(5)).await;
+    assert!(world.secret("es").is_none());
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_restored_external_secret_waits_for_the_secret_with_its_password() {
+    for (manager, waits, restores) in
+        [("kubectl-create", true, true), ("velero", true, false), ("external-secrets", false, false)]
+    {
+        let (lost, world) = (setting(), setting());
+        lost.api.put(ES, "ns", "es", password(json!({})));
+        lost.start("operator", |_| {}).await.end().await;
+        let mut copy = password(json!({}));
+        let finalizers = object(&lost, "es")["metadata"]["finalizers"].clone();
+        let fields = json!({"f:metadata": {"f:finalizers": {format!("v:{}", finalizers[0]): {}}}});
+        copy["metadata"] =
+            json!({"finalizers": finalizers, "managedFields": [{"manager": manager, "fieldsV1": fields}]});
+        world.api.put(ES, "ns", "es", copy);
+        world.start("operator", |_| {}).await.end().await;
+        let operator = world.start("operator", |_| {}).await;
+        assert_eq!(world.secret("es").is_none(), waits, "{manager}");
+        assert_eq!(state(&world, "es"), if waits { FAILED } else { SYNCED }, "{manager}");
+        assert_eq!(message(&world, "es").contains("Restore it"), waits, "{manager}");
+        let plan = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+        assert_eq!(plan.items[0].detail.contains("Restore it"), waits, "{manager}");
+        if restores {
+            let mut backup = lost.api.get(SECRETS, "ns", "es").unwrap();
+            backup["metadata"]["ownerReferences"] = Json::Null;
+            world.api.put(SECRETS, "ns", "es", backup);
+            world.settle().await;
+        } else {
+            adopt(&world).await;
+        }
+        assert_eq!(state(&world, "es"), SYNCED, "{manager}");
+        assert_eq!(world.secret("es") == lost.secret("es"), restores, "{manager}");
+        operator.end().await;
+    }
+}

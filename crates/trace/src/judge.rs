@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use coffer_model::ObjectRef;
-
 use crate::Severity::{Problem, Undetermined, Warning};
 use crate::cluster::references::{Referrer, Usage};
 use crate::cluster::{Inventory, kinds};
@@ -12,6 +10,7 @@ use crate::facts::Facts;
 use crate::gather::Subject;
 use crate::restart::Action;
 use crate::secret::Secret;
+use crate::source::External;
 use crate::text::{self, count};
 use crate::{
     AtRest, Consumer, Evidence, Finding, Life, Options, Part, Search, SearchResult, Severity, Source, State,
@@ -69,7 +68,7 @@ impl Judge<'_> {
     pub(crate) fn conclude(&self, facts: &Facts<'_>) -> Conclusion {
         let mut found = Findings::default();
         for (external, source) in &facts.sources {
-            self.source(&external.object, source, found.of(Part::Sync));
+            self.source(external, source, found.of(Part::Sync));
         }
         if facts.sources.is_empty() {
             self.other_owner(facts, found.of(Part::Sync));
@@ -96,8 +95,8 @@ impl Judge<'_> {
         self.options.command(program, &self.subject.key.namespace, arguments)
     }
 
-    fn source(&self, external: &ObjectRef, source: &Source, found: &mut Findings) {
-        let evidence = &source.evidence;
+    fn source(&self, writer: &External, source: &Source, found: &mut Findings) {
+        let (external, evidence) = (&writer.object, &source.evidence);
         if !source.ready {
             let why = if source.message.is_empty() { &source.reason } else { &source.message };
             let describe = self.command("kubectl describe", &[&external.to_string()]);
@@ -116,6 +115,10 @@ impl Judge<'_> {
         let annotate = self.command("kubectl annotate externalsecret", &[&external.name]);
         let (action, refresh) = ("to refresh now", format!("{annotate} force-sync=$(date +%s) --overwrite"));
         match source.verdict {
+            Verdict::Stale if !writer.can_be_forced() && self.subject.secret.is_some() => {
+                let edit = if source.edited { ", which was edited" } else { "" };
+                found.add(Problem, format!("{external} never refreshes its Secret{edit}: {evidence}"));
+            }
             Verdict::Stale | Verdict::Unknown if source.edited => {
                 let message = format!("the Secret was edited after {external} wrote it: {evidence}");
                 found.with_fix(Problem, message, action, &refresh);

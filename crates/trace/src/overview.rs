@@ -171,7 +171,16 @@ impl Row {
                     sync = Some(state);
                     self.note(Verdict::Stale, format!("{} {problem}", external.object));
                 }
-                None => sync = sync.or(Some(SyncState::Synced)),
+                None => {
+                    sync = sync.or(Some(SyncState::Synced));
+                    if external.may_hide_edit(secret) {
+                        let finding = format!(
+                            "changed since {} merged into it; its values were not checked",
+                            external.object
+                        );
+                        self.note(Verdict::Current, finding);
+                    }
+                }
             }
         }
         if sync.is_none() && secret.and_then(Secret::is_edited).is_some() {

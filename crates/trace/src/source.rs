@@ -11,7 +11,7 @@ use coffer_model::{ObjectRef, tree};
 use coffer_providers::registry;
 use coffer_resolver::compare::{self, Comparison};
 use coffer_resolver::fetch::EntryPath;
-use coffer_resolver::spec::{self, CreationPolicy, ExternalSecret};
+use coffer_resolver::spec::{self, CreationPolicy, ExternalSecret, RefreshPolicy};
 use coffer_resolver::{CLUSTER_SECRET_STORES, Config, SECRET_STORES};
 use coffer_runtime::api::{Api, ObjectKey};
 use coffer_runtime::random::SystemRandom;
@@ -128,7 +128,28 @@ impl External {
     }
 
     pub(crate) fn was_edited(&self, secret: Option<&Secret>) -> bool {
-        !self.merges && secret.and_then(Secret::is_edited) == Some(true)
+        let Some(secret) = secret else { return false };
+        match self.merges {
+            // A target that appeared after the sync has no hash, and none of the keys.
+            true => {
+                secret.is_edited() != Some(false)
+                    && self.source.ready
+                    && compare::lacks_named_key(&self.checked, &secret.data)
+            }
+            false => secret.is_edited() == Some(true),
+        }
+    }
+
+    /// Whether an edit of its values would look like one of the keys that others write.
+    pub(crate) fn may_hide_edit(&self, secret: Option<&Secret>) -> bool {
+        self.merges && secret.is_some_and(|secret| secret.is_edited() != Some(false))
+    }
+
+    /// Whether an edit of an annotation writes the store's values to the Secret.
+    pub(crate) fn can_be_forced(&self) -> bool {
+        self.checked.spec.as_deref().is_ok_and(|spec| {
+            !spec.target.immutable && (spec.is_periodic() || spec.refresh == RefreshPolicy::OnChange)
+        })
     }
 }
 

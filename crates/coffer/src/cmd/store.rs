@@ -22,6 +22,8 @@ use crate::{environment, put};
 
 /// The time for reading the store from the API server.
 const TIMEOUT: Duration = Duration::from_secs(20);
+const NOT_CHECKED: &str =
+    "its paths and keys were not checked; coffer operator plan reads those that are in use";
 
 pub(crate) async fn run(global: &Global, command: &StoreCommand) -> Result<Exit, Failure> {
     let StoreCommand::Check(flags) = command;
@@ -128,7 +130,8 @@ fn table(report: &Report, paint: Paint) -> String {
     let place = if report.namespace.is_empty() { String::new() } else { format!("{}/", report.namespace) };
     let store = escaped(&format!("{} {place}{}", report.kind, report.name));
     let Some(step) = report.steps.iter().find(|step| Some(step.name) == report.step) else {
-        return text + &paint.green(&format!("{store} works from this machine.")) + "\n";
+        let verdict = paint.green(&format!("{store} passes these steps from this machine."));
+        return format!("{text}{verdict}\n  {NOT_CHECKED}\n");
     };
     let verdict = match step.status {
         Status::Failed => paint.red(&format!("{store} fails at the {} step.", label(step.name))),

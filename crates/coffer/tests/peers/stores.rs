@@ -94,7 +94,8 @@ fn steps_fail_where_the_store_is_wrong(coffer: &Coffer, bao: &OpenBao) {
     }
     let table = check(&["shared"], 0);
     assert!(
-        table.contains("only for namespace default") && table.ends_with("works from this machine.\n"),
+        table.contains("only for namespace default")
+            && table.contains("passes these steps from this machine.\n  its paths and keys were not checked"),
         "{table}"
     );
     let table = check(&["css", "shared", "-n", "kube-system"], 1);

@@ -2,7 +2,7 @@
 
 mod entry;
 mod reader;
-mod rewrite;
+pub(crate) mod rewrite;
 mod unmatched;
 mod versions;
 

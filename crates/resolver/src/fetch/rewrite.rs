@@ -29,6 +29,15 @@ pub(crate) fn apply(engine: &Engine, rewrites: &[Rewrite], mut map: SecretMap) -
     Ok(map)
 }
 
+/// Finds the errors that every input would cause. Those of a merge depend on the input.
+pub(crate) fn check(engine: &Engine, rewrites: &[Rewrite]) -> Result<(), String> {
+    for (index, rewrite) in rewrites.iter().enumerate().filter(|(_, it)| !matches!(it, Rewrite::Merge(_))) {
+        apply_one(engine, rewrite, SecretMap::new())
+            .map_err(|why| format!("failed rewrite operation[{index}]: {why}"))?;
+    }
+    Ok(())
+}
+
 fn apply_one(engine: &Engine, rewrite: &Rewrite, map: SecretMap) -> Result<SecretMap, String> {
     let meter = &engine.meter();
     meter.spend(ENTRY_STEPS * (1 + map.len()))?;

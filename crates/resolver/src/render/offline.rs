@@ -7,6 +7,7 @@ use serde_json::Value as Json;
 
 use super::sources::TemplateSources;
 use super::{content, render_generic};
+use crate::fetch::rewrite;
 use crate::spec::ExternalSecret;
 use crate::{Error, ErrorKind};
 
@@ -27,6 +28,10 @@ pub fn render_offline(
     })?;
     let spec = object.spec.as_ref().map_err(Error::clone)?;
     let engine = &engine.with_meter(&Meter::default());
+    for (index, entry) in spec.data_from.iter().enumerate() {
+        rewrite::check(engine, &entry.rewrites)
+            .map_err(|why| Error::new(ErrorKind::InvalidSpec, format!("spec.dataFrom[{index}]: {why}")))?;
+    }
     if let Some(kind) = &spec.target.manifest {
         return render_generic(&object, (spec, kind), data, sources, engine, None);
     }
@@ -38,4 +43,27 @@ pub fn render_offline(
     secret.metadata.labels.take_if(|labels| labels.is_empty());
     secret.metadata.annotations.take_if(|annotations| annotations.is_empty());
     serde_json::to_value(secret).map_err(|_| invalid("the Secret cannot be encoded"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_rewrite_that_fails_for_every_input_is_an_error() {
+        for (rewrite, is_valid) in [
+            (json!({"regexp": {"source": "(", "target": ""}}), false),
+            (json!({"transform": {"template": "{{ .value"}}), false),
+            (json!({"regexp": {"source": "(a)", "target": "$1"}}), true),
+            (json!({"merge": {"priority": ["a"]}}), true),
+        ] {
+            let spec = json!({"dataFrom": [{"extract": {"key": "k"}, "rewrite": [rewrite]}]});
+            let manifest = json!({"metadata": {"name": "a"}, "spec": spec});
+            let engine = crate::render::test_engine();
+            let result = render_offline(&manifest, &SecretMap::new(), &TemplateSources::default(), &engine);
+            assert_eq!(result.is_ok(), is_valid, "{rewrite}");
+        }
+    }
 }

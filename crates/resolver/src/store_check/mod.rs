@@ -161,6 +161,9 @@ async fn check(config: &Config, access: Arc<dyn observe::Objects>, store: &Store
             ending
         }
     };
+    if store.restricts_namespaces() {
+        warnings.push("only the namespaces in spec.conditions may use it, which was not checked".to_owned());
+    }
     let provider = store.provider.as_ref().map(|(key, _)| key.clone()).unwrap_or_default();
     let attempt = Attempt {
         provider: coffer_providers::registry::store(&provider),

@@ -101,6 +101,18 @@ pub(super) fn a_stopped_operator_and_other_owners_are_reported(ns: &Namespace<'_
     ns.apply(&json!({"apiVersion": "v1", "kind": "Secret",
         "metadata": {"name": "sealed", "ownerReferences": owned_by("bitnami.com/v1alpha1", "SealedSecret", "s")}}));
     ns.expect("trace sealed", 4, &["SealedSecret/s manages the Secret"]);
+
+    let operator = ns.operator("");
+    let mut merged = external("merged", "fake", ns.name);
+    merged["spec"]["target"] = json!({"creationPolicy": "CreateOrMerge"});
+    merged["spec"]["refreshPolicy"] = "CreatedOnce".into();
+    sync(ns, &[merged]);
+    drop(operator);
+    ns.rotate("merged");
+    ns.expect("trace --all", 1, &["merged into it; its values were not checked"]);
+    ns.expect("trace merged", 1, &["ExternalSecret/merged never refreshes its Secret: "]);
+    ns.kubectl(r#"patch secret merged -p {"data":{"b":null}}"#);
+    ns.expect("trace --all", 1, &["ExternalSecret/merged wrote other data"]);
 }
 
 pub(super) fn the_operator_records_when_each_key_changed(ns: &Namespace<'_>) {

@@ -77,16 +77,19 @@ impl Attempt<'_> {
         let is_deleting = |store: &str| {
             survey.view.store(&survey.key_of(store)).is_some_and(|it| it.deleting && survey.view.is_ours(&it))
         };
-        let is_held = |record: &&Record| {
-            record.stale && is_deleting(&record.store) && review::may_be_only_copy(survey, record)
+        let reason = |record: &Record| match review::may_be_only_copy(survey, record) {
+            true => Some(Reason::OnlyCopy),
+            false => survey.object.selects_by_label().then_some(Reason::Deselected),
         };
-        let held: Vec<Record> = survey.ledger.records().filter(is_held).cloned().collect();
+        let stale = survey.ledger.records().filter(|record| record.stale && is_deleting(&record.store));
+        let (held, reasons): (Vec<Record>, Vec<Reason>) =
+            stale.filter_map(|record| Some((record.clone(), reason(record)?))).unzip();
         if held.is_empty() {
             return Ok(());
         }
         self.leave(&held).await?;
-        for record in &held {
-            let message = format!("did not delete {}: {}", record.describe(), Reason::OnlyCopy);
+        for (record, reason) in held.iter().zip(reasons) {
+            let message = format!("did not delete {}: {reason}", record.describe());
             self.controller.event(&self.survey.object.meta, Severity::Warning, LEFT, &message);
             self.survey.ledger.remove(record);
         }

@@ -326,9 +326,10 @@ impl Controller {
             Err(message) => return self.fail(&mut attempt, &message).await.map(|_| Outcome::Done),
         };
         let (key, started) = (object.meta.key(), self.shared.clock.monotonic());
-        if object.is_restored(now) {
+        if object.is_restored() {
             attempt.survey.ledger.mark_restored();
-            return attempt.save(json!({"refreshTime": null})).await.map(|()| Outcome::After(Duration::ZERO));
+            let unsynced = json!({"refreshTime": null, "syncedResourceVersion": null});
+            return attempt.save(unsynced).await.map(|()| Outcome::After(Duration::ZERO));
         }
         let (due, has_failed) = (object.next_push(interval, now), object.has_failed());
         if let Some(origin) = object.generated_once(spec)
@@ -352,8 +353,15 @@ impl Controller {
         let is_waiting = !interval.is_zero() && due != Some(Duration::ZERO);
         let search = if is_waiting { self.search(object, spec, started).await } else { None };
         let followed = self.followed.wait(&key, started).filter(|_| has_failed || !interval.is_zero());
-        let wait = due.into_iter().chain(followed).chain(search).min();
-        if wait != Some(Duration::ZERO) && (has_failed || !attempt.survey.has_moved().await) {
+        let mut wait = due.into_iter().chain(followed).chain(search).min();
+        if wait != Some(Duration::ZERO) && !has_failed {
+            let moved = attempt.survey.moved_stores().await;
+            if !moved.is_empty() {
+                wait = wait.into_iter().chain([self.followed.pause(&key, started)]).min();
+                attempt.only_moved = (interval.is_zero() && object.origin.is_none()).then_some(moved);
+            }
+        }
+        if wait != Some(Duration::ZERO) {
             // Any other outcome would reset the backoff of a failing push.
             if has_failed {
                 return Ok(Outcome::Retry);
@@ -459,7 +467,9 @@ impl Controller {
                     message.to_owned()
                 };
                 let mut status = self.report(object, (true, "Synced", &message));
-                status["refreshTime"] = rfc3339(since).into();
+                // An earlier time would look like that of a backup.
+                status["refreshTime"] =
+                    rfc3339(object.created.map_or(since, |created| since.max(created))).into();
                 status["syncedResourceVersion"] = object.version().into();
                 status
             }

@@ -52,6 +52,11 @@ impl Followed {
         self.0.lock().get(key).filter(|known| known.changed).map(|known| known.earliest.saturating_sub(now))
     }
 
+    /// The time until the last push is long enough ago.
+    pub(super) fn pause(&self, key: &ObjectKey, now: Duration) -> Duration {
+        self.0.lock().get(key).map(|known| known.earliest.saturating_sub(now)).unwrap_or_default()
+    }
+
     /// Whether this process has begun a push. Before that, it may have missed a change.
     pub(super) fn has_pushed(&self, key: &ObjectKey) -> bool {
         self.0.lock().get(key).is_some_and(|known| !known.earliest.is_zero())

@@ -49,6 +49,9 @@ const SYNCED_IF_NOT_EXISTS: &str = "PushSecret synced successfully. Existing sec
 const UNPUSHED_SOURCE: &str = "could not get source secret: it does not exist, and this object never \
     pushed its spec in full, so nothing is deleted; correct spec.selector, or delete the PushSecret to remove its values";
 
+/// How far the clock of an earlier operator may have been behind the API server's.
+const CLOCK_SKEW: Duration = Duration::from_secs(5);
+
 pub(crate) struct PushSecret {
     meta: Meta,
     spec: Result<Arc<Spec>, String>,
@@ -131,15 +134,19 @@ impl PushSecret {
         self.seeds() || self.spec.as_ref().is_ok_and(|spec| interval(spec) == Ok(Duration::ZERO))
     }
 
-    /// Whether its status has the records of an earlier object. A clock that is behind must not make it seem so.
-    fn is_restored(&self, now: Timestamp) -> bool {
-        let is_older = self.pushed().is_some_and(|pushed| Some(pushed) < self.created);
-        is_older && self.created <= Some(now) && self.origin.is_none()
+    /// Whether its status has the records of an earlier object.
+    fn is_restored(&self) -> bool {
+        let latest = self.pushed().and_then(|pushed| pushed.checked_add(CLOCK_SKEW).ok());
+        latest.is_some_and(|latest| Some(latest) < self.created) && self.origin.is_none()
     }
 
     /// The time of the last complete push.
     fn pushed(&self) -> Option<Timestamp> {
         self.status.refresh_time.as_ref()?.parse().ok()
+    }
+
+    fn selects_by_label(&self) -> bool {
+        self.spec.iter().flat_map(|spec| &spec.selector.secret).any(|source| source.name.is_none())
     }
 
     fn has_failed(&self) -> bool {

@@ -37,7 +37,7 @@ pub(crate) async fn rehearse(view: &View, cache: &Informer<PushSecret>, object: 
         effects: Vec::new(),
     };
     rehearsal.survey.locate_legacy().await;
-    if object.is_restored(view.clock.now()) {
+    if object.is_restored() {
         rehearsal.survey.ledger.mark_restored();
     }
     let recorded = rehearsal.survey.ledger.clone();

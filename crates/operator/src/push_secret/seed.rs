@@ -34,7 +34,7 @@ impl Seed {
     }
 }
 
-/// The strongest record for `location`. It loses its claim if the remote secret was created again, or if it comes
+/// The strongest record for `location`. It loses its claim if the written remote secret is gone, or if it comes
 /// from a backup and the store has another value, which may be newer.
 pub(super) async fn claim(
     survey: &mut Survey<'_>,
@@ -43,11 +43,9 @@ pub(super) async fn claim(
     location: &Location,
 ) -> Result<Option<Record>, String> {
     let Some(mut record) = survey.ledger.best(location).cloned() else { return Ok(None) };
-    let is_doubtful = record.is_restored() && !survey.object.seeds();
-    if !survey.object.adopts()
-        && (remote.is_recreated(&record).await?
-            || is_doubtful && differs(remote.inspect(source, write).await?))
-    {
+    let is_gone = record.identity.is_some() && remote.identity(&record.entry).await? != record.identity;
+    let is_doubtful = record.is_restored() && !survey.object.seeds() && !survey.object.adopts();
+    if is_gone || is_doubtful && differs(remote.inspect(source, write).await?) {
         (record.standing, record.version, record.identity) = (Standing::Skipped, None, None);
         survey.ledger.put(record.clone());
     }

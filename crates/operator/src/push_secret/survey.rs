@@ -157,24 +157,24 @@ impl<'a> Survey<'a> {
         self.open(store).await?.locate(&record.entry).await
     }
 
-    /// Whether a store was edited and now leads elsewhere. One record of each is enough. A store that fails is left
+    /// The stores that were edited and now lead elsewhere. One record of each is enough. A store that fails is left
     /// for the next push to report.
-    pub(super) async fn has_moved(&mut self) -> bool {
+    pub(super) async fn moved_stores(&mut self) -> BTreeSet<String> {
+        let mut moved = BTreeSet::new();
         let current = self.records().filter(|record| !record.stale && record.location.is_some());
         let samples: BTreeMap<&String, &Record> = current.map(|record| (&record.store, record)).collect();
         for record in Vec::from_iter(samples.into_values().cloned()) {
             if self.locate(&record.store, &record).await.is_ok_and(|now| Some(now) != record.location) {
-                return true;
+                moved.insert(record.store);
             }
         }
-        false
+        moved
     }
 
     /// Whether the push has read other Secrets than the source of `record`, which is not known to be deleted.
     pub(super) fn is_deselected(&self, record: &Record) -> bool {
-        let source = self.object.spec.as_ref().ok().and_then(|spec| spec.selector.secret.as_ref());
         let name = record.input.as_ref().map_or("", |input| &input.secret);
-        source.is_some_and(|source| source.name.is_none())
+        self.object.selects_by_label()
             && !self.versions.is_empty()
             && !self.versions.contains_key(name)
             && (record.is_restored()

@@ -57,6 +57,8 @@ pub(super) struct Attempt<'a> {
     pub(super) skipped: bool,
     /// Whether a deletion may have been an orphaning one, so that values are passed on but not deleted.
     pub(super) may_orphan: bool,
+    /// The stores that lead elsewhere, if nothing else causes the push. The others keep the values that they have.
+    pub(super) only_moved: Option<BTreeSet<String>>,
     /// The records that still need the store's version.
     seeded: Vec<Record>,
     /// The bytes that new records may take.
@@ -104,6 +106,7 @@ impl<'a> Attempt<'a> {
             wrote: false,
             skipped: false,
             may_orphan: false,
+            only_moved: None,
             seeded: Vec::new(),
             room: 0,
         }
@@ -191,7 +194,13 @@ impl<'a> Attempt<'a> {
     ) -> Result<(), String> {
         let mut errors = Vec::new();
         for store in stores.iter().take(if secrets.is_empty() { 0 } else { stores.len() }) {
-            match self.survey.open(&store_id(&store.key)).await {
+            let id = store_id(&store.key);
+            if self.only_moved.as_ref().is_some_and(|moved| !moved.contains(&id)) {
+                let kept = self.survey.ledger.records().filter(|record| record.store == id && !record.stale);
+                self.wanted.extend(kept.map(Record::key));
+                continue;
+            }
+            match self.survey.open(&id).await {
                 Ok(remote) => {
                     let _charge = Budget::current().temporary();
                     let items = self.items(store, &remote, secrets, &mut errors).await;

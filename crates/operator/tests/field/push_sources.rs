@@ -410,6 +410,14 @@ async fn a_store_that_leads_elsewhere_causes_a_push() {
     test.store("s", json!({"backend": "other"}));
     test.world.pass(seconds(60)).await;
     assert_eq!(test.backends.shown(), "main/k=1 other/k=later");
+
+    test.store("t", json!({"backend": "third"}));
+    test.edit("p", "secretStoreRefs", json!([{"name": "s"}, {"name": "t"}])).await;
+    test.backends.set("other/k", "", "rotated");
+    test.store("t", json!({"backend": "to"}));
+    test.world.pass(seconds(60)).await;
+    assert_eq!(test.backends.shown(), "main/k=1 other/k=rotated third/k=later to/k=later");
+    assert_eq!(test.standings("p"), "k:created k:created");
 }
 
 #[tokio::test]
@@ -437,4 +445,23 @@ async fn a_remote_secret_that_someone_created_again_is_foreign() {
         }
         assert_eq!(test.finalize("p").await, "main/k=theirs");
     }
+}
+
+#[tokio::test]
+async fn the_value_of_a_deselected_secret_does_not_keep_its_store() {
+    let test = Pushing::new();
+    test.world.api.edit(SECRETS, "ns", "source", |secret| secret["metadata"]["labels"] = json!({"x": "z"}));
+    test.store("t", json!({"backend": "other"}));
+    test.start().await;
+    push_selected(&test).await;
+    test.edit("p", "selector", json!({"secret": {"selector": {"matchLabels": {"x": "z"}}}})).await;
+    test.world.api.edit(PUSHES, "ns", "p", |object| {
+        object["spec"]["secretStoreRefs"][0]["name"] = "t".into();
+        object["spec"]["dataTo"][0]["storeRef"]["name"] = "t".into();
+    });
+    test.world.settle().await;
+    test.world.api.delete_object(STORES, "ns", "s");
+    test.world.pass(seconds(60)).await;
+    assert_eq!(test.backends.shown(), "main/c=3 other/a=1 other/b=2");
+    assert!(test.world.api.get(STORES, "ns", "s").is_none());
 }

@@ -113,7 +113,8 @@ impl Judge<'_> {
             found.add(Problem, format!("{external} was changed after its last sync"));
         }
         let annotate = self.command("kubectl annotate externalsecret", &[&external.name]);
-        let (action, refresh) = ("to refresh now", format!("{annotate} force-sync=$(date +%s) --overwrite"));
+        let (action, refresh) =
+            (writer.refresh_action(), format!("{annotate} force-sync=$(date +%s) --overwrite"));
         match source.verdict {
             Verdict::Stale if !writer.can_be_forced() && self.subject.secret.is_some() => {
                 let edit = if source.edited { ", which was edited" } else { "" };

@@ -145,6 +145,17 @@ impl External {
         self.merges && secret.is_some_and(|secret| secret.is_edited() != Some(false))
     }
 
+    /// Introduces the command that forces a refresh, with what else that would change.
+    pub(crate) fn refresh_action(&self) -> &'static str {
+        match self.checked.spec.as_deref() {
+            Ok(spec) if spec.has_generators() => "to refresh now, which also replaces its generated values",
+            Ok(spec) if spec.target.template.is_some() => {
+                "to refresh now, which also replaces any random value of its template"
+            }
+            _ => "to refresh now",
+        }
+    }
+
     /// Whether an edit of an annotation writes the store's values to the Secret.
     pub(crate) fn can_be_forced(&self) -> bool {
         self.checked.spec.as_deref().is_ok_and(|spec| {

@@ -17,7 +17,7 @@ pub(crate) fn render(trace: &Trace, now: Timestamp, paint: Paint) -> String {
     life.sources().for_each(|source| page.source(source, now));
     match (&life.source, life.owner.as_str()) {
         (Some(_), _) => {}
-        (None, "") => page.line("  no ExternalSecret was found for it"),
+        (None, "") => page.line("  no ExternalSecret that writes it was found"),
         (None, owner) => page.line(&format!("  managed by {owner}")),
     }
     page.at_rest(&life.at_rest);

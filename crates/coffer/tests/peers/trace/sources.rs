@@ -95,6 +95,8 @@ pub(super) fn a_stopped_operator_and_other_owners_are_reported(ns: &Namespace<'_
     );
     ns.rotate("db");
     ns.expect("trace db", 1, &["the Secret was edited after ExternalSecret/db wrote it"]);
+    fake(ns, NEW);
+    ns.expect("trace generated", 1, &["to refresh now, which also replaces its generated values: kubectl"]);
     ns.status("es/generated", json!({"refreshTime": "2020-01-01T00:00:00Z"}));
     ns.expect("trace generated", 1, &["ExternalSecret/generated is overdue"]);
     assert_eq!(rows(&ns.json("trace --all", 1)["secrets"], &["sync"]), ["edited", "overdue", "synced"]);
@@ -102,6 +104,7 @@ pub(super) fn a_stopped_operator_and_other_owners_are_reported(ns: &Namespace<'_
         "metadata": {"name": "sealed", "ownerReferences": owned_by("bitnami.com/v1alpha1", "SealedSecret", "s")}}));
     ns.expect("trace sealed", 4, &["SealedSecret/s manages the Secret"]);
 
+    fake(ns, OLD);
     let operator = ns.operator("");
     let mut merged = external("merged", "fake", ns.name);
     merged["spec"]["target"] = json!({"creationPolicy": "CreateOrMerge"});

@@ -24,3 +24,11 @@ pub const PROVENANCE_PREFIX: &str = "coffer.dev/provenance-";
 pub fn provenance(name: &str) -> String {
     format!("{PROVENANCE_PREFIX}{}", &crate::hash::text_hash(name)[..12])
 }
+
+/// The start of the name of every [`templates`] annotation.
+pub const TEMPLATES_PREFIX: &str = "coffer.dev/templates-";
+
+/// The annotation of a target with the hash of the `templateFrom` texts that the ExternalSecret `name` rendered.
+pub fn templates(name: &str) -> String {
+    format!("{TEMPLATES_PREFIX}{}", &crate::hash::text_hash(name)[..12])
+}

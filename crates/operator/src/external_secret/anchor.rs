@@ -6,12 +6,13 @@
 use coffer_model::Object;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
+use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey, SECRETS, SERVICE_ACCOUNTS};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde::de::IgnoredAny;
 
-use super::controller::Controller;
+use super::controller::{Controller, FINALIZER};
 use super::{origin, takeover, target};
 use crate::caches::{SecretMeta, is_anchor};
 use crate::shared::FIELD_MANAGER;
@@ -25,8 +26,12 @@ impl Controller {
         }
         let Some(mut secret) = self.shared.api.get::<Secret>(&SECRETS, &key).await? else { return Ok(()) };
         // After the start of a deletion, an anchor without a controller is what `release` needs to see.
+        let is_controlled = target::is_controlled_by(&secret, object);
+        if !is_controlled && !self.is_alive_now(object).await? {
+            return Ok(());
+        }
         let Some(object) = self.alive(object) else { return Ok(()) };
-        let is_needed = target::is_controlled_by(&secret, &object)
+        let is_needed = is_controlled
             && (takeover::has_only_copy(&object, Some(&secret)) || origin::must_stay(&object, &secret));
         if remove(&mut secret.metadata) == is_needed {
             return Ok(());
@@ -37,6 +42,27 @@ impl Controller {
         }
         // Under the manager of the values, the time of this write would look like that of a rotation.
         self.shared.api.update::<IgnoredAny>(&SECRETS, &key, &secret, FIELD_MANAGER).await.map(drop)
+    }
+
+    /// Asks the API server, because the watch of Secrets can be ahead of that of ExternalSecrets.
+    async fn is_alive_now(&self, object: &ExternalSecret) -> Result<bool, ApiError> {
+        let found = self.shared.look_up(&EXTERNAL_SECRETS, &object.key).await?.map(|it| it.metadata);
+        Ok(found.is_some_and(|it| it.uid.as_ref() == Some(&object.uid) && it.deletion_timestamp.is_none()))
+    }
+
+    /// Whether another ExternalSecret has yet to decide what becomes of the Secret of `object`.
+    pub(super) fn awaits_release(&self, object: &ExternalSecret) -> bool {
+        let (caches, key) = (&self.shared.caches, object.target());
+        let Some(meta) = caches.secrets.get(&key).filter(|meta| meta.anchored && meta.controller.is_empty())
+        else {
+            return false;
+        };
+        let holders = caches.external_secrets.select(&key.namespace, |_, other| {
+            let is_labelled = || meta.created_by == hash::owner_label(&key.namespace, &other.key.name);
+            let is_held = other.finalizers.iter().any(|finalizer| finalizer == FINALIZER);
+            (other.uid != object.uid && other.deleting && is_held && is_labelled()).then_some(())
+        });
+        object.targets_secret(&key) && !holders.is_empty()
     }
 
     /// The namespace or, for a role that is limited to it, its default ServiceAccount.

@@ -172,6 +172,9 @@ impl Controller {
         if !self.shared.manages(object) {
             return Ok(Outcome::Done);
         }
+        if self.awaits_release(object) {
+            return Ok(Outcome::Retry);
+        }
         // Only this policy has anything to clean up. For the others, the finalizer shares a request with the
         // source versions.
         if deleting_spec(object).is_some() {

@@ -96,7 +96,7 @@ impl Controller {
     }
 
     /// Deletes a Secret that `object` controls, or releases it if it was taken over.
-    async fn dispose(
+    pub(super) async fn dispose(
         &self,
         object: &ExternalSecret,
         key: &ObjectKey,

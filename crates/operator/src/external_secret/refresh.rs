@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use coffer_model::eso::external_secret::{DEFAULT_INTERVAL, Status};
+use coffer_model::secret::Secret;
+use coffer_model::{annotations, hash};
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::SecretMap;
 use coffer_resolver::fetch::{self, FetchError, Unmatched};
@@ -10,7 +12,7 @@ use coffer_resolver::render::{TemplateSources, source_resource};
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_resolver::stores::WINDOW;
 use coffer_resolver::{Error, ErrorKind};
-use coffer_runtime::api::ApiError;
+use coffer_runtime::api::{ApiError, SECRETS};
 use coffer_runtime::events::Severity;
 use coffer_runtime::queue::Outcome;
 use coffer_types::time::Timestamp;
@@ -172,16 +174,26 @@ impl Controller {
             // The refresh reports it.
             Err(_) => return Ok(true),
         };
-        let now = sources.fingerprint();
-        // After a start, there is no fingerprint to tell of an edit that no operator saw.
-        let has_failed = object.status.ready() == "False" && !machine::says_missing(&object.status);
-        if self.remember(object, |memory| memory.sources.is_none())
-            && (has_failed
-                || object.status.refresh_time.is_some_and(|time| sources.may_have_changed(template, time)))
-        {
-            return Ok(true);
+        let now = hash::digest(&sources.digest(template));
+        if self.remember(object, |memory| memory.sources.is_none()) {
+            // After a start, only the status and the Secret tell of an edit that no operator rendered.
+            let has_failed = object.status.ready() == "False" && !machine::says_missing(&object.status);
+            if has_failed || self.rendered_sources(object, spec).await?.is_some_and(|last| last != now) {
+                return Ok(true);
+            }
         }
         Ok(self.remember(object, |memory| memory.failed || *memory.sources.get_or_insert(now) != now))
+    }
+
+    /// The digest of the template texts that the Secret records, in the form that is remembered.
+    async fn rendered_sources(&self, object: &ExternalSecret, spec: &Spec) -> Result<Option<u64>, ApiError> {
+        if spec.target.manifest.is_some() {
+            return Ok(None);
+        }
+        let secret = self.shared.api.get::<Secret>(&SECRETS, &object.target()).await?;
+        Ok(secret.and_then(|it| {
+            it.annotation(&annotations::templates(&object.key.name)).map(|it| hash::digest(&it))
+        }))
     }
 
     async fn load_sources(&self, object: &ExternalSecret, spec: &Spec) -> Result<TemplateSources, Error> {
@@ -200,7 +212,7 @@ impl Controller {
         cancelled: &CancellationToken,
     ) -> Option<End> {
         let version = object.synced_version(None);
-        let attempt = coffer_model::hash::digest(&version);
+        let attempt = hash::digest(&version);
         let edited = self
             .remember(object, |memory| memory.attempted.replace(attempt))
             .is_some_and(|last| last != attempt);
@@ -284,7 +296,8 @@ impl Controller {
             Ok(sources) => sources,
             Err(why) => return failed(Ending::TemplateFailed, format!("could not apply template: {why}")),
         };
-        self.remember(object, |memory| memory.sources = Some(sources.fingerprint()));
+        let templates = spec.followed_template().map(|template| sources.digest(template));
+        self.remember(object, |memory| memory.sources = templates.as_ref().map(hash::digest));
         let engine = &self.shared.resolver.engine;
         if let Some(kind) = &spec.target.manifest {
             let inputs = Inputs { owner: object, spec, kind, data: &data, sources: &sources, engine };
@@ -299,8 +312,12 @@ impl Controller {
             kept: run.kept(),
             revocable: run.revocable(),
         };
-        self.sync_secret(object, spec, Fetched { content, stored, is_empty, is_partial, unmatched, refresh })
-            .await
+        self.sync_secret(
+            object,
+            spec,
+            Fetched { content, stored, is_empty, is_partial, unmatched, templates, refresh },
+        )
+        .await
     }
 
     /// The status with the Ready condition of `end`. A failure is also logged and recorded as an event.

@@ -12,6 +12,7 @@ use coffer_runtime::events::Severity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
 use super::controller::Controller;
+use super::delete::Deletion;
 use super::provenance::Provenance;
 use super::{anchor, origin, takeover, target};
 use crate::cascade::Propagation;
@@ -76,6 +77,15 @@ impl Controller {
             }
             if origin::must_stay(object, &secret) {
                 return self.give_back(object, key, secret).await;
+            }
+            // The collector may be about to remove the other reference, which would leave the Secret behind.
+            if was_anchored
+                && matches!(
+                    self.dispose(object, key, secret.clone()).await?,
+                    Deletion::Done | Deletion::Absent
+                )
+            {
+                return Ok(());
             }
         }
         if was_anchored {

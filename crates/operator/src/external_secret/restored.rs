@@ -1,10 +1,11 @@
 //! Keeps an ExternalSecret from a backup from generating new values before its Secret is restored.
 
+use coffer_model::eso::Condition;
 use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{Api, ApiError, ObjectKey};
 use coffer_runtime::informer;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{DynamicObject, ListParams};
 
 use super::controller::FINALIZER;
@@ -18,21 +19,26 @@ pub(crate) async fn obstacle(
     object: &ExternalSecret,
     spec: &Spec,
 ) -> Result<Option<String>, ApiError> {
-    let may_apply = object.status.synced.is_empty()
-        && object.finalizers.iter().any(|finalizer| finalizer == FINALIZER)
+    let may_apply = object.finalizers.iter().any(|finalizer| finalizer == FINALIZER)
         && takeover::generates_once(spec)
         && spec.target.creation != CreationPolicy::Merge
         && !takeover::is_adopted(object);
     if !may_apply {
         return Ok(None);
     }
-    let managers = managed_fields(api, &object.key).await?;
+    let metadata = full_metadata(api, &object.key).await?;
+    let created = metadata.creation_timestamp.map(|time| time.0);
     let field = format!("v:{FINALIZER:?}");
-    let is_copy = managers.into_iter().any(|entry| {
-        entry.manager.as_deref() != Some(FIELD_MANAGER)
+    // Velero also restores the managers, with their times.
+    let is_copy = metadata.managed_fields.into_iter().flatten().any(|entry| {
+        (entry.manager.as_deref() != Some(FIELD_MANAGER)
+            || entry.time.is_some_and(|time| Some(time.0) < created))
             && entry.fields_v1.is_some_and(|fields| !fields.0["f:metadata"]["f:finalizers"][&field].is_null())
     });
-    Ok(is_copy.then(|| {
+    let ready = Condition::ready(&object.status.conditions).filter(|ready| ready.holds());
+    let ready_since = ready.and_then(|ready| ready.last_transition_time.parse().ok());
+    let has_synced = created <= object.status.refresh_time.max(ready_since);
+    Ok((is_copy && !has_synced).then(|| {
         format!(
             "this ExternalSecret is a copy of one that generated its values once, and secret {} is missing. Restore \
              it without metadata.ownerReferences, or annotate the ExternalSecret with {ADOPT}: \"true\" to generate \
@@ -42,12 +48,12 @@ pub(crate) async fn obstacle(
     }))
 }
 
-/// The cache has none. The operator's role may list ExternalSecrets, but not get one.
-async fn managed_fields(api: &Api, key: &ObjectKey) -> Result<Vec<ManagedFieldsEntry>, ApiError> {
+/// The cache has no `managedFields`. The operator's role may list ExternalSecrets, but not get one.
+async fn full_metadata(api: &Api, key: &ObjectKey) -> Result<ObjectMeta, ApiError> {
     let objects: kube::Api<DynamicObject> =
         informer::dynamic(api.client().clone(), &EXTERNAL_SECRETS, &key.namespace);
     let list =
         objects.list_metadata(&ListParams::default().fields(&format!("metadata.name={}", key.name))).await?;
     let found = list.items.into_iter().find(|item| item.metadata.name.as_ref() == Some(&key.name));
-    Ok(found.and_then(|item| item.metadata.managed_fields).unwrap_or_default())
+    Ok(found.map(|item| item.metadata).unwrap_or_default())
 }

@@ -1,6 +1,6 @@
 //! Reads and writes of the target Secret.
 
-use coffer_model::annotations::{HASH_ANNOTATION, key_changes};
+use coffer_model::annotations::{self, HASH_ANNOTATION, key_changes};
 use coffer_model::secret::Secret;
 use coffer_model::{Object, hash};
 use coffer_providers::contract::SecretMap;
@@ -30,6 +30,8 @@ pub(super) struct Fetched<'a> {
     /// Whether the store lacks an entry.
     pub(super) is_partial: bool,
     pub(super) unmatched: Unmatched,
+    /// The digest of the template texts, if their edits are followed.
+    pub(super) templates: Option<String>,
     pub(super) refresh: Refresh<'a>,
 }
 
@@ -146,10 +148,17 @@ impl Controller {
         create: bool,
     ) -> Result<(End, Delivery), End> {
         let key = object.target();
-        let Fetched { content, stored, is_empty, is_partial, unmatched, refresh } = fetched;
+        let Fetched { content, stored, is_empty, is_partial, unmatched, templates, refresh } = fetched;
         let fingerprint = content.as_ref().ok().map(|content| {
             hash::fingerprint(
-                &(&object.uid, object.generation, &content.labels, &content.annotations, &unmatched),
+                &(
+                    &object.uid,
+                    object.generation,
+                    &content.labels,
+                    &content.annotations,
+                    &unmatched,
+                    &templates,
+                ),
                 &content.data,
             )
         });
@@ -211,6 +220,7 @@ impl Controller {
         }
         if takes_values {
             unmatched.write(object, &mut wanted.secret);
+            record_templates(object, templates, current.as_ref(), &mut wanted.secret);
         }
         let recorded = current.as_ref().filter(|_| self.shared.settings.record_key_changes);
         if let Some(current) = recorded {
@@ -313,6 +323,20 @@ impl Controller {
                 Err(end.with(delivery_after(&error)))
             }
         }
+    }
+}
+
+/// A Secret without the record gets it with its next new value, so that a switch of operators causes no write.
+fn record_templates(
+    owner: &ExternalSecret,
+    digest: Option<String>,
+    current: Option<&Secret>,
+    wanted: &mut Secret,
+) {
+    let Some(digest) = digest else { return };
+    let name = annotations::templates(&owner.key.name);
+    if current.is_none_or(|current| current.data != wanted.data || current.annotation(&name).is_some()) {
+        wanted.metadata.annotations.get_or_insert_default().insert(name, digest);
     }
 }
 

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL, SOURCE_VERSIONS, TAKEN_OVER};
+use coffer_model::annotations::{
+    HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL, SOURCE_VERSIONS, TAKEN_OVER, TEMPLATES_PREFIX,
+};
 use coffer_resolver::fetch::UNMATCHED_PREFIX;
 use serde_json::Value as Json;
 
@@ -41,10 +43,10 @@ fn fields(object: &Json) -> BTreeMap<String, &Json> {
     for (prefix, map) in
         [("", &object["data"]), ("labels/", &metadata["labels"]), ("annotations/", &metadata["annotations"])]
     {
-        let entries =
-            map.as_object().into_iter().flatten().filter(|(key, _)| {
-                !BOOKKEEPING.contains(&key.as_str()) && !key.starts_with(UNMATCHED_PREFIX)
-            });
+        let entries = map.as_object().into_iter().flatten().filter(|(key, _)| {
+            !BOOKKEEPING.contains(&key.as_str())
+                && ![UNMATCHED_PREFIX, TEMPLATES_PREFIX].iter().any(|it| key.starts_with(it))
+        });
         fields.extend(entries.map(|(key, value)| (format!("{prefix}{key}"), value)));
     }
     let others = object.as_object().into_iter().flatten();

@@ -41,6 +41,7 @@ async fn a_password_outlasts_a_rename_in_the_foreground_while_no_operator_runs()
         world.pass_collecting(seconds(5)).await;
         assert!(world.secret("t") == before, "{creation}");
         assert_eq!((state(&world, "es").as_str(), owners(&world, "t")), (SYNCED, strings(expected)));
+        assert!(!world.api.get(SECRETS, "ns", "t").unwrap().to_string().contains("coffer.dev/taken-over"));
         world.api.delete_object(ES, "ns", "es");
         world.pass_collecting(seconds(5)).await;
         assert_eq!(world.secret("t").is_some(), creation == "Orphan");
@@ -124,17 +125,26 @@ async fn a_role_without_namespaces_makes_the_default_service_account_the_second_
 
 #[tokio::test]
 async fn a_restored_external_secret_waits_for_the_secret_with_its_password() {
-    for (manager, waits, restores) in
-        [("kubectl-create", true, true), ("velero", true, false), ("external-secrets", false, false)]
-    {
+    for (manager, waits, restores) in [
+        ("kubectl-create", true, true),
+        ("external-secrets", true, false),
+        ("external-secrets", false, false),
+    ] {
         let (lost, world) = (setting(), setting());
         lost.api.put(ES, "ns", "es", password(json!({})));
         lost.start("operator", |_| {}).await.end().await;
         let mut copy = password(json!({}));
         let finalizers = object(&lost, "es")["metadata"]["finalizers"].clone();
         let fields = json!({"f:metadata": {"f:finalizers": {format!("v:{}", finalizers[0]): {}}}});
-        copy["metadata"] =
-            json!({"finalizers": finalizers, "managedFields": [{"manager": manager, "fieldsV1": fields}]});
+        let time = object(&lost, "es")["metadata"]["creationTimestamp"].clone();
+        let entry = json!({"manager": manager, "time": time, "fieldsV1": fields});
+        copy["metadata"] = json!({"finalizers": finalizers, "managedFields": [entry]});
+        if waits {
+            world.pass(seconds(60)).await;
+        }
+        if manager == "external-secrets" && waits {
+            copy["status"] = object(&lost, "es")["status"].clone();
+        }
         world.api.put(ES, "ns", "es", copy);
         world.start("operator", |_| {}).await.end().await;
         let operator = world.start("operator", |_| {}).await;
@@ -153,6 +163,9 @@ async fn a_restored_external_secret_waits_for_the_secret_with_its_password() {
         }
         assert_eq!(state(&world, "es"), SYNCED, "{manager}");
         assert_eq!(world.secret("es") == lost.secret("es"), restores, "{manager}");
+        world.api.delete_object(SECRETS, "ns", "es");
+        world.settle().await;
+        assert!(world.secret("es").is_some(), "a later deletion asks for a new password");
         operator.end().await;
     }
 }

@@ -245,8 +245,11 @@ async fn a_restored_external_secret_keeps_its_password() {
         world.api.put(ES, "ns", "es", object.clone());
         let operator = world.start("operator", |_| {}).await;
         let before = world.secret("es");
+        let backup = world.api.get(SECRETS, "ns", "es").unwrap();
         world.api.delete_object(ES, "ns", "es");
-        world.settle().await;
+        world.pass_collecting(seconds(1)).await;
+        world.api.put(SECRETS, "ns", "es", backup);
+        world.pass_collecting(seconds(1)).await;
         world.api.put(ES, "ns", "es", object);
         world.pass_collecting(seconds(5)).await;
         assert!(world.secret("es") == before, "{template}");

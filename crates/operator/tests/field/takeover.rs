@@ -69,9 +69,12 @@ pub(crate) async fn adopt(world: &World) {
 
 /// What `kubectl delete --cascade=orphan` does.
 async fn delete_orphaning(world: &World, name: &str, target: &str) {
+    world.api.edit(SECRETS, "ns", target, |secret| {
+        if let Some(owners) = secret["metadata"]["ownerReferences"].as_array_mut() {
+            owners.retain(|owner| owner["name"] != name);
+        }
+    });
     world.api.delete_object(ES, "ns", name);
-    world.settle().await;
-    world.api.edit(SECRETS, "ns", target, |secret| secret["metadata"]["ownerReferences"] = Json::Null);
     world.settle().await;
 }
 

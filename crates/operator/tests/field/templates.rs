@@ -188,7 +188,7 @@ async fn a_template_source_that_changed_while_no_operator_ran_is_rendered_at_the
         let metadata = json!({"managedFields": [{"manager": "kubectl", "time": time}]});
         world.api.put("configmaps", "ns", name, json!({"metadata": metadata, "data": {"a": text}}));
     };
-    let random = "{{ $_ := randAlphaNum 8 }}1{{ .k }}";
+    let random = "{{ $_ := randInt 1 8 }}1{{ .k }}";
     let names = ["same", "edited", "deleted", "emptied", "random"];
     for name in names {
         put(name, if name == "random" { random } else { "1{{ .k }}" });
@@ -199,7 +199,7 @@ async fn a_template_source_that_changed_while_no_operator_ran_is_rendered_at_the
     world.start("first", |_| {}).await.end().await;
     world.pass(seconds(10)).await;
     world.remote.set("k", "new");
-    put("edited", "2{{ .k }}");
+    put("edited", "{{ $_ := randAlphaNum 8 }}2{{ .k }}");
     world.api.delete_object("configmaps", "ns", "deleted");
     world.api.edit("configmaps", "ns", "emptied", |object| object["data"] = json!({}));
     put("random", random);

@@ -11,10 +11,8 @@ use coffer_providers::budget::{self, Budget};
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{CONFIG_MAPS, ObjectKey, Resource, SECRETS};
 use coffer_types::SecretBytes;
-use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
-use crate::spec::random::{calls_random_function, mentions_random_function};
 use crate::{Error, ErrorKind, Resolver};
 
 /// The resource of the objects of `kind`.
@@ -26,8 +24,6 @@ pub fn source_resource(kind: SourceKind) -> &'static Resource {
 #[derive(Clone, Default)]
 pub struct TemplateSources {
     data: BTreeMap<(SourceKind, String), Arc<SecretMap>>,
-    /// The latest write that the API server recorded for one of them.
-    written: Option<Timestamp>,
 }
 
 impl TemplateSources {
@@ -75,28 +71,17 @@ impl TemplateSources {
         data.get(key).map(SecretBytes::expose).ok_or_else(missing)
     }
 
-    /// Changes when the data of a source does.
-    pub fn fingerprint(&self) -> u64 {
-        self.data.values().fold(1, |before, data| hash::fingerprint(&before, data.as_ref()))
-    }
-
-    /// Whether `template`, last rendered at `time`, has lost a text since or may have another one. A later write may
-    /// have changed only a label, which is no reason to replace a random value.
-    pub fn may_have_changed(&self, template: &Template, time: Timestamp) -> bool {
+    /// A hash of the texts that `template` reads. A text that is missing differs from an empty one.
+    pub fn digest(&self, template: &Template) -> String {
         let references = template.template_from.iter().flat_map(TemplateFrom::references);
         let texts = references.flat_map(|(kind, source)| {
             source.items.iter().map(move |item| self.text(kind, &source.name, &item.key))
         });
-        let Ok(texts) = texts.collect::<Result<Vec<_>, _>>() else { return true };
-        Some(time) < self.written
-            && !calls_random_function(template, None)
-            && !texts.into_iter().any(mentions_random_function)
+        let present = texts
+            .enumerate()
+            .filter_map(|(index, text)| Some((index.to_string(), text.ok()?.to_vec().into())));
+        hash::data_hash(&present.collect())
     }
-}
-
-fn last_write(metadata: &Json) -> Option<Timestamp> {
-    let updates = metadata["managedFields"].as_array().into_iter().flatten().map(|entry| &entry["time"]);
-    updates.chain([&metadata["creationTimestamp"]]).filter_map(|time| time.as_str()?.parse().ok()).max()
 }
 
 impl Resolver {
@@ -113,7 +98,6 @@ impl Resolver {
             let failed =
                 |error| Error::caused_by(ErrorKind::Api, "error fetching templateFrom data: ", error);
             let Some(object) = found.map_err(failed)? else { continue };
-            sources.written = sources.written.max(last_write(&object["metadata"]));
             let size =
                 sources.insert(kind, name, &object).map_err(|why| Error::new(ErrorKind::Template, why))?;
             drop(object);

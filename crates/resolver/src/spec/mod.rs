@@ -1,7 +1,7 @@
 //! An ExternalSecret whose spec is checked once, when it is read from the API.
 
 mod parse;
-pub(crate) mod random;
+mod random;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

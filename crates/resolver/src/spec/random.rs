@@ -27,6 +27,6 @@ pub(crate) fn calls_random_function(template: &Template, engine: Option<&Engine>
     })
 }
 
-pub(crate) fn mentions_random_function(text: &[u8]) -> bool {
+fn mentions_random_function(text: &[u8]) -> bool {
     PREFIXES.iter().any(|prefix| text.windows(prefix.len()).any(|window| window == prefix.as_bytes()))
 }

@@ -53,6 +53,10 @@ fn eso_and_coffer_take_turns_without_changing_a_secret() {
         }
         let label = format!("turn-{}-{operator:?}", index + 1);
         let snapshot = turn(&cluster, operator, &label, &teams);
+        if index == 6 {
+            // A later ESO adds its finalizer again, with an update that spells the spec in its own way.
+            previous.facts.retain(|id, _| !(id.starts_with("SecretStore ") && id.ends_with(" generation")));
+        }
         report(changes(&label, &previous.facts, &snapshot.facts));
         if index == 1 {
             let (by_eso, by_coffer) = (previous.of_team(&teams[0]), snapshot.of_team(&teams[team_count - 1]));

@@ -95,7 +95,8 @@ impl Snapshot {
         // Only Coffer records the refresh that generated a value.
         if let Some(annotations) = secret.pointer_mut("/metadata/annotations").and_then(Json::as_object_mut) {
             annotations.retain(|key, _| !key.starts_with("coffer.dev/provenance-"));
-            // The same holds for a takeover.
+            // The same holds for the texts of a template, and for a takeover.
+            annotations.retain(|key, _| !key.starts_with("coffer.dev/templates-"));
             annotations.remove("coffer.dev/taken-over");
         }
         // Only ESO copies the source's manifest, and it does so at its next push.
@@ -105,7 +106,8 @@ impl Snapshot {
         }
         // ESO removes those records at its first refresh of a Secret that Coffer generated or took over.
         // Coffer adds the second owner to one that ESO generated once.
-        if id.ends_with("/several-sources") || id.ends_with("/merge") || id.contains("/generated") {
+        if ["/several-sources", "/merge", "/generated", "/template-from"].iter().any(|name| id.contains(name))
+        {
             secret["metadata"]["resourceVersion"].take();
         }
         // Only Coffer makes the namespace a second owner.

@@ -5,8 +5,9 @@ use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey, Preconditions, Resour
 use coffer_runtime::events::Severity;
 
 use super::child::Child;
+use super::controller::Parent;
 use super::succession::living_parents;
-use super::{CLUSTER_EXTERNAL_SECRET, CLUSTER_PUSH_SECRET, Kind};
+use super::{CLUSTER_EXTERNAL_SECRET, CLUSTER_PUSH_SECRET};
 use crate::object::Meta;
 use crate::shared::Shared;
 
@@ -27,18 +28,27 @@ pub(crate) async fn make_way(
     } else {
         (&CLUSTER_PUSH_SECRET, shared.settings.cluster_push_secrets)
     };
-    let Some(parent) = (if enabled { waiting_parent(shared, kind, key).await? } else { None }) else {
+    if !enabled {
         return Ok(false);
-    };
+    }
     let api = &shared.api;
+    let parents = match living_parents(api, kind).await {
+        // Without the CRD or the permission, no parent gets a child.
+        Err(error) if error.is_not_found() || error.code == 403 => return Ok(false),
+        parents => parents?,
+    };
+    let Some(parent) = waiting_parent(shared, &parents, key).await? else { return Ok(false) };
     let read = async || {
         let object = shared.look_up(resource, key).await?.map(Object::into_json).unwrap_or_default();
         Ok::<_, ApiError>(Meta::of(&object).filter(|meta| meta.uid == uid).map(|meta| (meta, object)))
     };
     let Some((meta, object)) = read().await? else { return Ok(true) };
     let reference = meta.reference(resource);
-    // Deleting a parent's own child asks for new values.
-    if Child::parse(kind, meta, &object).is_some() {
+    // Deleting a living parent's own child asks for new values.
+    let owners = object["metadata"]["ownerReferences"].as_array().cloned().unwrap_or_default();
+    let owns = |parent: &&Parent| owners.iter().any(|owner| owner["uid"] == parent.meta.uid);
+    let child = Child::parse(kind, meta, &object);
+    if child.is_some_and(|child| parents.iter().filter(owns).any(|parent| parent.meta.name == child.parent)) {
         return Ok(false);
     }
     api.delete_orphaning(resource, key, Preconditions { uid, resource_version: "" }).await?;
@@ -56,12 +66,12 @@ pub(crate) async fn make_way(
 }
 
 /// The name of a living parent that wants a child at `key`.
-async fn waiting_parent(shared: &Shared, kind: &Kind, key: &ObjectKey) -> Result<Option<String>, ApiError> {
-    let mut parents = match living_parents(&shared.api, kind).await {
-        // Without the CRD or the permission, no parent gets a child.
-        Err(error) if error.is_not_found() || error.code == 403 => return Ok(None),
-        parents => parents?,
-    };
+async fn waiting_parent(
+    shared: &Shared,
+    parents: &[Parent],
+    key: &ObjectKey,
+) -> Result<Option<String>, ApiError> {
+    let mut parents = Vec::from_iter(parents);
     parents.retain(|it| it.spec.as_ref().is_ok_and(|(spec, _)| spec.child_name(&it.meta) == key.name));
     if parents.is_empty() {
         return Ok(None);
@@ -73,5 +83,5 @@ async fn waiting_parent(shared: &Shared, kind: &Kind, key: &ObjectKey) -> Result
     };
     let waiting =
         parents.into_iter().find(|it| it.spec.as_ref().is_ok_and(|(spec, _)| spec.selects(&namespace)));
-    Ok(waiting.map(|parent| parent.meta.name))
+    Ok(waiting.map(|parent| parent.meta.name.clone()))
 }

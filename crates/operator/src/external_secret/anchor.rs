@@ -7,7 +7,7 @@ use coffer_model::Object;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_resolver::EXTERNAL_SECRETS;
-use coffer_resolver::spec::ExternalSecret;
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
 use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey, SECRETS, SERVICE_ACCOUNTS};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde::de::IgnoredAny;
@@ -32,7 +32,8 @@ impl Controller {
         }
         let Some(object) = self.alive(object) else { return Ok(()) };
         let is_needed = is_controlled
-            && (takeover::has_only_copy(&object, Some(&secret)) || origin::must_stay(&object, &secret));
+            && (takeover::has_generated_values(&object, Some(&secret))
+                || origin::must_stay(&object, &secret));
         if remove(&mut secret.metadata) == is_needed {
             return Ok(());
         }
@@ -97,11 +98,13 @@ pub(super) fn may_be_wrong(owner: &ExternalSecret, key: &ObjectKey, meta: &Secre
     if owner.spec.is_err() || !owner.targets_secret(key) {
         return false;
     }
-    if meta.controller != owner.uid {
+    let is_owner = owner.spec.as_deref().is_ok_and(|spec| spec.target.creation == CreationPolicy::Owner);
+    if meta.controller != owner.uid || !is_owner {
         let label = || hash::owner_label(&owner.key.namespace, &owner.key.name);
         return meta.anchored && meta.controller.is_empty() && meta.created_by == label();
     }
-    meta.anchored != (takeover::has_only_copy(owner, None) || meta.taken_over && !takeover::is_adopted(owner))
+    meta.anchored
+        != (takeover::has_generated_values(owner, None) || meta.taken_over && !takeover::is_adopted(owner))
 }
 
 /// Returns whether there was an anchor.

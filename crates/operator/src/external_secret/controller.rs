@@ -268,10 +268,8 @@ impl Controller {
         // `kubectl delete --cascade=orphan` asks for the target to stay.
         let orphans = Propagation::shown(&object.finalizers) == Some(Propagation::Orphan);
         // Any other Secret is simply written again by a parent's child.
-        let is_irreplaceable = takeover::has_only_copy(object, None)
-            || object.spec.as_deref().is_ok_and(|spec| spec.has_generators() || spec.renders_random);
         if !orphans
-            && is_irreplaceable
+            && takeover::has_generated_values(object, None)
             && cluster::make_way(&self.shared, &EXTERNAL_SECRETS, &object.key, &object.uid, FINALIZER).await?
         {
             return Ok(Outcome::Done);

@@ -220,6 +220,10 @@ impl Controller {
             // Somebody changed it and expects what is there now.
             Why::Changed => Duration::ZERO,
             Why::NeverSynced | Why::Drifted if edited => Duration::ZERO,
+            // No later refresh would correct a value from before a rotation. Retries share their failures.
+            Why::NeverSynced | Why::Drifted if !spec.is_periodic() && object.status.ready() != "False" => {
+                Duration::ZERO
+            }
             Why::Due => WINDOW.min(spec.interval / 2),
             Why::NeverSynced | Why::Drifted => WINDOW,
         };

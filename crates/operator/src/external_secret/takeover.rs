@@ -411,6 +411,12 @@ pub(crate) fn has_only_copy(owner: &ExternalSecret, secret: Option<&Secret>) -> 
         && (generates_once(spec) || values_last(spec) && record.is_some_and(|record| record.is_generated()))
 }
 
+/// Like [`has_only_copy`], but also for values that a refresh will replace some day.
+pub(super) fn has_generated_values(owner: &ExternalSecret, secret: Option<&Secret>) -> bool {
+    has_only_copy(owner, secret)
+        || owner.spec.as_deref().is_ok_and(|spec| spec.has_generators() || spec.renders_random)
+}
+
 /// Whether the result of [`has_only_copy`] depends on the Secret.
 pub(crate) fn only_copy_depends_on_secret(owner: &ExternalSecret) -> bool {
     owner.spec.as_deref().is_ok_and(|spec| {

@@ -96,10 +96,10 @@ impl Controller {
                 )
             }
             Step::Leave(ending) => ending.into(),
-            Step::Delete if has_earlier() => failed(
-                Ending::DeletionRefused,
-                "the store returned no values for the renamed target, so the earlier secret stays",
-            ),
+            Step::Delete if has_earlier() => {
+                let why = "the store returned no values for the renamed target, so the earlier secret stays";
+                failed(Ending::DeletionRefused, why).saying(format!(": {why}"))
+            }
             Step::Delete => self.delete_target(object, &key).await,
             Step::Write { create, sweep } => {
                 let (end, delivery) = match self.write(object, spec, fetched, version, create).await {

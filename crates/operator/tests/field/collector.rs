@@ -101,11 +101,11 @@ async fn only_a_controlled_secret_that_cannot_be_written_again_has_a_second_owne
     world.api.put(ES, "ns", "es", reading(json!({})));
     let operator = world.start("operator", |_| {}).await;
     let counts = || ["stored", "rotating", "edited", "detached", "es"].map(|name| owners(&world, name).len());
-    assert_eq!(counts(), [1, 1, 2, 2, 2]);
-    world.api.edit(ES, "ns", "edited", |es| es["spec"]["refreshPolicy"] = "Periodic".into());
+    assert_eq!(counts(), [1, 2, 2, 2, 2]);
+    world.api.edit(ES, "ns", "edited", |es| es["spec"] = reading(json!({}))["spec"].take());
     disown(&world, "detached", "detached");
     adopt(&world).await;
-    assert_eq!(counts(), [1, 1, 1, 0, 1]);
+    assert_eq!(counts(), [1, 2, 1, 0, 1]);
     operator.end().await;
 }
 

@@ -798,3 +798,20 @@ async fn a_child_passes_on_when_its_namespace_moves_to_another_parent() {
         assert_eq!(family.child("app")["metadata"]["ownerReferences"][0]["name"], "next");
     }
 }
+
+#[tokio::test]
+async fn a_password_outlasts_a_child_that_the_collector_deleted_before_the_new_parent_was_seen() {
+    let mut family = Family::new(PULL, &generated("Password", "t", "0s")["spec"]);
+    let api = family.test.world.api.clone();
+    api.put("passwords", "ns", "t", json!({"spec": {"length": 24}}));
+    family.restart().await;
+    let before = family.test.world.secret("app");
+    family.operator.take().unwrap().1.abort();
+    family.apply_successor("next");
+    api.delete_object(PULL.parents, "", "app");
+    api.delete_object(ES, "ns", "app");
+    family.restart().await;
+    family.test.world.pass_collecting(seconds(600)).await;
+    assert!(before.is_some() && family.test.world.secret("app") == before);
+    assert_eq!(family.owners(), "next*");
+}

@@ -316,3 +316,16 @@ async fn o29_a_namespace_with_200_failing_ones_and_a_hung_remote_goes_at_once() 
     assert_eq!(world.secret("held"), None);
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_value_that_is_read_only_once_is_not_older_than_its_external_secret() {
+    let world = crate::takeover::setting();
+    let operator = world.start("operator", |_| {}).await;
+    for name in ["first", "second"] {
+        world.remote.set("k", name);
+        world.api.put(ES, "ns", name, external_secret("s", "0s", &["k=k"]));
+        world.pass(seconds(1)).await;
+        assert_eq!(shown(world.secret(name)), format!("k={name}"));
+    }
+    operator.end().await;
+}

@@ -166,6 +166,8 @@ pub(crate) fn view(config: &OperatorConfig, options: &Options, api: Api, calls: 
         concurrent_total: options.concurrent_total,
         store_requeue_interval: config.store_requeue_interval,
         cluster_stores: config.enable_cluster_store_reconciler && config.namespace.is_empty(),
+        namespace_hides_cluster_stores: config.enable_cluster_store_reconciler
+            && !config.namespace.is_empty(),
         secret_stores: config.enable_secret_store_reconciler,
         push_secrets: options.push_secrets,
         cluster_push_secrets: options.cluster_push_secrets,

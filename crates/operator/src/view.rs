@@ -30,6 +30,8 @@ pub(crate) struct Settings {
     pub(crate) concurrent_total: usize,
     pub(crate) store_requeue_interval: Duration,
     pub(crate) cluster_stores: bool,
+    /// Whether only `--namespace` turns them off.
+    pub(crate) namespace_hides_cluster_stores: bool,
     pub(crate) secret_stores: bool,
     pub(crate) push_secrets: bool,
     pub(crate) cluster_push_secrets: bool,

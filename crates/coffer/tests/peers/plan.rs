@@ -48,6 +48,16 @@ fn the_guides_examples_sync_and_the_plan_reports_a_rotation_by_key_name() {
         let warning = format!("Warning: the namespace \"{namespace}\" does not exist.\n");
         assert_eq!(plan.stderr.contains(&warning), !exists, "{}", plan.stderr);
     }
+
+    let cluster_wide = blocks(GUIDE, "yaml\n")
+        .next()
+        .expect("a manifest")
+        .replace("kind: SecretStore", "kind: ClusterSecretStore");
+    kubectl.apply(&cluster_wide.replace("Ref: {name: demo}", "Ref: {name: demo, kind: ClusterSecretStore}"));
+    let ignores =
+        |arguments: [&str; 3]| coffer.ask(&arguments).stdout.contains("this operator would ignore it");
+    assert!(ignores(["operator", "--namespace=default", "plan"]));
+    assert!(!ignores(["operator", "plan", "--namespace=default"]));
 }
 
 #[test]

@@ -28,8 +28,7 @@ use crate::external_secret::{delete, generic, origin, restored, target};
 use crate::generator::{self, Unresolved};
 use crate::view::View;
 
-const NOT_MANAGED: &str =
-    "this operator would ignore it; see --controller-class and --enable-cluster-store-reconciler";
+const NOT_MANAGED: &str = "this operator would ignore it; see --controller-class, --namespace and --enable-cluster-store-reconciler";
 
 #[derive(Clone)]
 struct Finding {

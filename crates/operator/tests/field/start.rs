@@ -114,3 +114,18 @@ async fn a_restart_exports_the_conditions_of_objects_that_are_not_due_or_wait_fo
     assert_eq!([holding("True"), holding("False")], [101, 1]);
     operator.end().await;
 }
+
+#[tokio::test]
+async fn an_operator_for_one_namespace_says_that_it_ignores_cluster_stores() {
+    for is_enabled in [true, false] {
+        let world = World::new();
+        let store = json!({"name": "s", "kind": "ClusterSecretStore"});
+        world.api.put(ES, "ns", "es", with(external_secret("s", "1h", &["k=k"]), "secretStoreRef", store));
+        let operator = world.start("operator", |config| {
+            (config.namespace, config.enable_cluster_store_reconciler) = ("ns".to_owned(), is_enabled);
+        });
+        let operator = operator.await;
+        assert_eq!(world.events("es").contains("uses no ClusterSecretStore"), is_enabled);
+        operator.end().await;
+    }
+}

@@ -13,10 +13,17 @@ use crate::exit::{Exit, Failure};
 use crate::print::{columns, document};
 use crate::{put, say};
 
+/// Whether `--namespace` is one of the operator's flags. The parser does not keep the position of a global flag.
+fn is_operator_limited() -> bool {
+    let mut flags = std::env::args_os().take_while(|argument| argument != "plan");
+    flags.any(|argument| argument.to_string_lossy().split('=').next() == Some("--namespace"))
+}
+
 pub(super) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failure> {
     let server = client::connect(global).await?;
     let api = Api::new(server.client.clone());
-    let (config, options) = super::settings(global, flags, server.client);
+    let (mut config, options) = super::settings(global, flags, server.client);
+    config.enable_cluster_store_reconciler &= !is_operator_limited();
     let namespace = ObjectKey::new("", &config.namespace);
     let report = plan::run(config, options).await.map_err(|error| {
         Failure::unreachable(format!("{}: {error}", server.url)).next(match error.code {

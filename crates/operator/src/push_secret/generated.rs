@@ -208,7 +208,7 @@ impl Outlook {
                 one.address, other.address
             )),
             (Some((kept, written)), _) => Err(format!(
-                "a new value at {} would not match the one at {}; undo the edit, copy the value by hand under \
+                "a new value at {} would not match the one at {}; undo the edit or the deletion, copy the value by hand under \
                  updatePolicy IfNotExists, or replace all values with Replace and a new force-sync annotation",
                 written.address, kept.address
             )),

@@ -46,8 +46,6 @@ pub(crate) const PUSH_SECRETS: Resource =
 
 /// Upstream's message of success under IfNotExists.
 const SYNCED_IF_NOT_EXISTS: &str = "PushSecret synced successfully. Existing secrets in providers unchanged.";
-const UNPUSHED_SOURCE: &str = "could not get source secret: it does not exist, and this object never \
-    pushed its spec in full, so nothing is deleted; correct spec.selector, or delete the PushSecret to remove its values";
 
 /// How far the clock of an earlier operator may have been behind the API server's.
 const CLOCK_SKEW: Duration = Duration::from_secs(5);
@@ -168,11 +166,22 @@ impl PushSecret {
             && self.ledger.records().all(|record| record.location.is_some())
     }
 
-    /// Whether this object has pushed its current spec. Otherwise an absent source may be a mistyped name, or
-    /// may come later in a restore that brought the status back.
-    fn has_pushed_source(&self) -> bool {
-        self.status.synced_resource_version.starts_with(&format!("{}-", self.meta.generation))
-            && self.created <= self.pushed()
+    /// Fails if an absent source must not delete the values. Unless this object has pushed its current spec, the
+    /// source may be a mistyped name, or may come later in a restore that brought the status back.
+    fn follows_deleted_source(&self, spec: &Spec) -> Result<(), String> {
+        let has_pushed =
+            self.status.synced_resource_version.starts_with(&format!("{}-", self.meta.generation))
+                && self.created <= self.pushed();
+        let (cause, remedy) = match has_pushed {
+            false => ("this object never pushed its spec in full", "correct spec.selector"),
+            // The deletion would come at any later time, with an unrelated edit.
+            true if interval(spec) == Ok(Duration::ZERO) => ("refreshInterval is 0", "restore it"),
+            true => return Ok(()),
+        };
+        Err(format!(
+            "could not get source secret: it does not exist, and {cause}, so nothing is deleted; {remedy}, or delete \
+             the PushSecret to remove its values"
+        ))
     }
 
     pub(crate) fn uses_cluster_stores(&self) -> bool {

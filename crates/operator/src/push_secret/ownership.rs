@@ -200,7 +200,7 @@ pub(super) enum Reason {
         "its remote secret has changed, so it may have been replaced; delete it by hand if nothing needs it"
     )]
     MayBeReplaced,
-    #[error("it may be the only copy, because the remaining address of its key had a value already")]
+    #[error("it may be the only copy, because the remaining address of its key can have another value")]
     OnlyCopy,
     #[error("its source Secret is no longer selected, or has not been restored")]
     Deselected,

@@ -19,7 +19,7 @@ use super::review::{self, Review, Verdict};
 use super::source::{self, Peeked};
 use super::survey::Survey;
 use super::sync::{Item, colliding_sources};
-use super::{PushSecret, UNPUSHED_SOURCE, blocked, conflict, guards, interval, remedy, unverifiable};
+use super::{PushSecret, blocked, conflict, guards, interval, remedy, unverifiable};
 use crate::generator;
 use crate::plan::{Action, Effect, PushEntry};
 use crate::view::View;
@@ -91,9 +91,7 @@ impl Rehearsal<'_> {
             }
             Peeked::Generated => (vec![SourceSecret::default()], true),
             Peeked::Absent if object.deletes() && !object.ledger.is_empty() => {
-                if !object.has_pushed_source() {
-                    return Err(UNPUSHED_SOURCE.to_owned());
-                }
+                object.follows_deleted_source(spec)?;
                 let stale = self.survey.retire_except(&self.wanted);
                 self.retract(&stale, &[]).await;
                 return Ok(());

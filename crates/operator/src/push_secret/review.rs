@@ -230,14 +230,17 @@ fn reason_to_hold(survey: &Survey<'_>, record: &Record) -> Option<Reason> {
     may_be_only_copy(survey, record).then_some(Reason::OnlyCopy).or(deselected)
 }
 
-/// Whether `record` was written once, and its entry has moved to an address that had another value.
+/// Whether `record` was written once, and its entry has moved to an address that had another value or got a later one.
 pub(super) fn may_be_only_copy(survey: &Survey<'_>, record: &Record) -> bool {
-    let is_occupied = |other: &Record| {
+    let read =
+        |record: &Record| record.input.as_ref().map(|input| (input.secret.clone(), input.version.clone()));
+    let has_other_value = |other: &Record| {
         !other.stale
-            && other.standing == Standing::Skipped
             && other.entry.route.secret_key == record.entry.route.secret_key
+            && (other.standing == Standing::Skipped
+                || read(record).zip(read(other)).is_some_and(|(old, new)| old.0 == new.0 && old.1 != new.1))
     };
-    survey.object.seeds() && survey.records().any(is_occupied)
+    survey.object.seeds() && survey.records().any(has_other_value)
 }
 
 /// The sources of a PushSecret that is being deleted, as far as the verdicts on `stale` depend on them.

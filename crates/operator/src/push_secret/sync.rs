@@ -22,7 +22,7 @@ use super::locks::Claimant;
 use super::ownership::{Rules, Standing, Step, differs};
 use super::remote::{Remote, STOPPING};
 use super::survey::Survey;
-use super::{PUSH_SECRETS, PushSecret, UNPUSHED_SOURCE, blocked, conflict, seed, source, unverifiable};
+use super::{PUSH_SECRETS, PushSecret, blocked, conflict, guards, seed, source, unverifiable};
 use crate::generator::Run;
 use crate::generator_state::Holder;
 
@@ -143,7 +143,7 @@ impl<'a> Attempt<'a> {
                 secrets
             }
             Ok(source::Found::OtherClass) => return Ok(Finished::Skipped),
-            Ok(source::Found::Absent) => return self.source_absent().await,
+            Ok(source::Found::Absent) => return self.source_absent(spec).await,
             Err(error) => return Err(self.source_failed(&error)),
         };
         controller.followed.read(&meta.key(), secrets.iter().map(|secret| secret.name.clone()).collect());
@@ -326,6 +326,8 @@ impl<'a> Attempt<'a> {
         self.admit(&record)?;
         write.check_key()?;
         let _guard = self.controller.locks.acquire(remote.lock_name(location)).await;
+        let had_value =
+            self.survey.object.ledger.best(location).is_some_and(|it| Standing::Legacy <= it.standing);
         let known = seed::claim(&mut self.survey, remote, (source, write), location).await?;
         record.identity = known.as_ref().and_then(|known| known.identity.clone());
         record.replica = known.as_ref().is_some_and(|known| known.replica);
@@ -334,8 +336,12 @@ impl<'a> Attempt<'a> {
         let unchanged = self.survey.object.origin.clone().map(|origin| origin.continuing(earlier));
         let prior = known.as_ref().map(|known| known.standing);
         let (controller, object) = (self.controller, self.survey.object);
+        // A Kubernetes Secret has no history, so its deletion would also destroy the keys that others have added.
+        let is_whole_secret =
+            location.address.part.is_empty() && guards::may_be_kubernetes_secret(self.survey.view, location);
         // Until its version is read, nothing shows that a seeded value is still ours.
-        let unread = (object.writes_once() && remote.has_versions(&write.entry).await?).then(String::new);
+        let unread = ((object.writes_once() || is_whole_secret) && remote.has_versions(&write.entry).await?)
+            .then(String::new);
         let mut is_equal = false;
         let step = match rules.without_reading(prior).filter(|_| !write.is_empty()) {
             Some(step) => step,
@@ -411,6 +417,11 @@ impl<'a> Attempt<'a> {
         let (location, identity) =
             (Some(delivered?), remote.identity(&write.entry).await.unwrap_or_default());
         let receipt = Record { location, standing, input: Some(input), version, identity, ..record };
+        if had_value && object.origin.is_some() && rules.leaves_values() {
+            let message =
+                format!("{} was deleted, and now has a newly generated value", item.location.address);
+            controller.event(&object.meta, Severity::Warning, "Regenerated", &message);
+        }
         self.seeded.extend((is_watched || receipt.version.is_some()).then(|| receipt.clone()));
         self.wanted.insert(receipt.key());
         self.survey.ledger.put(receipt);
@@ -446,7 +457,7 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
-    async fn source_absent(&mut self) -> Result<Finished, String> {
+    async fn source_absent(&mut self, spec: &Spec) -> Result<Finished, String> {
         let object = self.survey.object;
         let reported = object.status.conditions.iter().any(|condition| condition.reason == SOURCE_DELETED);
         if !object.deletes() || object.ledger.is_empty() && !reported {
@@ -455,9 +466,7 @@ impl<'a> Attempt<'a> {
         if object.ledger.is_empty() {
             return Ok(Finished::Skipped);
         }
-        if !object.has_pushed_source() {
-            return Err(UNPUSHED_SOURCE.to_owned());
-        }
+        object.follows_deleted_source(spec)?;
         self.survey.locate_legacy().await;
         let stale = self.survey.retire_except(&self.wanted);
         let cleared = self.retract(&stale, &[]).await;

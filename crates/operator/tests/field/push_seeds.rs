@@ -209,3 +209,60 @@ async fn a_release_that_fails_once_causes_no_push() {
     assert_eq!(test.world.api.get(STORES, "ns", "s"), None);
     assert_eq!(test.backends.shown(), "main/k=1 next/taken=copied");
 }
+
+#[tokio::test]
+async fn a_moved_entry_leaves_a_value_that_its_source_no_longer_has() {
+    for (source, expected) in [("1", "main/new=1"), ("later", "main/k=1 main/new=later")] {
+        let test = Pushing::new();
+        test.start().await;
+        test.apply("p", with(push_secret(&["a>k"]), "updatePolicy", json!("IfNotExists"))).await;
+        test.source(source);
+        test.world.pass(seconds(60)).await;
+        test.edit("p", "data", entries(&["a>new"])).await;
+        assert_eq!(test.backends.shown(), expected);
+        assert_eq!(test.finalize("p").await, "");
+    }
+}
+
+#[tokio::test]
+async fn a_value_that_is_pushed_once_outlasts_its_source() {
+    let test = Pushing::new();
+    test.start().await;
+    test.apply("p", with(push_secret(&["a>k"]), "refreshInterval", json!("0s"))).await;
+    test.world.api.delete_object("secrets", "ns", "source");
+    test.world.api.edit("pushsecrets", "ns", "p", |object| object["metadata"]["labels"] = json!({"a": "b"}));
+    test.world.pass(seconds(60)).await;
+    assert_eq!(test.backends.shown(), "main/k=1");
+    test.expect_message("p", "nothing is deleted");
+    assert_eq!(test.finalize("p").await, "");
+}
+
+#[tokio::test]
+async fn a_whole_kubernetes_secret_stays_if_someone_has_added_a_key() {
+    for (adds, expected) in [(false, ""), (true, "main/k#a=1 main/k#b=2 main/k#theirs=x")] {
+        let test = Pushing::new();
+        let store = json!({"spec": {"provider": {"cluster": {"versions": "newest"}}}});
+        test.world.api.put("secretstores", "ns", "s", store);
+        test.start().await;
+        test.apply("p", push_secret(&[">k"])).await;
+        if adds {
+            test.backends.set("main/k", "theirs", "x");
+        }
+        assert_eq!(test.finalize("p").await, expected);
+    }
+}
+
+#[tokio::test]
+async fn replacing_a_generated_value_that_was_deleted_gives_a_warning() {
+    let test = Pushing::new();
+    test.world.api.put("passwords", "ns", "g", json!({"spec": {"length": 24}}));
+    test.start().await;
+    let generator = json!({"generatorRef": {"kind": "Password", "name": "g"}});
+    let object = with(push_secret(&["password>k"]), "selector", generator);
+    test.apply("p", with(object, "updatePolicy", json!("IfNotExists"))).await;
+    test.world.pass(seconds(3600)).await;
+    assert!(!test.world.events("p").contains("was deleted"));
+    test.backends.objects.lock().clear();
+    test.world.pass(seconds(3600)).await;
+    test.expect_event("p", "was deleted, and now has a newly generated value");
+}

@@ -38,6 +38,8 @@ const GRACE: (Duration, Duration) = (Duration::from_secs(15), Duration::from_sec
 pub struct Comparison {
     /// The Secret's keys that a sync would change or remove.
     pub differing: BTreeSet<String>,
+    /// Those of them that it would remove.
+    pub removed: BTreeSet<String>,
     /// The number of keys that a sync would add. A template can render their names from values.
     pub added: usize,
     /// The keys whose value may depend on randomness, the time or a generator.
@@ -167,6 +169,7 @@ async fn compare(
         let own = managed::own_keys(object, spec, secret);
         found.differing.extend(own.into_iter().filter(|key| !wanted.contains_key(key)));
     }
+    found.removed = found.differing.iter().filter(|key| !wanted.contains_key(*key)).cloned().collect();
     Ok(found)
 }
 

@@ -251,10 +251,13 @@ fn apply(source: &mut Source, comparison: &Comparison) {
             source.entries.iter().filter(|it| it.gone).map(|it| it.remote.as_str()).collect();
         (Verdict::Stale, format!("the store does not have {}", gone.join(", ")))
     } else if !source.differing_keys.is_empty() {
-        (
-            Verdict::Stale,
-            format!("the Secret differs from the store in {}", text::keys(&source.differing_keys)),
-        )
+        let mut evidence =
+            format!("the Secret differs from the store in {}", text::keys(&source.differing_keys));
+        if !comparison.removed.is_empty() {
+            let removed = text::keys(&Vec::from_iter(comparison.removed.iter().cloned()));
+            evidence += &format!(", and a refresh can remove {removed}, which the store does not provide");
+        }
+        (Verdict::Stale, evidence)
     } else if 0 < comparison.added {
         (Verdict::Stale, format!("the Secret lacks {} of the store", text::count(comparison.added, "key")))
     } else if !incomparable.is_empty() {

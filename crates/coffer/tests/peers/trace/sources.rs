@@ -95,6 +95,8 @@ pub(super) fn a_stopped_operator_and_other_owners_are_reported(ns: &Namespace<'_
     );
     ns.rotate("db");
     ns.expect("trace db", 1, &["the Secret was edited after ExternalSecret/db wrote it"]);
+    ns.kubectl(r#"patch secret db -p {"stringData":{"mine":"x"}}"#);
+    ns.expect("trace db", 1, &["a refresh can remove key mine,"]);
     fake(ns, NEW);
     ns.expect("trace generated", 1, &["to refresh now, which also replaces its generated values: kubectl"]);
     ns.status("es/generated", json!({"refreshTime": "2020-01-01T00:00:00Z"}));
@@ -112,7 +114,7 @@ pub(super) fn a_stopped_operator_and_other_owners_are_reported(ns: &Namespace<'_
     sync(ns, &[merged]);
     drop(operator);
     ns.rotate("merged");
-    ns.expect("trace --all", 1, &["merged into it; its values were not checked"]);
+    ns.expect("trace --all", 0, &["merged into it; its values were not checked"]);
     ns.expect("trace merged", 1, &["ExternalSecret/merged never refreshes its Secret: "]);
     ns.kubectl(r#"patch secret merged -p {"data":{"b":null}}"#);
     ns.expect("trace --all", 1, &["ExternalSecret/merged wrote other data"]);

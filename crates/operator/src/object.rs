@@ -1,10 +1,13 @@
 //! Metadata, finalizers and patches of API objects.
 
+use std::time::Duration;
+
 use coffer_model::{Labels, Object};
 use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource};
 use coffer_runtime::events::Reference;
 use coffer_runtime::informer::{Change, Informer, Kept};
 use coffer_runtime::queue::Outcome;
+use coffer_types::time::Timestamp;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
@@ -15,6 +18,14 @@ use crate::wire::Detail;
 
 /// With the value "true", this annotation lets an object overwrite what it did not write.
 pub(crate) const ADOPT: &str = "coffer.dev/adopt";
+
+/// How far the clock of an operator may have been behind the API server's.
+const CLOCK_SKEW: Duration = Duration::from_secs(5);
+
+/// Whether a `time` in the status of an object is from before that object was `created`.
+pub(crate) fn is_from_backup(time: Timestamp, created: Option<Timestamp>) -> bool {
+    time.checked_add(CLOCK_SKEW).is_ok_and(|latest| Some(latest) < created)
+}
 
 /// The metadata fields that controllers use.
 #[derive(Clone, Default, Deserialize)]

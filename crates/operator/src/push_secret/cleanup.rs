@@ -77,18 +77,18 @@ impl Attempt<'_> {
         let is_deleting = |store: &str| {
             survey.view.store(&survey.key_of(store)).is_some_and(|it| it.deleting && survey.view.is_ours(&it))
         };
-        let reason = |record: &Record| match review::may_be_only_copy(survey, record) {
-            true => Some(Reason::OnlyCopy),
-            false => survey.object.selects_by_label().then_some(Reason::Deselected),
+        let reason = match survey.object {
+            object if object.seeds() => Reason::OnlyCopy,
+            object if object.selects_by_label() => Reason::Deselected,
+            _ => return Ok(()),
         };
         let stale = survey.ledger.records().filter(|record| record.stale && is_deleting(&record.store));
-        let (held, reasons): (Vec<Record>, Vec<Reason>) =
-            stale.filter_map(|record| Some((record.clone(), reason(record)?))).unzip();
+        let held: Vec<Record> = stale.cloned().collect();
         if held.is_empty() {
             return Ok(());
         }
         self.leave(&held).await?;
-        for (record, reason) in held.iter().zip(reasons) {
+        for record in &held {
             let message = format!("did not delete {}: {reason}", record.describe());
             self.controller.event(&self.survey.object.meta, Severity::Warning, LEFT, &message);
             self.survey.ledger.remove(record);

@@ -354,11 +354,13 @@ impl Controller {
         let search = if is_waiting { self.search(object, spec, started).await } else { None };
         let followed = self.followed.wait(&key, started).filter(|_| has_failed || !interval.is_zero());
         let mut wait = due.into_iter().chain(followed).chain(search).min();
-        if wait != Some(Duration::ZERO) && !has_failed {
+        // Without an interval, a push that is not due follows a move, or is the retry of one.
+        let is_once = due.is_none() && object.origin.is_none();
+        if is_once || !has_failed && wait != Some(Duration::ZERO) {
             let moved = attempt.survey.moved_stores().await;
             if !moved.is_empty() {
                 wait = wait.into_iter().chain([self.followed.pause(&key, started)]).min();
-                attempt.only_moved = (interval.is_zero() && object.origin.is_none()).then_some(moved);
+                attempt.only_moved = is_once.then_some(moved);
             }
         }
         if wait != Some(Duration::ZERO) {

@@ -35,7 +35,7 @@ use serde_json::{Value as Json, json};
 use self::generated::Origin;
 use self::ledger::{Ledger, Location, Record};
 use self::ownership::{Rules, Standing};
-use crate::object::{ADOPT, Meta};
+use crate::object::{ADOPT, Meta, is_from_backup};
 use crate::view::View;
 
 pub use offline::{Rendered, render};
@@ -46,9 +46,6 @@ pub(crate) const PUSH_SECRETS: Resource =
 
 /// Upstream's message of success under IfNotExists.
 const SYNCED_IF_NOT_EXISTS: &str = "PushSecret synced successfully. Existing secrets in providers unchanged.";
-
-/// How far the clock of an earlier operator may have been behind the API server's.
-const CLOCK_SKEW: Duration = Duration::from_secs(5);
 
 pub(crate) struct PushSecret {
     meta: Meta,
@@ -134,8 +131,7 @@ impl PushSecret {
 
     /// Whether its status has the records of an earlier object.
     fn is_restored(&self) -> bool {
-        let latest = self.pushed().and_then(|pushed| pushed.checked_add(CLOCK_SKEW).ok());
-        latest.is_some_and(|latest| Some(latest) < self.created) && self.origin.is_none()
+        self.pushed().is_some_and(|pushed| is_from_backup(pushed, self.created)) && self.origin.is_none()
     }
 
     /// The time of the last complete push.

@@ -117,6 +117,7 @@ impl Remote {
 
     /// The identity of the remote secret of `entry`, if it exists and has one.
     pub(super) async fn identity(&self, entry: &Entry) -> Result<Option<String>, String> {
+        self.check()?;
         let identity = until(&self.stop, self.writer.identity(&destination(entry))).await?;
         identity
             .map(|identity| identity.filter(|it| it.len() <= VERSION_BYTES))
@@ -126,7 +127,6 @@ impl Remote {
     /// Whether someone has deleted the remote secret of `record`, and created another of its name.
     pub(super) async fn is_recreated(&self, record: &Record) -> Result<bool, String> {
         let Some(written) = &record.identity else { return Ok(false) };
-        self.check()?;
         Ok(self.identity(&record.entry).await?.is_some_and(|now| now != *written))
     }
 

@@ -141,9 +141,7 @@ impl<'a> Review<'a> {
             return Ok(Verdict::Leave(Reason::Predates));
         }
         if let Some(reason) = reason_to_hold(survey, record) {
-            // A record would keep its store from being deleted.
-            let stays = survey.view.store(&survey.key_of(&record.store)).is_some_and(|store| !store.deleting);
-            return Ok(if stays { Verdict::Hold(reason) } else { Verdict::Leave(reason) });
+            return Ok(hold(survey, record, reason));
         }
         let routes = routes.as_ref().map_err(String::clone)?;
         let Some(remote) = routes.first() else { return Ok(Verdict::Leave(Reason::Moved)) };
@@ -172,10 +170,30 @@ impl<'a> Review<'a> {
         }
         let named_as_source = self.sources.iter().any(|source| remote.is_named_as(&record.entry, source));
         Ok(match unwanted.prove(named_as_source, found?, seed) {
+            Ok(Some(_)) if self.is_irreplaceable(survey, remote, record).await? => {
+                hold(survey, record, Reason::OnlyCopy)
+            }
             Ok(Some(proof)) => Verdict::Delete(Box::new(proof)),
             Ok(None) => Verdict::Forget,
             Err(reason) => Verdict::Leave(reason),
         })
+    }
+
+    /// Whether an entry was removed whose value was written once, and no push could write it again. The entry may be
+    /// on its way to another address or PushSecret. A key that has left the source too is not.
+    async fn is_irreplaceable(
+        &self,
+        survey: &Survey<'_>,
+        remote: &Remote,
+        record: &Record,
+    ) -> Result<bool, String> {
+        if !survey.object.seeds() || survey.records().all(|other| other.stale) {
+            return Ok(false);
+        }
+        let key = &record.entry.route.secret_key;
+        let has_key = self.sources.iter().any(|source| key.is_empty() || source.data.contains_key(key));
+        Ok(survey.object.origin.is_some()
+            || has_key && ownership::differs(self.inspect(remote, record).await?))
     }
 
     /// What other PushSecrets want of remote objects with the name of that at `location`.
@@ -230,17 +248,20 @@ fn reason_to_hold(survey: &Survey<'_>, record: &Record) -> Option<Reason> {
     may_be_only_copy(survey, record).then_some(Reason::OnlyCopy).or(deselected)
 }
 
-/// Whether `record` was written once, and its entry has moved to an address that had another value or got a later one.
-pub(super) fn may_be_only_copy(survey: &Survey<'_>, record: &Record) -> bool {
-    let read =
-        |record: &Record| record.input.as_ref().map(|input| (input.secret.clone(), input.version.clone()));
-    let has_other_value = |other: &Record| {
+/// Whether `record` was written once, and its entry has moved to an address that had another value.
+fn may_be_only_copy(survey: &Survey<'_>, record: &Record) -> bool {
+    let is_occupied = |other: &Record| {
         !other.stale
+            && other.standing == Standing::Skipped
             && other.entry.route.secret_key == record.entry.route.secret_key
-            && (other.standing == Standing::Skipped
-                || read(record).zip(read(other)).is_some_and(|(old, new)| old.0 == new.0 && old.1 != new.1))
     };
-    survey.object.seeds() && survey.records().any(has_other_value)
+    survey.object.seeds() && survey.records().any(is_occupied)
+}
+
+fn hold(survey: &Survey<'_>, record: &Record, reason: Reason) -> Verdict {
+    // A record would keep its store from being deleted.
+    let stays = survey.view.store(&survey.key_of(&record.store)).is_some_and(|store| !store.deleting);
+    if stays { Verdict::Hold(reason) } else { Verdict::Leave(reason) }
 }
 
 /// The sources of a PushSecret that is being deleted, as far as the verdicts on `stale` depend on them.

@@ -157,14 +157,20 @@ impl<'a> Survey<'a> {
         self.open(store).await?.locate(&record.entry).await
     }
 
-    /// The stores that were edited and now lead elsewhere. One record of each is enough. A store that fails is left
-    /// for the next push to report.
+    /// The stores that were edited and now lead elsewhere. After a complete push, one record of each is enough, and
+    /// a store that fails is left for the next push to report.
     pub(super) async fn moved_stores(&mut self) -> BTreeSet<String> {
-        let mut moved = BTreeSet::new();
+        let (has_failed, mut sampled, mut moved) =
+            (self.object.has_failed(), BTreeSet::new(), BTreeSet::new());
         let current = self.records().filter(|record| !record.stale && record.location.is_some());
-        let samples: BTreeMap<&String, &Record> = current.map(|record| (&record.store, record)).collect();
-        for record in Vec::from_iter(samples.into_values().cloned()) {
-            if self.locate(&record.store, &record).await.is_ok_and(|now| Some(now) != record.location) {
+        let samples = current.filter(|record| sampled.insert(record.store.clone()) || has_failed);
+        for record in Vec::from_iter(samples.cloned()) {
+            if !moved.contains(&record.store)
+                && self
+                    .locate(&record.store, &record)
+                    .await
+                    .map_or(has_failed, |now| Some(now) != record.location)
+            {
                 moved.insert(record.store);
             }
         }

@@ -220,6 +220,8 @@ async fn a_moved_entry_leaves_a_value_that_its_source_no_longer_has() {
         test.world.pass(seconds(60)).await;
         test.edit("p", "data", entries(&["a>new"])).await;
         assert_eq!(test.backends.shown(), expected);
+        let plan = coffer_operator::plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
+        assert!(!json!(plan.push_secrets[0].push).to_string().contains(r#""delete""#));
         assert_eq!(test.finalize("p").await, "");
     }
 }
@@ -265,4 +267,23 @@ async fn replacing_a_generated_value_that_was_deleted_gives_a_warning() {
     test.backends.objects.lock().clear();
     test.world.pass(seconds(3600)).await;
     test.expect_event("p", "was deleted, and now has a newly generated value");
+}
+
+#[tokio::test]
+async fn a_generated_value_waits_for_the_push_secret_that_its_entry_moves_to() {
+    let test = Pushing::new();
+    test.store("s", json!({"marker": true}));
+    test.world.api.put("passwords", "ns", "g", json!({"spec": {"length": 24}}));
+    test.start().await;
+    let once = |data: &[&str]| {
+        let generator = json!({"generatorRef": {"kind": "Password", "name": "g"}});
+        with(with(push_secret(data), "selector", generator), "refreshInterval", json!("0s"))
+    };
+    test.apply("p", once(&["password>a", "password>b"])).await;
+    let before = test.backends.shown();
+    test.edit("p", "data", entries(&["password>a"])).await;
+    test.apply("q", once(&["password>b"])).await;
+    assert!(test.backends.shown() == before);
+    assert!(before.ends_with(&test.finalize("p").await) && !test.backends.shown().is_empty());
+    assert_eq!(test.finalize("q").await, "");
 }

@@ -4,9 +4,9 @@ use coffer_model::Object;
 use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey, Preconditions, Resource};
 use coffer_runtime::events::Severity;
 
-use super::child::Child;
+use super::child::{Child, destroys};
 use super::controller::Parent;
-use super::succession::living_parents;
+use super::succession::all_parents;
 use super::{CLUSTER_EXTERNAL_SECRET, CLUSTER_PUSH_SECRET};
 use crate::object::Meta;
 use crate::shared::Shared;
@@ -14,8 +14,9 @@ use crate::shared::Shared;
 /// Attempts to remove the finalizer while the garbage collector edits the same list.
 const ATTEMPTS: usize = 3;
 
-/// If a parent waits for the name of this deleted object, makes the deletion an orphaning one, removes `finalizer`
-/// and returns true. Reads from the API server, because the parent may be only milliseconds old.
+/// If a parent waits for the name of this deleted object, or its deleted parent leaves values, makes the deletion
+/// an orphaning one, removes `finalizer` and returns true. Reads from the API server, because the parent may be only
+/// milliseconds old.
 pub(crate) async fn make_way(
     shared: &Shared,
     resource: &Resource,
@@ -32,12 +33,19 @@ pub(crate) async fn make_way(
         return Ok(false);
     }
     let api = &shared.api;
-    let parents = match living_parents(api, kind).await {
+    let parents = match all_parents(api, kind).await {
         // Without the CRD or the permission, no parent gets a child.
         Err(error) if error.is_not_found() || error.code == 403 => return Ok(false),
         parents => parents?,
     };
-    let Some(parent) = waiting_parent(shared, &parents, key).await? else { return Ok(false) };
+    let (deleted, living): (Vec<Parent>, _) =
+        parents.into_iter().partition(|parent| parent.meta.is_deleting());
+    let waiting = waiting_parent(shared, &living, key).await?;
+    // In a foreground deletion, the garbage collector deletes a child that has not got the last edit of its parent.
+    let leaves = |parent: &&Parent| parent.spec.as_ref().is_ok_and(|(spec, _)| !destroys(kind, &spec.child));
+    if waiting.is_none() && !deleted.iter().any(|parent| leaves(&parent)) {
+        return Ok(false);
+    }
     let read = async || {
         let object = shared.look_up(resource, key).await?.map(Object::into_json).unwrap_or_default();
         Ok::<_, ApiError>(Meta::of(&object).filter(|meta| meta.uid == uid).map(|meta| (meta, object)))
@@ -48,11 +56,17 @@ pub(crate) async fn make_way(
     let owners = object["metadata"]["ownerReferences"].as_array().cloned().unwrap_or_default();
     let owns = |parent: &&Parent| owners.iter().any(|owner| owner["uid"] == parent.meta.uid);
     let child = Child::parse(kind, meta, &object);
-    if child.is_some_and(|child| parents.iter().filter(owns).any(|parent| parent.meta.name == child.parent)) {
+    if child.is_some_and(|child| living.iter().filter(owns).any(|parent| parent.meta.name == child.parent)) {
         return Ok(false);
     }
+    let text = match waiting {
+        Some(parent) => format!("its values stay for the child of {} {parent}", kind.parent.kind),
+        None if deleted.iter().filter(owns).any(|parent| leaves(&parent)) => {
+            format!("its values stay, as the policy of its {} says", kind.parent.kind)
+        }
+        None => return Ok(false),
+    };
     api.delete_orphaning(resource, key, Preconditions { uid, resource_version: "" }).await?;
-    let text = format!("its values stay for the child of {} {parent}", kind.parent.kind);
     shared.recorder.record(&reference, Severity::Normal, "HandedOver", text);
     let mut result = Ok(());
     for _ in 0..ATTEMPTS {

@@ -59,7 +59,8 @@ impl Controller {
         if children.is_empty() {
             return Ok(unwanted);
         }
-        let living = living_parents(&self.shared.api, self.kind).await?;
+        let mut living = all_parents(&self.shared.api, self.kind).await?;
+        living.retain(|parent| !parent.meta.is_deleting());
         for child in children {
             match living.iter().find(|other| self.wants(other, key(&child))) {
                 Some(successor) => {
@@ -111,19 +112,18 @@ impl Controller {
 }
 
 /// Reads from the API server, because the cache may still show a successor that is gone, or miss a new one.
-pub(super) async fn living_parents(api: &Api, kind: &Kind) -> Result<Vec<Parent>, ApiError> {
+pub(super) async fn all_parents(api: &Api, kind: &Kind) -> Result<Vec<Parent>, ApiError> {
     let api: kube::Api<wire::Watched> = informer::dynamic(api.client().clone(), &kind.parent, "");
-    let (mut living, mut params) = (Vec::new(), ListParams::default().limit(PAGE_SIZE));
+    let (mut parents, mut params) = (Vec::new(), ListParams::default().limit(PAGE_SIZE));
     loop {
         let page = api.list(&params).await?;
         for object in page.items {
             let object = object.0.into_json();
-            let meta = Meta::of(&object).filter(|meta| !meta.is_deleting());
-            living.extend(meta.map(|meta| Parent::parse(kind, meta, &object)));
+            parents.extend(Meta::of(&object).map(|meta| Parent::parse(kind, meta, &object)));
         }
         params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
         if params.continue_token.is_none() {
-            return Ok(living);
+            return Ok(parents);
         }
     }
 }

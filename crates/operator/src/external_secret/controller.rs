@@ -194,6 +194,7 @@ impl Controller {
         if !work.cancelled.is_cancelled() {
             self.patch_metadata(object, None).await?;
             Box::pin(self.anchor(object)).await?;
+            Box::pin(self.end_restore(object)).await?;
         }
         Ok(outcome)
     }

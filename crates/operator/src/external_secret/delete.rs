@@ -125,5 +125,5 @@ fn refused(kind: &str, name: &str, cause: &str) -> End {
         "unable to delete {kind} {name}: {cause}. The store returned no values; \
          check the remote keys, or delete it by hand"
     );
-    failed(Ending::DeletionRefused, why)
+    failed(Ending::DeletionRefused, why).saying(": the store returned no values; check the remote keys")
 }

@@ -11,6 +11,9 @@ use super::provenance::{self, Provenance};
 use super::refresh::End;
 use super::target;
 
+const EDITED: &str =
+    "; the spec was edited afterwards, which causes no refresh under CreatedOnce or an interval of 0";
+
 impl Controller {
     /// Reports an `Orphan` target that is gone or lacks keys and sync windows that never open, and withdraws a failure
     /// that is over. None of these is a refresh, and an ExternalSecret that is in order causes no request.
@@ -22,6 +25,8 @@ impl Controller {
         let (status, key) = (&object.status, object.target());
         let says_missing = machine::says_missing(status);
         let has_failed = status.ready() == "False";
+        let is_edited = spec.refresh != RefreshPolicy::OnChange
+            && status.synced_generation().is_some_and(|synced| synced < object.generation);
         let seems_deleted = spec.target.creation == CreationPolicy::Orphan
             && spec.target.manifest.is_none()
             && object.is_bound()
@@ -53,7 +58,9 @@ impl Controller {
         } else if (says_missing || (has_failed && !spec.is_periodic()))
             && self.is_in_order(object, spec).await?
         {
-            Ending::Synced.into()
+            End::from(Ending::Synced).saying(if is_edited { EDITED } else { "" })
+        } else if is_edited && !spec.target.immutable && machine::says_synced(status) {
+            End::from(Ending::Synced).saying(EDITED)
         } else {
             return Ok(());
         };

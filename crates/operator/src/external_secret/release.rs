@@ -79,7 +79,9 @@ impl Controller {
                 return self.give_back(object, key, secret).await;
             }
             // The collector may be about to remove the other reference, which would leave the Secret behind.
+            let mut owners = secret.metadata.owner_references.iter().flatten();
             if was_anchored
+                && owners.all(|reference| reference.uid == object.uid)
                 && matches!(
                     self.dispose(object, key, secret.clone()).await?,
                     Deletion::Done | Deletion::Absent
@@ -151,7 +153,7 @@ impl Controller {
     }
 
     /// The living ExternalSecrets whose target is the Secret `key`.
-    fn waiting_for(&self, key: &ObjectKey) -> Vec<Arc<ExternalSecret>> {
+    pub(super) fn waiting_for(&self, key: &ObjectKey) -> Vec<Arc<ExternalSecret>> {
         let living = &self.shared.caches.external_secrets;
         let keys = living.select(&key.namespace, |_, other| {
             (!other.deleting && other.targets_secret(key)).then(|| other.key.clone())

@@ -1,44 +1,25 @@
 //! Keeps an ExternalSecret from a backup from generating new values before its Secret is restored.
 
-use coffer_model::eso::Condition;
 use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
-use coffer_runtime::api::{Api, ApiError, ObjectKey};
+use coffer_runtime::api::{Api, ApiError};
 use coffer_runtime::informer;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{DynamicObject, ListParams};
 
-use super::controller::FINALIZER;
+use super::controller::{Controller, FINALIZER};
 use super::takeover;
-use crate::object::ADOPT;
+use crate::object::{ADOPT, is_from_backup};
 use crate::shared::FIELD_MANAGER;
 
-/// Why the missing Secret of `object` must not be created. A copy arrives with a finalizer that no operator gave it.
+/// Why the missing Secret of `object` must not be created.
 pub(crate) async fn obstacle(
     api: &Api,
     object: &ExternalSecret,
     spec: &Spec,
 ) -> Result<Option<String>, ApiError> {
-    let may_apply = object.finalizers.iter().any(|finalizer| finalizer == FINALIZER)
-        && takeover::generates_once(spec)
-        && spec.target.creation != CreationPolicy::Merge
-        && !takeover::is_adopted(object);
-    if !may_apply {
-        return Ok(None);
-    }
-    let metadata = full_metadata(api, &object.key).await?;
-    let created = metadata.creation_timestamp.map(|time| time.0);
-    let field = format!("v:{FINALIZER:?}");
-    // Velero also restores the managers, with their times.
-    let is_copy = metadata.managed_fields.into_iter().flatten().any(|entry| {
-        (entry.manager.as_deref() != Some(FIELD_MANAGER)
-            || entry.time.is_some_and(|time| Some(time.0) < created))
-            && entry.fields_v1.is_some_and(|fields| !fields.0["f:metadata"]["f:finalizers"][&field].is_null())
-    });
-    let ready = Condition::ready(&object.status.conditions).filter(|ready| ready.holds());
-    let ready_since = ready.and_then(|ready| ready.last_transition_time.parse().ok());
-    let has_synced = created <= object.status.refresh_time.max(ready_since);
-    Ok((is_copy && !has_synced).then(|| {
+    let creates = spec.target.creation != CreationPolicy::Merge;
+    let waits = creates && !takeover::is_adopted(object) && is_new_copy(api, object, spec).await?;
+    Ok(waits.then(|| {
         format!(
             "this ExternalSecret is a copy of one that generated its values once, and secret {} is missing. Restore \
              it without metadata.ownerReferences, or annotate the ExternalSecret with {ADOPT}: \"true\" to generate \
@@ -48,12 +29,42 @@ pub(crate) async fn obstacle(
     }))
 }
 
-/// The cache has no `managedFields`. The operator's role may list ExternalSecrets, but not get one.
-async fn full_metadata(api: &Api, key: &ObjectKey) -> Result<ObjectMeta, ApiError> {
+impl Controller {
+    /// Records in the refresh time that a copy has found its Secret. A later deletion of that asks for new values.
+    pub(super) async fn end_restore(&self, object: &ExternalSecret) -> Result<(), ApiError> {
+        let Some(object) = self.alive(object) else { return Ok(()) };
+        if let Ok(spec) = &object.spec
+            && object.status.refresh_time.is_some()
+            && self.shared.caches.secrets.get(&object.target()).is_some()
+            && is_new_copy(&self.shared.api, &object, spec).await?
+        {
+            let mut status = object.status.clone();
+            status.refresh_time = object.created;
+            self.write_status(&object, &status).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether `object` generates once, has not refreshed yet, and arrived with a finalizer that no operator gave it.
+async fn is_new_copy(api: &Api, object: &ExternalSecret, spec: &Spec) -> Result<bool, ApiError> {
+    let may_be = takeover::generates_once(spec)
+        && object.status.refresh_time.is_none_or(|time| is_from_backup(time, object.created))
+        && object.finalizers.iter().any(|finalizer| finalizer == FINALIZER);
+    if !may_be {
+        return Ok(false);
+    }
+    // The cache has no `managedFields`, and the operator's role may list ExternalSecrets, but not get one.
+    let (key, field) = (&object.key, format!("v:{FINALIZER:?}"));
     let objects: kube::Api<DynamicObject> =
         informer::dynamic(api.client().clone(), &EXTERNAL_SECRETS, &key.namespace);
     let list =
         objects.list_metadata(&ListParams::default().fields(&format!("metadata.name={}", key.name))).await?;
-    let found = list.items.into_iter().find(|item| item.metadata.name.as_ref() == Some(&key.name));
-    Ok(found.map(|item| item.metadata).unwrap_or_default())
+    let found = list.items.into_iter().filter(|item| item.metadata.uid.as_ref() == Some(&object.uid));
+    Ok(found.flat_map(|item| item.metadata.managed_fields).flatten().any(|entry| {
+        // Velero also restores the managers, with their times.
+        let is_older = entry.time.is_some_and(|time| is_from_backup(time.0, object.created));
+        (is_older || entry.manager.as_deref() != Some(FIELD_MANAGER))
+            && entry.fields_v1.is_some_and(|fields| !fields.0["f:metadata"]["f:finalizers"][&field].is_null())
+    }))
 }

@@ -33,13 +33,19 @@ impl Refusal {
 pub(crate) struct Own {
     /// Sorted.
     keys: Box<[String]>,
-    /// Covers the values of these keys and the data-hash annotation.
-    fingerprint: u64,
+    /// Covers the values of these keys.
+    values: u64,
+    /// Covers the data-hash annotation.
+    hash: u64,
 }
 
 impl Own {
     fn of(secret: &Secret, keys: Box<[String]>) -> Self {
-        Self { fingerprint: Self::fingerprint(secret, &keys), keys }
+        Self {
+            values: Self::fingerprint(secret, &keys),
+            hash: hash::digest(&secret.annotation(HASH_ANNOTATION)),
+            keys,
+        }
     }
 
     /// What `owner` has in `secret` according to `managedFields`, if anything.
@@ -50,12 +56,17 @@ impl Own {
 
     fn fingerprint(secret: &Secret, keys: &[String]) -> u64 {
         let own = secret.data.iter().filter(|(key, _)| keys.binary_search(key).is_ok());
-        hash::fingerprint(&secret.annotation(HASH_ANNOTATION), own)
+        hash::fingerprint(&(), own)
     }
 
     /// Whether `secret` still holds it, whatever became of the keys of others.
     pub(crate) fn is_in(&self, secret: &Secret) -> bool {
-        Self::fingerprint(secret, &self.keys) == self.fingerprint
+        self.hash == hash::digest(&secret.annotation(HASH_ANNOTATION)) && self.has_values_in(secret)
+    }
+
+    /// Like [`Self::is_in`], whoever wrote last.
+    pub(super) fn has_values_in(&self, secret: &Secret) -> bool {
+        Self::fingerprint(secret, &self.keys) == self.values
     }
 }
 

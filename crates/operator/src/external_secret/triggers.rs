@@ -89,9 +89,13 @@ impl Controller {
             }
         }
         if let (Some(old), None) = (&change.old, &change.new) {
-            // A successor may be waiting to continue from this one's record.
-            let target = old.target();
-            self.wake(&target, &Link::Secret(&target.name), &|object| object.status.ready() != "True");
+            self.left(old);
+        }
+        if let (Some(old), Some(new)) = (&change.old, &change.new)
+            && old.generation != new.generation
+            && old.target() != new.target()
+        {
+            self.left(old);
         }
         let urgency = match (&change.old, &change.new) {
             (_, None) => Urgency::Deletion,
@@ -104,6 +108,15 @@ impl Controller {
         let lane =
             change.new.as_ref().or(change.old.as_ref()).map(|object| object.lane()).unwrap_or_default();
         self.queue.add(change.key.clone(), lane, urgency);
+    }
+
+    /// `old` no longer writes its target. A successor may continue from its record, or repair what it overwrote.
+    fn left(&self, old: &ExternalSecret) {
+        let target = old.target();
+        self.wake(&target, &Link::Secret(&target.name), &|object| {
+            self.remember(object, |memory| memory.secret = None);
+            true
+        });
     }
 
     /// A Secret changed: whoever writes it looks after it.

@@ -56,7 +56,12 @@ impl Controller {
     /// Whether `secret` is intact. The result is remembered for this version of it.
     pub(super) fn examine(&self, object: &ExternalSecret, spec: &Spec, secret: &Secret) -> bool {
         let (key, own) = (object.target(), self.remember(object, |memory| memory.own.clone()));
-        let intact = target::is_intact(object, spec, secret, own.as_ref());
+        // Two that want one key would repair it in turn forever, so that waits until the other is gone.
+        let is_overwritten = spec.target.creation.keeps_foreign_keys()
+            && !(spec.has_generators() || spec.renders_random)
+            && own.as_ref().is_some_and(|own| !own.has_values_in(secret))
+            && self.waiting_for(&key).len() <= 1;
+        let intact = !is_overwritten && target::is_intact(object, spec, secret, own.as_ref());
         let found = (intact
             && own.is_none()
             && (provenance::is_needed(spec) || spec.target.creation == CreationPolicy::Owner))

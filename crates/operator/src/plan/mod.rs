@@ -96,7 +96,7 @@ impl Report {
 }
 
 /// Rehearses the ExternalSecrets and PushSecrets in `config.namespace`, or in all namespaces. Unlike in the
-/// operator, a namespace does not exclude ClusterSecretStores.
+/// operator, a namespace excludes ClusterSecretStores only if their reconciler is turned off too.
 ///
 /// # Errors
 /// If ExternalSecrets, stores or Secrets cannot be listed.
@@ -120,6 +120,11 @@ pub fn run(mut config: OperatorConfig, options: Options) -> BoxFuture<'static, R
     .boxed()
 }
 
+/// False for the rehearsal of an operator that is limited to `namespace`.
+fn has_cluster_stores(view: &View, namespace: &str) -> bool {
+    namespace.is_empty() || view.settings.cluster_stores
+}
+
 async fn list_all(view: &View, namespace: &str) -> Result<(), ApiError> {
     let caches = &view.caches;
     let keep = |object| caches.keep_external_secret(object, &view.resolver.engine);
@@ -128,7 +133,7 @@ async fn list_all(view: &View, namespace: &str) -> Result<(), ApiError> {
     // Cluster-wide permissions are needed only if a ClusterSecretStore is in use.
     let users =
         caches.external_secrets.select("", |_, object| object.stores().into_iter().find(|key| key.cluster));
-    if users.is_empty() {
+    if users.is_empty() || !has_cluster_stores(view, namespace) {
         return list(view, &SECRETS, namespace, &caches.secrets, keep_secret).await;
     }
     list(view, &CLUSTER_SECRET_STORES, "", &caches.cluster_stores, keep_store).await?;

@@ -91,7 +91,10 @@ pub(super) async fn run(view: &View, namespace: &str, concurrent: usize) -> Resu
         result => result?,
     }
     let (objects, caches) = (cache.select("", |_, object| Some(object.clone())), &view.caches);
-    if caches.namespaces.is_empty() && objects.iter().any(|object| object.uses_cluster_stores()) {
+    if caches.namespaces.is_empty()
+        && super::has_cluster_stores(view, namespace)
+        && objects.iter().any(|object| object.uses_cluster_stores())
+    {
         list(view, &CLUSTER_SECRET_STORES, "", &caches.cluster_stores, keep_store).await?;
         list(view, &NAMESPACES, "", &caches.namespaces, keep_namespace).await?;
         list(view, &SECRETS, "", &caches.secrets, keep_secret).await?;

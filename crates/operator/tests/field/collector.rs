@@ -169,3 +169,39 @@ async fn a_restored_external_secret_waits_for_the_secret_with_its_password() {
         operator.end().await;
     }
 }
+
+#[tokio::test]
+async fn a_password_with_another_living_owner_outlasts_its_external_secret() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", password(json!({})));
+    let operator = world.start("operator", |_| {}).await;
+    let uid = world.api.get("passwords", "ns", "p").unwrap()["metadata"]["uid"].take();
+    let owner = json!({"apiVersion": "example.com/v1", "kind": "Database", "name": "db", "uid": uid});
+    world.api.edit(SECRETS, "ns", "es", |secret| {
+        secret["metadata"]["ownerReferences"].as_array_mut().unwrap().push(owner);
+    });
+    world.api.delete_object(ES, "ns", "es");
+    world.pass_collecting(seconds(5)).await;
+    assert!(world.secret("es").is_some());
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_password_that_was_restored_in_order_can_be_replaced_by_deleting_it() {
+    let (lost, world) = (setting(), setting());
+    lost.api.put(ES, "ns", "es", password(json!({})));
+    lost.start("operator", |_| {}).await.end().await;
+    let (mut copy, mut secret) = (object(&lost, "es"), lost.api.get(SECRETS, "ns", "es").unwrap());
+    let fields =
+        json!({"f:metadata": {"f:finalizers": {format!("v:{}", copy["metadata"]["finalizers"][0]): {}}}});
+    copy["metadata"]["managedFields"] = json!([{"manager": "kubectl", "fieldsV1": fields}]);
+    secret["metadata"]["ownerReferences"] = Json::Null;
+    world.pass(seconds(60)).await;
+    world.api.put(SECRETS, "ns", "es", secret);
+    world.api.put(ES, "ns", "es", copy);
+    world.start("operator", |_| {}).await.end().await;
+    assert!(world.secret("es") == lost.secret("es"));
+    world.api.delete_object(SECRETS, "ns", "es");
+    world.start("operator", |_| {}).await.end().await;
+    assert!(world.secret("es").is_some_and(|new| Some(new) != lost.secret("es")));
+}

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::takeover::{reading, setting};
+use crate::takeover::{message, reading, setting};
 use crate::world::{ES, SECRETS, World, encode, external_secret, seconds, shown, with};
 
 /// Writes of Secrets and ExternalSecrets, without the events.
@@ -165,5 +165,38 @@ async fn an_orphan_keeps_the_keys_that_another_external_secret_merges() {
     world.pass(seconds(4 * 3600)).await;
     assert_eq!(shown(world.secret("es")), "k=v other=v");
     assert!(!writes(&world).contains(&"PUT secrets es".to_owned()));
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_key_is_repaired_once_the_other_external_secret_that_wanted_it_is_gone() {
+    for (entry, during, after) in
+        [("k=other", "k=theirs", "k=later"), ("x=other", "k=v x=theirs", "k=v x=theirs")]
+    {
+        let world = setting();
+        world.remote.set("other", "theirs");
+        let target = json!({"name": "es", "creationPolicy": "CreateOrMerge"});
+        world.api.put(ES, "ns", "es", with(reading(target.clone()), "refreshPolicy", json!("OnChange")));
+        let operator = world.start("operator", |_| {}).await;
+        world.api.put(ES, "ns", "copy", with(external_secret("s", "1h", &[entry]), "target", target));
+        world.pass(seconds(60)).await;
+        assert_eq!(shown(world.secret("es")), during);
+        world.remote.set("k", "later");
+        world.api.delete_object(ES, "ns", "copy");
+        world.pass(seconds(60)).await;
+        assert_eq!(shown(world.secret("es")), after);
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn the_condition_says_that_an_edit_caused_no_refresh() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", external_secret("s", "0s", &["k=k"]));
+    let operator = world.start("operator", |_| {}).await;
+    assert_eq!(message(&world, "es"), "secret synced");
+    world.api.edit(ES, "ns", "es", |es| es["spec"]["data"][0]["remoteRef"]["key"] = "typo".into());
+    world.settle().await;
+    assert!(message(&world, "es").starts_with("secret synced; the spec was edited"));
     operator.end().await;
 }

@@ -815,3 +815,23 @@ async fn a_password_outlasts_a_child_that_the_collector_deleted_before_the_new_p
     assert!(before.is_some() && family.test.world.secret("app") == before);
     assert_eq!(family.owners(), "next*");
 }
+
+#[tokio::test]
+async fn the_last_policy_of_a_parent_applies_to_a_child_that_the_collector_deleted() {
+    let mut family = Family::new(PULL, &generated("Password", "t", "0s")["spec"]);
+    let api = family.test.world.api.clone();
+    api.put("passwords", "ns", "t", json!({"spec": {"length": 24}}));
+    family.restart().await;
+    let before = family.test.world.secret("app");
+    family.operator.take().unwrap().1.abort();
+    api.edit(PULL.parents, "", "app", |parent| {
+        parent["spec"][PULL.spec_field]["target"] = json!({"creationPolicy": "Orphan"});
+        parent["metadata"]["finalizers"].as_array_mut().unwrap().push("foregroundDeletion".into());
+    });
+    api.delete_object(PULL.parents, "", "app");
+    api.delete_object(ES, "ns", "app");
+    family.restart().await;
+    family.test.world.pass_collecting(seconds(600)).await;
+    assert!(before.is_some() && family.test.world.secret("app") == before);
+    assert!(api.get(ES, "ns", "app").is_none());
+}

@@ -18,6 +18,7 @@ use coffer_providers::contract::{Find, RemoteRef};
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::events::Reference;
 use coffer_template::Engine;
+use coffer_types::time::Timestamp;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
@@ -37,6 +38,8 @@ pub struct ExternalSecret {
     pub uid: String,
     /// Changes with every write.
     pub resource_version: String,
+    /// The time of its creation.
+    pub created: Option<Timestamp>,
     /// Changes with the spec.
     pub generation: i64,
     /// Its labels.
@@ -278,6 +281,7 @@ impl ExternalSecret {
             key,
             uid,
             resource_version: metadata.resource_version.unwrap_or_default(),
+            created: metadata.creation_timestamp.map(|time| time.0),
             generation,
             labels: metadata.labels.unwrap_or_default(),
             // An emptied map keeps its allocation.

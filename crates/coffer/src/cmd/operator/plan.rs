@@ -15,8 +15,11 @@ use crate::{put, say};
 
 /// Whether `--namespace` is one of the operator's flags. The parser does not keep the position of a global flag.
 fn is_operator_limited() -> bool {
-    let mut flags = std::env::args_os().take_while(|argument| argument != "plan");
-    flags.any(|argument| argument.to_string_lossy().split('=').next() == Some("--namespace"))
+    let arguments = Vec::from_iter(std::env::args_os().take_while(|argument| argument != "plan"));
+    let flags = arguments.iter().rev().take_while(|argument| *argument != "operator");
+    flags
+        .map(|flag| flag.to_string_lossy())
+        .any(|flag| flag.starts_with("--namespace") || flag.starts_with("-n"))
 }
 
 pub(super) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failure> {

@@ -98,4 +98,20 @@ fn a_password_is_deleted_only_when_that_was_asked_for() {
     cluster.restore(secret.clone());
     cluster.run("wait --for=condition=Ready es/background --timeout=120s");
     assert!(cluster.get("secret/background")["data"] == secret["data"]);
+
+    // After the restore, deleting the Secret asks for a new password again.
+    until("the operator's own finalizer", || {
+        let managers = cluster.get("es/background --show-managed-fields")["metadata"]["managedFields"].take();
+        let has_finalizer =
+            |entry: &&Json| entry["fieldsV1"]["f:metadata"]["f:finalizers"].to_string().contains("cleanup");
+        managers
+            .as_array()?
+            .iter()
+            .filter(has_finalizer)
+            .find(|it| it["manager"] == "external-secrets")
+            .map(drop)
+    });
+    cluster.run("delete secret background");
+    cluster.await_owners("background", "background default");
+    assert!(cluster.get("secret/background")["data"] != secret["data"]);
 }

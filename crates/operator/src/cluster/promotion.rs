@@ -56,12 +56,13 @@ pub(crate) async fn make_way(
     let owners = object["metadata"]["ownerReferences"].as_array().cloned().unwrap_or_default();
     let owns = |parent: &&Parent| owners.iter().any(|owner| owner["uid"] == parent.meta.uid);
     let child = Child::parse(kind, meta, &object);
+    let is_destructive = destroys(kind, &object["spec"]);
     if child.is_some_and(|child| living.iter().filter(owns).any(|parent| parent.meta.name == child.parent)) {
         return Ok(false);
     }
     let text = match waiting {
         Some(parent) => format!("its values stay for the child of {} {parent}", kind.parent.kind),
-        None if deleted.iter().filter(owns).any(|parent| leaves(&parent)) => {
+        None if is_destructive && deleted.iter().filter(owns).any(|parent| leaves(&parent)) => {
             format!("its values stay, as the policy of its {} says", kind.parent.kind)
         }
         None => return Ok(false),

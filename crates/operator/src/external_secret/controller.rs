@@ -56,6 +56,8 @@ pub(super) struct Memory {
     pub(super) attempted: Option<u64>,
     /// The generated values of the last refresh, if it failed.
     pub(super) undelivered: Option<Box<Undelivered>>,
+    /// Whether another ExternalSecret has left its target, and may have overwritten a key before.
+    pub(super) has_lost_neighbour: bool,
     /// Whether the last refresh failed.
     pub(super) failed: bool,
     /// The exact time of the last refresh; the object holds whole seconds.

@@ -59,8 +59,14 @@ impl Controller {
             && self.is_in_order(object, spec).await?
         {
             End::from(Ending::Synced).saying(if is_edited { EDITED } else { "" })
-        } else if is_edited && !spec.target.immutable && machine::says_synced(status) {
-            End::from(Ending::Synced).saying(EDITED)
+        } else if is_edited && status.ready() == "True" {
+            let mut new = status.clone();
+            for ready in
+                new.conditions.iter_mut().filter(|it| it.kind == "Ready" && !it.message.ends_with(EDITED))
+            {
+                ready.message += EDITED;
+            }
+            return self.write_status(object, &new).await;
         } else {
             return Ok(());
         };

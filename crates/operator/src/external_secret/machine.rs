@@ -24,11 +24,6 @@ pub(crate) fn says_missing(status: &Status) -> bool {
     status.conditions.iter().any(|ready| ready.reason == MISSING)
 }
 
-/// Whether the last refresh left a Secret in order.
-pub(super) fn says_synced(status: &Status) -> bool {
-    status.conditions.iter().any(|ready| ready.reason == SYNCED)
-}
-
 /// Everything that [`observe`] looks at.
 #[derive(Debug, Clone)]
 pub(crate) struct Snapshot<'a> {

@@ -153,7 +153,7 @@ impl Controller {
     }
 
     /// The living ExternalSecrets whose target is the Secret `key`.
-    pub(super) fn waiting_for(&self, key: &ObjectKey) -> Vec<Arc<ExternalSecret>> {
+    fn waiting_for(&self, key: &ObjectKey) -> Vec<Arc<ExternalSecret>> {
         let living = &self.shared.caches.external_secrets;
         let keys = living.select(&key.namespace, |_, other| {
             (!other.deleting && other.targets_secret(key)).then(|| other.key.clone())

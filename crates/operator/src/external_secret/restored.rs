@@ -8,7 +8,7 @@ use kube::api::{DynamicObject, ListParams};
 
 use super::controller::{Controller, FINALIZER};
 use super::takeover;
-use crate::object::{ADOPT, is_from_backup};
+use crate::object::{ADOPT, finalizer_patch, is_from_backup};
 use crate::shared::FIELD_MANAGER;
 
 /// Why the missing Secret of `object` must not be created.
@@ -30,17 +30,19 @@ pub(crate) async fn obstacle(
 }
 
 impl Controller {
-    /// Records in the refresh time that a copy has found its Secret. A later deletion of that asks for new values.
+    /// Sets the finalizer of a copy again once it has its Secret, so that it is the operator's own. A later deletion of
+    /// the Secret then asks for new values.
     pub(super) async fn end_restore(&self, object: &ExternalSecret) -> Result<(), ApiError> {
         let Some(object) = self.alive(object) else { return Ok(()) };
         if let Ok(spec) = &object.spec
-            && object.status.refresh_time.is_some()
+            && object.status.ready() == "True"
             && self.shared.caches.secrets.get(&object.target()).is_some()
             && is_new_copy(&self.shared.api, &object, spec).await?
+            && let Some(patch) =
+                finalizer_patch(&object.finalizers, &object.resource_version, FINALIZER, false)
         {
-            let mut status = object.status.clone();
-            status.refresh_time = object.created;
-            self.write_status(&object, &status).await?;
+            self.patch(&object.key, "", &patch).await?;
+            self.patch_metadata(&object, None).await?;
         }
         Ok(())
     }

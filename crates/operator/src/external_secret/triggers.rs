@@ -114,7 +114,7 @@ impl Controller {
     fn left(&self, old: &ExternalSecret) {
         let target = old.target();
         self.wake(&target, &Link::Secret(&target.name), &|object| {
-            self.remember(object, |memory| memory.secret = None);
+            self.remember(object, |memory| (memory.secret, memory.has_lost_neighbour) = (None, true));
             true
         });
     }

@@ -60,7 +60,7 @@ impl Controller {
         let is_overwritten = spec.target.creation.keeps_foreign_keys()
             && !(spec.has_generators() || spec.renders_random)
             && own.as_ref().is_some_and(|own| !own.has_values_in(secret))
-            && self.waiting_for(&key).len() <= 1;
+            && self.remember(object, |memory| memory.has_lost_neighbour);
         let intact = !is_overwritten && target::is_intact(object, spec, secret, own.as_ref());
         let found = (intact
             && own.is_none()
@@ -68,6 +68,7 @@ impl Controller {
             .then(|| target::Own::found(object, secret));
         self.remember(object, |memory| {
             memory.saw(&key, secret.resource_version(), intact, None);
+            memory.has_lost_neighbour = is_overwritten;
             memory.saw_provenance(object, secret);
             if let Some(found) = found {
                 memory.own = found;
@@ -247,7 +248,7 @@ impl Controller {
         self.remember(object, |memory| {
             memory.saw(&key, &version, true, fingerprint);
             memory.saw_provenance(object, &wanted.secret);
-            memory.own = Some(wanted.own);
+            (memory.own, memory.has_lost_neighbour) = (Some(wanted.own), false);
         });
         writing.written = Some(version);
         Ok((end, delivery))

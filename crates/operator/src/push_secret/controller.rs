@@ -360,8 +360,8 @@ impl Controller {
             let moved = attempt.survey.moved_stores().await;
             if !moved.is_empty() {
                 wait = wait.into_iter().chain([self.followed.pause(&key, started)]).min();
-                attempt.only_moved = is_once.then_some(moved);
             }
+            attempt.only_moved = is_once.then_some(moved);
         }
         if wait != Some(Duration::ZERO) {
             // Any other outcome would reset the backoff of a failing push.

@@ -37,7 +37,7 @@
 //! | The provider requires its marker, and that is gone | leave |
 //! | Its remote secret was created again | leave |
 //! | It was written once, and the store's versions do not show it unchanged | leave |
-//! | It was written once, no push could write it again, and other entries remain | hold |
+//! | It was written once, its entry was removed, and no push could write it again | hold |
 //! | It is a receipt | delete |
 //! | The value is marked or equal | delete |
 //! | The value is absent | forget |
@@ -201,7 +201,7 @@ pub(super) enum Reason {
         "its remote secret has changed, so it may have been replaced; delete it by hand if nothing needs it"
     )]
     MayBeReplaced,
-    #[error("it was written once, and may be the only copy")]
+    #[error("it may be the only copy, because it was written once")]
     OnlyCopy,
     #[error("its source Secret is no longer selected, or has not been restored")]
     Deselected,

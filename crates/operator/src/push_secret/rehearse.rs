@@ -55,7 +55,7 @@ pub(crate) async fn rehearse(view: &View, cache: &Informer<PushSecret>, object: 
     }
     let push = std::mem::take(&mut rehearsal.effects);
     rehearsal.survey.ledger = recorded;
-    rehearsal.survey.versions.clear();
+    rehearsal.survey.is_pushing = false;
     rehearsal.delete().await;
     let (namespace, name) = (object.meta.namespace.clone(), object.meta.name.clone());
     PushEntry { namespace, name, push, deletion: rehearsal.effects }
@@ -98,6 +98,7 @@ impl Rehearsal<'_> {
             }
             Peeked::Absent => return Err("the source Secret does not exist".to_owned()),
         };
+        self.survey.is_pushing = true;
         if generated && !spec.data_to.is_empty() {
             self.note(Action::Unknown, "", "the keys of dataTo are known only when the generator runs");
         }

@@ -170,7 +170,7 @@ impl<'a> Review<'a> {
         }
         let named_as_source = self.sources.iter().any(|source| remote.is_named_as(&record.entry, source));
         Ok(match unwanted.prove(named_as_source, found?, seed) {
-            Ok(Some(_)) if self.is_irreplaceable(survey, remote, record).await? => {
+            Ok(Some(_)) if self.is_irreplaceable(survey, remote, record).await => {
                 hold(survey, record, Reason::OnlyCopy)
             }
             Ok(Some(proof)) => Verdict::Delete(Box::new(proof)),
@@ -181,19 +181,16 @@ impl<'a> Review<'a> {
 
     /// Whether an entry was removed whose value was written once, and no push could write it again. The entry may be
     /// on its way to another address or PushSecret. A key that has left the source too is not.
-    async fn is_irreplaceable(
-        &self,
-        survey: &Survey<'_>,
-        remote: &Remote,
-        record: &Record,
-    ) -> Result<bool, String> {
-        if !survey.object.seeds() || survey.records().all(|other| other.stale) {
-            return Ok(false);
+    async fn is_irreplaceable(&self, survey: &Survey<'_>, remote: &Remote, record: &Record) -> bool {
+        if !survey.object.seeds() || !survey.is_pushing {
+            return false;
         }
-        let key = &record.entry.route.secret_key;
-        let has_key = self.sources.iter().any(|source| key.is_empty() || source.data.contains_key(key));
-        Ok(survey.object.origin.is_some()
-            || has_key && ownership::differs(self.inspect(remote, record).await?))
+        let has_key = |source: &SourceSecret| {
+            Write::new(&record.entry, &source.data).is_ok_and(|it| it.check_key().is_ok())
+        };
+        survey.object.origin.is_some()
+            || self.sources.iter().any(has_key)
+                && self.inspect(remote, record).await.map_or(true, ownership::differs)
     }
 
     /// What other PushSecrets want of remote objects with the name of that at `location`.

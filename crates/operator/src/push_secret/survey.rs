@@ -29,6 +29,8 @@ pub(super) struct Survey<'a> {
     pub(super) ledger: Ledger,
     /// Of the sources, once they are read.
     pub(super) versions: Versions,
+    /// Whether a push has found its sources, so that a stale record is that of a removed entry.
+    pub(super) is_pushing: bool,
     remotes: HashMap<String, Result<Arc<Remote>, String>>,
 }
 
@@ -40,6 +42,7 @@ impl<'a> Survey<'a> {
             stop,
             ledger: object.ledger.clone(),
             versions: Versions::new(),
+            is_pushing: false,
             remotes: HashMap::new(),
         }
     }
@@ -181,7 +184,7 @@ impl<'a> Survey<'a> {
     pub(super) fn is_deselected(&self, record: &Record) -> bool {
         let name = record.input.as_ref().map_or("", |input| &input.secret);
         self.object.selects_by_label()
-            && !self.versions.is_empty()
+            && self.is_pushing
             && !self.versions.contains_key(name)
             && (record.is_restored()
                 || self.view.caches.secrets.get(&ObjectKey::new(&self.object.meta.namespace, name)).is_some())

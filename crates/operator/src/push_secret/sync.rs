@@ -139,7 +139,7 @@ impl<'a> Attempt<'a> {
         }
         let mut secrets = match source::read(shared, meta, &spec.selector, &mut self.run).await {
             Ok(source::Found::Secrets(secrets, versions)) => {
-                self.survey.versions = versions;
+                (self.survey.versions, self.survey.is_pushing) = (versions, true);
                 secrets
             }
             Ok(source::Found::OtherClass) => return Ok(Finished::Skipped),

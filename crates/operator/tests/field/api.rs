@@ -260,6 +260,10 @@ impl Server {
                 new["metadata"]["generation"] = (generation + i64::from(changed)).into();
             }
         }
+        // Tests give an ExternalSecret a manager only for its finalizers.
+        if place.0 == "externalsecrets" && new["metadata"]["finalizers"] == json!([]) {
+            new["metadata"]["managedFields"].take();
+        }
         drop_nulls(&mut new["metadata"]);
         if place.0 == "pushsecrets" || new["metadata"]["deletionTimestamp"].is_string() {
             state.history.insert(state.version, (place.clone(), new.clone()));

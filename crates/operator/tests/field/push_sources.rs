@@ -415,8 +415,10 @@ async fn a_store_that_leads_elsewhere_causes_a_push() {
     test.edit("p", "secretStoreRefs", json!([{"name": "s"}, {"name": "t"}])).await;
     test.backends.set("other/k", "", "rotated");
     test.backends.fail(|call| if call.store == "t" { Fault::Unavailable } else { Fault::None });
-    test.store("t", json!({"backend": "to"}));
-    test.world.pass(seconds(60)).await;
+    for backend in ["typo", "third", "to"] {
+        test.store("t", json!({"backend": backend}));
+        test.world.pass(seconds(60)).await;
+    }
     test.backends.fail(|_| Fault::None);
     test.world.pass(seconds(600)).await;
     assert_eq!(test.backends.shown(), "main/k=1 other/k=rotated third/k=later to/k=later");

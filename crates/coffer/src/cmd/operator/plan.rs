@@ -16,7 +16,7 @@ use crate::{put, say};
 /// Whether `--namespace` is one of the operator's flags. The parser does not keep the position of a global flag.
 fn is_operator_limited() -> bool {
     let arguments = Vec::from_iter(std::env::args_os().take_while(|argument| argument != "plan"));
-    let flags = arguments.iter().rev().take_while(|argument| *argument != "operator");
+    let flags = arguments.iter().skip(arguments.iter().position(|it| it == "operator").unwrap_or_default());
     flags
         .map(|flag| flag.to_string_lossy())
         .any(|flag| flag.starts_with("--namespace") || flag.starts_with("-n"))

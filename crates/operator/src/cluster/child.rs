@@ -8,6 +8,7 @@ use super::Kind;
 use super::spec::Spec;
 use crate::external_secret::machine::SYNCED;
 use crate::object::{Meta, merge_diff};
+use crate::push_secret::generates_once;
 
 const FORCE_SYNC: &str = "external-secrets.io/force-sync";
 
@@ -77,8 +78,7 @@ impl Child {
         }))
     }
 
-    /// Whether deleting this PushSecret would destroy the only copy of a value that is generated once. It reads the
-    /// JSON, because a child whose spec has become invalid still has its value.
+    /// Whether deleting this PushSecret would destroy the only copy of a value that is generated once.
     pub(super) fn pushes_only_copy(&self, kind: &Kind) -> bool {
         generates_once(&self.spec) && destroys(kind, &self.spec)
     }
@@ -166,14 +166,6 @@ pub(super) fn owner_reference(kind: &Kind, parent: &Meta, controls: bool) -> Jso
         "apiVersion": kind.parent.api_version(), "kind": kind.parent.kind, "name": parent.name, "uid": parent.uid,
         "controller": controls, "blockOwnerDeletion": controls,
     })
-}
-
-/// Whether a PushSecret with `spec` pushes a generated value that it never replaces by itself.
-pub(super) fn generates_once(spec: &Json) -> bool {
-    let has_interval = spec["refreshInterval"]
-        .as_str()
-        .is_none_or(|text| duration::parse(text).is_ok_and(|nanoseconds| 0 < nanoseconds));
-    spec["selector"]["generatorRef"].is_object() && (spec["updatePolicy"] == "IfNotExists" || !has_interval)
 }
 
 /// Whether deleting a child with `spec` deletes what it has delivered.

@@ -303,7 +303,7 @@ impl Controller {
     /// ESO never removes a finalizer from a ClusterPushSecret, so it has one only if a value could be lost.
     fn needs_finalizer(&self, parent: &Parent, spec: &Spec) -> bool {
         self.kind.is_external_secret()
-            || child::generates_once(&spec.child)
+            || crate::push_secret::generates_once(&spec.child)
             || child::destroys(self.kind, &spec.child)
             || self.children_of(parent).iter().any(|child| child.has_only_copy || child.is_too_destructive)
     }

@@ -419,8 +419,11 @@ impl Controller {
         None
     }
 
-    /// Whether a source is not in the version that was last pushed.
+    /// Whether a source is not in the version that was last pushed, or may have returned.
     fn missed_change(&self, object: &PushSecret) -> bool {
+        if object.status.conditions.iter().any(|condition| condition.reason == SOURCE_DELETED) {
+            return true;
+        }
         let mut read = object.ledger.records().filter(|it| !it.stale).filter_map(|it| it.input.as_ref());
         read.any(|input| {
             let key = ObjectKey::new(&object.meta.namespace, &input.secret);

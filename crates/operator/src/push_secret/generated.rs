@@ -6,8 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::eso::push_secret::Entry;
+use coffer_model::eso::template::Template;
 use coffer_model::hash;
 use coffer_providers::contract::Found;
+use coffer_resolver::spec::calls_random_function;
+use coffer_types::go::duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
@@ -33,23 +36,26 @@ pub(super) struct Origin {
 }
 
 impl Origin {
-    /// The origin of the next values of a PushSecret, or `None` if it has no generator.
+    /// The origin of the next values of a PushSecret, or `None` if it has no generator. Without an interval, a
+    /// random template counts as one.
     pub(super) fn of(object: &Json) -> Option<Self> {
         let (spec, digest) =
             (&object["spec"], |json: Json| hash::text_hash(&json.to_string())[..12].to_owned());
         let forced = FORCE_SYNC.map(|key| &object["metadata"]["annotations"][key]);
         // The rest of a template, such as a chart's version in a label, does not change the values.
         let template = ["data", "templateFrom"].map(|field| &spec["template"][field]);
-        spec["selector"]["generatorRef"].is_object().then(|| Self {
-            recipe: digest(json!([spec["selector"], template])),
-            forced: if forced.iter().all(|value| value.is_null()) {
-                String::new()
-            } else {
-                digest(json!(forced))
+        (spec["selector"]["generatorRef"].is_object() || renders_random(spec) && !has_interval(spec)).then(
+            || Self {
+                recipe: digest(json!([spec["selector"], template])),
+                forced: if forced.iter().all(|value| value.is_null()) {
+                    String::new()
+                } else {
+                    digest(json!(forced))
+                },
+                settings: digest(settings(object)),
+                run: String::new(),
             },
-            settings: digest(settings(object)),
-            run: String::new(),
-        })
+        )
     }
 
     pub(super) fn in_run(self, run: String) -> Self {
@@ -79,6 +85,23 @@ impl Origin {
     }
 }
 
+/// Whether a PushSecret with `spec` pushes a generated value that it never replaces by itself. It reads the JSON,
+/// because an object whose spec has become invalid still has its value.
+pub(crate) fn generates_once(spec: &Json) -> bool {
+    (spec["selector"]["generatorRef"].is_object() || renders_random(spec))
+        && (spec["updatePolicy"] == "IfNotExists" || !has_interval(spec))
+}
+
+fn has_interval(spec: &Json) -> bool {
+    spec["refreshInterval"]
+        .as_str()
+        .is_none_or(|text| duration::parse(text).is_ok_and(|nanoseconds| 0 < nanoseconds))
+}
+
+fn renders_random(spec: &Json) -> bool {
+    Template::deserialize(&spec["template"]).is_ok_and(|template| calls_random_function(&template, None))
+}
+
 fn settings(object: &Json) -> Json {
     let without = |json: &Json, key: &str| {
         let mut members = json.as_object().cloned().unwrap_or_default();
@@ -104,6 +127,8 @@ pub(super) struct Outlook {
     rekeyed: Option<Location>,
     /// An address that keeps a value from another selector or template.
     outdated: Option<Location>,
+    /// The addresses at which a value was written, and is now absent.
+    lost: Vec<Location>,
     /// An address whose foreign value will fail the push.
     blocked: Option<Location>,
 }
@@ -120,6 +145,11 @@ impl Outlook {
     ) {
         self.wanted.insert(at.clone());
         let standing = prior.map(|prior| prior.standing);
+        if found == Found::Absent
+            && standing.is_some_and(|it| Standing::Equal < it && it != Standing::Intended)
+        {
+            self.lost.push(at.clone());
+        }
         let its_run = prior.and_then(|prior| prior.origin.as_ref()).map(|it| it.run.as_str());
         let its_run = its_run.filter(|it| !it.is_empty());
         let is_of_run = standing.is_some_and(Standing::is_receipt) && its_run == Some(run);
@@ -161,6 +191,8 @@ impl Outlook {
         records: impl Iterator<Item = &'a Record>,
     ) -> Self {
         let records: Vec<&Record> = records.filter(|record| !record.stale).collect();
+        let is_requested = origin.is_none_or(|origin| records.iter().any(|record| origin.replaces(record)));
+        self.lost.retain(|_| rules.leaves_values() && !is_requested);
         let mut origins = records.iter().filter_map(|record| record.origin.as_ref().zip(origin));
         if rules.keeps && self.settled && origins.any(|(old, new)| old.recipe != new.recipe) {
             self.outdated = self.kept.clone();
@@ -181,6 +213,13 @@ impl Outlook {
         rules: Rules,
         blocked: impl FnOnce(&Location) -> String,
     ) -> Result<Rules, String> {
+        if let Some(at) = self.lost.first() {
+            return Err(format!(
+                "{} was generated once and has been deleted; restore it, or ask for new values with a new \
+                 force-sync annotation",
+                at.address
+            ));
+        }
         if let Some(at) = self.outdated {
             return Err(format!(
                 "{} was generated with another selector or template, and cannot be read back; undo the edit, or \
@@ -208,7 +247,7 @@ impl Outlook {
                 one.address, other.address
             )),
             (Some((kept, written)), _) => Err(format!(
-                "a new value at {} would not match the one at {}; undo the edit or the deletion, copy the value by hand under \
+                "a new value at {} would not match the one at {}; undo the edit, copy the value by hand under \
                  updatePolicy IfNotExists, or replace all values with Replace and a new force-sync annotation",
                 written.address, kept.address
             )),

@@ -38,6 +38,7 @@ use self::ownership::{Rules, Standing};
 use crate::object::{ADOPT, Meta, is_from_backup};
 use crate::view::View;
 
+pub(crate) use generated::generates_once;
 pub use offline::{Rendered, render};
 pub(crate) use rehearse::rehearse;
 

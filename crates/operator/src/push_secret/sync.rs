@@ -326,8 +326,6 @@ impl<'a> Attempt<'a> {
         self.admit(&record)?;
         write.check_key()?;
         let _guard = self.controller.locks.acquire(remote.lock_name(location)).await;
-        let had_value =
-            self.survey.object.ledger.best(location).is_some_and(|it| Standing::Legacy <= it.standing);
         let known = seed::claim(&mut self.survey, remote, (source, write), location).await?;
         record.identity = known.as_ref().and_then(|known| known.identity.clone());
         record.replica = known.as_ref().is_some_and(|known| known.replica);
@@ -417,11 +415,6 @@ impl<'a> Attempt<'a> {
         let (location, identity) =
             (Some(delivered?), remote.identity(&write.entry).await.unwrap_or_default());
         let receipt = Record { location, standing, input: Some(input), version, identity, ..record };
-        if had_value && object.origin.is_some() && rules.leaves_values() {
-            let message =
-                format!("{} was deleted, and now has a newly generated value", item.location.address);
-            controller.event(&object.meta, Severity::Warning, "Regenerated", &message);
-        }
         self.seeded.extend((is_watched || receipt.version.is_some()).then(|| receipt.clone()));
         self.wanted.insert(receipt.key());
         self.survey.ledger.put(receipt);

@@ -255,7 +255,7 @@ async fn a_whole_kubernetes_secret_stays_if_someone_has_added_a_key() {
 }
 
 #[tokio::test]
-async fn replacing_a_generated_value_that_was_deleted_gives_a_warning() {
+async fn a_generated_value_that_was_deleted_is_replaced_only_on_request() {
     let test = Pushing::new();
     test.world.api.put("passwords", "ns", "g", json!({"spec": {"length": 24}}));
     test.start().await;
@@ -263,10 +263,16 @@ async fn replacing_a_generated_value_that_was_deleted_gives_a_warning() {
     let object = with(push_secret(&["password>k"]), "selector", generator);
     test.apply("p", with(object, "updatePolicy", json!("IfNotExists"))).await;
     test.world.pass(seconds(3600)).await;
-    assert!(!test.world.events("p").contains("was deleted"));
     test.backends.objects.lock().clear();
     test.world.pass(seconds(3600)).await;
-    test.expect_event("p", "was deleted, and now has a newly generated value");
+    test.expect_message("p", "was generated once and has been deleted");
+    assert_eq!(test.backends.shown(), "");
+    test.world
+        .api
+        .edit("pushsecrets", "ns", "p", |p| p["metadata"]["annotations"] = json!({"force-sync": "1"}));
+    test.world.settle().await;
+    assert_eq!(test.standings("p"), "k:created");
+    assert!(test.backends.shown().starts_with("main/k="));
 }
 
 #[tokio::test]
@@ -286,4 +292,21 @@ async fn a_generated_value_waits_for_the_push_secret_that_its_entry_moves_to() {
     assert!(test.backends.shown() == before);
     assert!(before.ends_with(&test.finalize("p").await) && !test.backends.shown().is_empty());
     assert_eq!(test.finalize("q").await, "");
+}
+
+#[tokio::test]
+async fn a_random_value_of_a_template_is_replaced_only_on_request() {
+    let test = Pushing::new();
+    test.start().await;
+    let object = with(push_secret(&["a>k"]), "template", json!({"data": {"a": "{{ randAlphaNum 16 }}"}}));
+    test.apply("p", with(object, "refreshInterval", json!("0s"))).await;
+    let before = test.backends.shown();
+    test.edit("p", "deletionPolicy", json!("None")).await;
+    assert!(test.backends.shown() == before && before.len() == 23);
+    test.expect_message("p", "synced successfully");
+    test.world
+        .api
+        .edit("pushsecrets", "ns", "p", |p| p["metadata"]["annotations"] = json!({"force-sync": "1"}));
+    test.world.settle().await;
+    assert!(test.backends.shown() != before);
 }

@@ -470,3 +470,18 @@ async fn the_value_of_a_deselected_secret_does_not_keep_its_store() {
     assert_eq!(test.backends.shown(), "main/c=3 other/a=1 other/b=2");
     assert!(test.world.api.get(STORES, "ns", "s").is_none());
 }
+
+#[tokio::test]
+async fn a_source_that_returned_while_no_operator_ran_is_pushed_at_the_start() {
+    let test = Pushing::new();
+    let (_, operator) = test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    test.source("edited");
+    test.world.api.delete_object(SECRETS, "ns", "source");
+    test.world.pass(seconds(60)).await;
+    assert_eq!(test.backends.shown(), "");
+    operator.abort();
+    test.source("back");
+    test.start().await;
+    assert_eq!(test.backends.shown(), "main/k=back");
+}

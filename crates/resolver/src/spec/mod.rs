@@ -22,6 +22,7 @@ use coffer_types::time::Timestamp;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
+pub use self::random::calls_random_function;
 use crate::{Error, ErrorKind};
 
 /// The shortest interval. A status records whole seconds, and a shorter interval would let one object keep a

@@ -15,9 +15,9 @@ const PREFIXES: [&str; 9] = [
     "genSignedCert",
 ];
 
-/// Looks at the inline text. Any mention counts without an `engine`, which has the delimiters, and in a text that
-/// it cannot read.
-pub(crate) fn calls_random_function(template: &Template, engine: Option<&Engine>) -> bool {
+/// Whether `template` makes a credential. Looks at the inline text. Any mention counts without an `engine`, which has
+/// the delimiters, and in a text that it cannot read.
+pub fn calls_random_function(template: &Template, engine: Option<&Engine>) -> bool {
     let literals = template.template_from.iter().filter_map(|from| from.literal.as_ref());
     let mut texts = template.data.values().chain(literals);
     let is_random = |name: &str| PREFIXES.iter().any(|prefix| name.starts_with(prefix));

@@ -172,15 +172,7 @@ impl Controller {
 
     async fn maintain(&self, object: &ExternalSecret, work: &Work<ObjectKey>) -> Result<Outcome, ApiError> {
         if !self.shared.manages(object) {
-            if self.shared.settings.namespace_hides_cluster_stores
-                && object.stores().iter().any(|key| key.cluster)
-            {
-                let why = "an operator with --namespace uses no ClusterSecretStore, so it does not refresh this \
-                    ExternalSecret. If another operator does, set --enable-cluster-store-reconciler=false on this one";
-                self.failed(object, why);
-                self.event(object, Severity::Warning, "Ignored", why);
-            }
-            return Ok(Outcome::Done);
+            return Ok(self.ignore(object));
         }
         if self.awaits_release(object) {
             return Ok(Outcome::Retry);

@@ -6,6 +6,7 @@ pub(crate) mod delete;
 mod first_look;
 pub(crate) mod generic;
 mod idle;
+mod ignored;
 pub(crate) mod machine;
 pub(crate) mod origin;
 pub(crate) mod provenance;

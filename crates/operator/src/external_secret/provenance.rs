@@ -43,6 +43,13 @@ pub(crate) struct Refresh<'a> {
     pub(crate) revocable: &'a BTreeSet<String>,
 }
 
+impl Refresh<'_> {
+    /// Whether a generator has run whose values do not get revoked.
+    pub(crate) fn has_new_values(&self) -> bool {
+        self.generated.keys().any(|key| !self.kept.contains(key) && !self.revocable.contains(*key))
+    }
+}
+
 /// Whether a repeated refresh would destroy something. An owner reference is evidence enough for a
 /// Secret that is only written once.
 pub(crate) fn is_needed(spec: &Spec) -> bool {
@@ -188,6 +195,12 @@ impl Provenance {
     pub(crate) fn is_in(&self, secret: &Secret) -> bool {
         let own = self.keys.iter().filter_map(|key| Some((key.clone(), secret.data.get(key)?.clone())));
         hash::data_hash(&own.collect()) == self.hash
+    }
+
+    /// Whether it locates generated values, and `secret` still has all of them.
+    pub(crate) fn has_generated_values_in(&self, secret: &Secret) -> bool {
+        !self.generated.is_empty()
+            && self.generated.values().all(|entry| extract(entry, &secret.data).is_some())
     }
 
     /// Whether the spec that wrote it had a generator or rendered random values.

@@ -32,6 +32,8 @@ pub(crate) struct Write<'a> {
     pub(crate) stored: &'a SecretMap,
     /// All ExternalSecrets.
     pub(crate) living: &'a Informer<ExternalSecret>,
+    /// Whether the write brings new values that nothing revokes, instead of those that the Secret had.
+    pub(crate) generates: bool,
     pub(crate) lacks_entries: bool,
     pub(crate) unmatched: &'a Unmatched,
     pub(crate) refuse_foreign_keys: bool,
@@ -116,6 +118,21 @@ impl<'a> Write<'a> {
             return Ok(dropped);
         }
         let mut replaced = self.protected_values();
+        let has_lost_none = || {
+            Provenance::of(self.existing, self.owner)
+                .is_some_and(|it| it.has_generated_values_in(self.existing))
+        };
+        if self.generates
+            && generates_once(self.spec)
+            && self.is_repair()
+            && (self.spec.renders_random || !has_lost_none())
+        {
+            // A person may have entered the value that is in use, or it may be the rest of a key pair.
+            let filled =
+                old.iter().filter(|(key, value)| new.contains_key(*key) && !value.expose().is_empty());
+            let filled: BTreeSet<String> = filled.map(|(key, _)| key.clone()).chain(replaced).collect();
+            replaced = Vec::from_iter(filled);
+        }
         replaced.retain(|key| match new.get(key) {
             Some(value) => old.get(key) != Some(value) && self.stored.get(key) != Some(value),
             None => !dropped.contains(key),
@@ -263,6 +280,11 @@ impl<'a> Write<'a> {
         Err(Blocked::NotAdopted { dropped: Vec::new(), replaced })
     }
 
+    /// For a spec that generates once: whether no edit asks for this write.
+    fn is_repair(&self) -> bool {
+        self.spec.refresh != RefreshPolicy::OnChange || self.owner.status.synced == self.owner.current()
+    }
+
     fn is_takeover(&self) -> bool {
         is_takeover(self.owner, self.spec, self.existing)
     }
@@ -280,11 +302,10 @@ impl<'a> Write<'a> {
         // Labels and a field manager outlast an earlier ExternalSecret of this name, but do not locate its values.
         let is_restored = !has_synced(owner)
             && !record.as_ref().is_some_and(|it| it.is_by(owner) || it.accounts_for(spec, existing));
-        let is_repair = spec.refresh != RefreshPolicy::OnChange || owner.status.synced == owner.current();
         let mut keys: BTreeSet<String> =
             if self.is_takeover() || is_restored || owner.previous_target().is_some() {
                 existing.data.keys().cloned().collect()
-            } else if is_repair && !record.is_some_and(|it| it.locates(spec)) {
+            } else if self.is_repair() && !record.is_some_and(|it| it.locates(spec)) {
                 // Nothing shows which key has the generated value, so any that nobody has edited may be it.
                 Owned::of(owner, existing).data
             } else {

@@ -200,6 +200,7 @@ impl Controller {
             existing,
             stored: &stored,
             living: &self.shared.caches.external_secrets,
+            generates: spec.renders_random || refresh.has_new_values(),
             lacks_entries: is_empty || is_partial,
             unmatched: &unmatched,
             refuse_foreign_keys: self.shared.settings.refuse_foreign_keys,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::takeover::{message, reading, setting};
+use crate::takeover::{message, password, reading, setting};
 use crate::world::{ES, SECRETS, World, encode, external_secret, seconds, shown, with};
 
 /// Writes of Secrets and ExternalSecrets, without the events.
@@ -199,4 +199,41 @@ async fn the_condition_says_that_an_edit_caused_no_refresh() {
     world.settle().await;
     assert!(message(&world, "es").starts_with("secret synced; the spec was edited"));
     operator.end().await;
+}
+
+#[tokio::test]
+async fn an_external_secret_that_no_operator_serves_gets_a_warning() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", reading(json!({})));
+    let operator = world.start("operator", |_| {}).await;
+    world.api.edit("secretstores", "ns", "s", |store| store["spec"]["controller"] = "typo".into());
+    world.pass(seconds(3700)).await;
+    assert!(!world.events("es").contains("overdue"));
+    world.pass(seconds(3700)).await;
+    assert!(world.events("es").contains("Check spec.controller"));
+    operator.end().await;
+}
+
+#[tokio::test]
+async fn a_repair_replaces_no_value_beside_or_in_place_of_one_that_was_generated_once() {
+    let edits: [fn(&mut serde_json::Value); 3] = [
+        |secret| secret["data"]["password"] = encode("by hand").into(),
+        |secret| *secret = json!({"data": {"password": encode("by hand")}}),
+        |secret| drop(secret["data"].as_object_mut().unwrap().remove("password")),
+    ];
+    for edit in edits {
+        let world = setting();
+        let template = json!({"mergePolicy": "Merge", "data": {"url": "db://{{ .password }}"}});
+        world.api.put(ES, "ns", "es", password(json!({"template": template})));
+        world.start("operator", |_| {}).await.end().await;
+        world.api.edit(SECRETS, "ns", "es", edit);
+        let before = world.secret("es");
+        let operator = world.start("operator", |_| {}).await;
+        assert!(world.secret("es") == before);
+        assert!(message(&world, "es").contains("would be replaced"), "{}", message(&world, "es"));
+        world.api.delete_object(SECRETS, "ns", "es");
+        world.settle().await;
+        assert_eq!(world.secret("es").unwrap()["password"].len(), 24);
+        operator.end().await;
+    }
 }

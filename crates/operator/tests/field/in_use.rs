@@ -206,7 +206,7 @@ async fn only_its_own_loss_replaces_a_password() {
         ("the label", |secret| secret["metadata"]["labels"] = json!({}), true),
         ("a fetched key", |secret| secret["data"]["user"] = encode("x").into(), true),
         ("a derived key", |secret| secret["data"]["url"] = encode("x").into(), true),
-        ("the password", |secret| secret["data"]["password"] = encode("x").into(), false),
+        ("the password", |secret| secret["data"] = json!({}), false),
     ];
     for (what, edit, kept) in edits {
         for creation in ["Owner", "CreateOrMerge"] {

@@ -443,7 +443,7 @@ async fn a_repair_does_not_replace_a_password_that_upstream_generated() {
     let edits: [(Edit, &str, bool); 3] = [
         (|secret| secret["metadata"]["labels"] = json!({}), SYNCED, true),
         (|secret| secret["data"]["user"] = encode("x").into(), FAILED, true),
-        (|secret| secret["data"]["password"] = encode("x").into(), SYNCED, false),
+        (|secret| secret["data"] = json!({}), SYNCED, false),
     ];
     for (edit, expected, kept) in edits {
         let world = setting();

@@ -25,7 +25,7 @@ impl Controller {
         } else {
             (object.status.ready() == "True" && compare::is_overdue(object, self.shared.clock.now())).then_some(
                 "the refresh is overdue, and this operator does not serve its store. Check spec.controller of the \
-                 store, and that an operator for it runs",
+                 store and --enable-cluster-store-reconciler, and that an operator for it runs",
             )
         };
         if let Some(why) = why {

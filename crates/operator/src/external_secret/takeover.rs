@@ -118,20 +118,10 @@ impl<'a> Write<'a> {
             return Ok(dropped);
         }
         let mut replaced = self.protected_values();
-        let has_lost_none = || {
-            Provenance::of(self.existing, self.owner)
-                .is_some_and(|it| it.has_generated_values_in(self.existing))
-        };
-        if self.generates
-            && generates_once(self.spec)
-            && self.is_repair()
-            && (self.spec.renders_random || !has_lost_none())
-        {
-            // A person may have entered the value that is in use, or it may be the rest of a key pair.
-            let filled =
-                old.iter().filter(|(key, value)| new.contains_key(*key) && !value.expose().is_empty());
-            let filled: BTreeSet<String> = filled.map(|(key, _)| key.clone()).chain(replaced).collect();
-            replaced = Vec::from_iter(filled);
+        if self.may_replace_lasting_values() {
+            // A person may have entered or moved the value that is in use, or it may be the rest of a key pair.
+            let filled = old.iter().filter(|(_, value)| !value.expose().is_empty());
+            replaced = filled.map(|(key, _)| key.clone()).collect();
         }
         replaced.retain(|key| match new.get(key) {
             Some(value) => old.get(key) != Some(value) && self.stored.get(key) != Some(value),
@@ -278,6 +268,16 @@ impl<'a> Write<'a> {
             return Ok(());
         }
         Err(Blocked::NotAdopted { dropped: Vec::new(), replaced })
+    }
+
+    /// Whether new values take the place of ones that were generated once, although no edit asks for that.
+    fn may_replace_lasting_values(&self) -> bool {
+        let (spec, record) = (self.spec, Provenance::of(self.existing, self.owner));
+        let is_unasked =
+            self.is_repair() || record.as_ref().is_some_and(|it| it.precedes_policy_edit(self.owner, spec));
+        let only_adds =
+            record.is_some_and(|it| !it.has_spec(spec) && it.has_generated_values_in(self.existing));
+        self.generates && generates_once(spec) && is_unasked && (spec.renders_random || !only_adds)
     }
 
     /// For a spec that generates once: whether no edit asks for this write.

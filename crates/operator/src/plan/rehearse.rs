@@ -260,7 +260,7 @@ impl Case<'_> {
             existing: self.secret.as_ref()?,
             stored: &self.data,
             living: &self.view.caches.external_secrets,
-            generates: false,
+            generates: self.spec.renders_random,
             lacks_entries: self.is_partial || (self.data.is_empty() && !self.spec.has_generators()),
             unmatched: &self.unmatched,
             refuse_foreign_keys: self.view.settings.refuse_foreign_keys,

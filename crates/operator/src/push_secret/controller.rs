@@ -46,6 +46,8 @@ const STORE_FINALIZER: &str = "secretstore.externalsecrets.io/finalizer";
 pub(super) const ERRORED: &str = "Errored";
 const KEPT: &str = "PushSecret synced successfully. Existing secrets in providers unchanged. To replace them \
     with new values, change the force-sync annotation.";
+/// Starts the message of a push that was limited to edited stores. The status has no other place to limit its retry.
+const MOVE_FAILED: &str = "after an edit of a store: ";
 const NO_SOURCE: &str = "No Secret matches spec.selector, so nothing was pushed.";
 /// At shutdown, a remote call gets the grace period except for the time to record the calls before it.
 const CALL_GRACE: Duration = shutdown::GRACE.saturating_sub(Duration::from_secs(2));
@@ -354,9 +356,10 @@ impl Controller {
         let search = if is_waiting { self.search(object, spec, started).await } else { None };
         let followed = self.followed.wait(&key, started).filter(|_| has_failed || !interval.is_zero());
         let mut wait = due.into_iter().chain(followed).chain(search).min();
-        // Without an interval, a push that is not due follows a move, or is the retry of one.
         let is_once = due.is_none() && object.origin.is_none();
-        if is_once || !has_failed && wait != Some(Duration::ZERO) {
+        let retries_move =
+            object.status.conditions.iter().any(|condition| condition.message.starts_with(MOVE_FAILED));
+        if is_once && retries_move || !has_failed && wait != Some(Duration::ZERO) {
             let moved = attempt.survey.moved_stores().await;
             if !moved.is_empty() {
                 wait = wait.into_iter().chain([self.followed.pause(&key, started)]).min();
@@ -450,7 +453,10 @@ impl Controller {
         // The next push counts from the issue of a credential that had to wait.
         let since = attempt.run.oldest().unwrap_or(now);
         let status = match finished {
-            Err(message) => return self.fail(attempt, &message).await,
+            Err(message) => {
+                let cause = if attempt.only_moved.is_some() { MOVE_FAILED } else { "" };
+                return self.fail(attempt, &format!("{cause}{message}")).await;
+            }
             Ok(Finished::Skipped) => json!({}),
             Ok(Finished::SourceDeleted(cleared)) => {
                 let message = match cleared {

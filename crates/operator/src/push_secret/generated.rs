@@ -127,7 +127,7 @@ pub(super) struct Outlook {
     rekeyed: Option<Location>,
     /// An address that keeps a value from another selector or template.
     outdated: Option<Location>,
-    /// The addresses at which a value was written, and is now absent.
+    /// The addresses at which a value was written or found, and is now absent.
     lost: Vec<Location>,
     /// An address whose foreign value will fail the push.
     blocked: Option<Location>,
@@ -145,9 +145,7 @@ impl Outlook {
     ) {
         self.wanted.insert(at.clone());
         let standing = prior.map(|prior| prior.standing);
-        if found == Found::Absent
-            && standing.is_some_and(|it| Standing::Equal < it && it != Standing::Intended)
-        {
+        if found == Found::Absent && prior.is_some_and(|it| !it.stale && it.standing != Standing::Intended) {
             self.lost.push(at.clone());
         }
         let its_run = prior.and_then(|prior| prior.origin.as_ref()).map(|it| it.run.as_str());
@@ -215,7 +213,7 @@ impl Outlook {
     ) -> Result<Rules, String> {
         if let Some(at) = self.lost.first() {
             return Err(format!(
-                "{} was generated once and has been deleted; restore it, or ask for new values with a new \
+                "{} had a value that was meant to stay, and it has been deleted; restore it, or ask for new values with a new \
                  force-sync annotation",
                 at.address
             ));

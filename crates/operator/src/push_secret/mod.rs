@@ -170,7 +170,7 @@ impl PushSecret {
             self.status.synced_resource_version.starts_with(&format!("{}-", self.meta.generation))
                 && self.created <= self.pushed();
         let (cause, remedy) = match has_pushed {
-            false => ("this object never pushed its spec in full", "correct spec.selector"),
+            false => ("this object never pushed its current spec in full", "correct spec.selector"),
             // The deletion would come at any later time, with an unrelated edit.
             true if interval(spec) == Ok(Duration::ZERO) => ("refreshInterval is 0", "restore it"),
             true => return Ok(()),

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::entries::Write;
 use super::generated::Outlook;
 use super::ledger::{Key, Record};
-use super::ownership::{Rules, Standing, Step};
+use super::ownership::{Rules, Standing, Step, differs};
 use super::remote::Remote;
 use super::review::{self, Review, Verdict};
 use super::source::{self, Peeked};
@@ -125,10 +125,13 @@ impl Rehearsal<'_> {
             }
         }
         if object.may_mix(rules) {
-            // Only a run of the generator would show whether the values that stay are equal after all.
-            std::mem::take(&mut self.outlook)
-                .among(rules, object.origin.as_ref(), self.survey.records())
-                .rules(rules, |at| blocked(view, at))?;
+            let outlook =
+                std::mem::take(&mut self.outlook).among(rules, object.origin.as_ref(), self.survey.records());
+            if let Err(detail) = outlook.rules(rules, |at| blocked(view, at)) {
+                // Such a push fails before its first write.
+                self.effects.retain(|effect| !matches!(effect.action, Action::Create | Action::Overwrite));
+                self.note(Action::Blocked, "", &detail);
+            }
         }
         if !self.fails() && !sources.is_empty() {
             if let Err(mistake) = self.survey.check_selectors(spec, &sources, &self.wanted).await {
@@ -225,6 +228,9 @@ impl Rehearsal<'_> {
             return self.add(Action::Blocked, &record, &detail);
         }
         let is_equal = matches!(found, Ok(Found::Equal | Found::Marked { equal: true }));
+        let is_newer = self.survey.object.origin.is_none()
+            && differs(seen)
+            && known.is_some_and(|it| it.input == Some(input));
         let (action, detail) = match step {
             Step::Block => {
                 let detail = format!("it was not written by this PushSecret; {}", remedy(view, &location));
@@ -242,6 +248,9 @@ impl Rehearsal<'_> {
             Step::Skip(_) => (Action::Skip, "it exists"),
             _ if is_equal => (Action::Overwrite, "with the same value"),
             _ if found.is_err() => (Action::Overwrite, "not compared, because the read failed"),
+            _ if is_newer => {
+                (Action::Overwrite, "it differs although the source is unchanged, so it may be newer")
+            }
             _ => (Action::Overwrite, ""),
         };
         if let Step::Write(standing) | Step::Skip(standing) = step {

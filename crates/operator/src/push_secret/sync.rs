@@ -9,6 +9,7 @@ use coffer_providers::contract::{Found, SourceSecret};
 use coffer_resolver::stores::Store;
 use coffer_runtime::api::ApiError;
 use coffer_runtime::events::Severity;
+use coffer_types::time::Timestamp;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
@@ -63,6 +64,7 @@ pub(super) struct Attempt<'a> {
     seeded: Vec<Record>,
     /// The bytes that new records may take.
     room: usize,
+    started: Timestamp,
 }
 
 /// One write, with its address.
@@ -109,6 +111,7 @@ impl<'a> Attempt<'a> {
             only_moved: None,
             seeded: Vec::new(),
             room: 0,
+            started: controller.shared.clock.now(),
         }
     }
 
@@ -255,9 +258,10 @@ impl<'a> Attempt<'a> {
         Ok(outlook.among(rules, self.survey.object.origin.as_ref(), self.survey.records()))
     }
 
-    /// The time of the generator's run, which stays the same in the retries that deliver its values.
+    /// The time of the generator's run, which stays the same in the retries that deliver its values. A random
+    /// template gives other values in each attempt.
     fn run_id(&self) -> String {
-        self.run.oldest().map(|time| time.to_string()).unwrap_or_default()
+        self.run.oldest().unwrap_or(self.started).to_string()
     }
 
     async fn items<'s>(

@@ -216,7 +216,8 @@ async fn an_external_secret_that_no_operator_serves_gets_a_warning() {
 
 #[tokio::test]
 async fn a_repair_replaces_no_value_beside_or_in_place_of_one_that_was_generated_once() {
-    let edits: [fn(&mut serde_json::Value); 3] = [
+    let edits: [fn(&mut serde_json::Value); 4] = [
+        |secret| secret["data"] = json!({"moved": secret["data"]["password"]}),
         |secret| secret["data"]["password"] = encode("by hand").into(),
         |secret| *secret = json!({"data": {"password": encode("by hand")}}),
         |secret| drop(secret["data"].as_object_mut().unwrap().remove("password")),
@@ -224,11 +225,20 @@ async fn a_repair_replaces_no_value_beside_or_in_place_of_one_that_was_generated
     for edit in edits {
         let world = setting();
         let template = json!({"mergePolicy": "Merge", "data": {"url": "db://{{ .password }}"}});
-        world.api.put(ES, "ns", "es", password(json!({"template": template})));
+        world.api.put(
+            ES,
+            "ns",
+            "es",
+            with(password(json!({"template": template})), "refreshPolicy", json!("OnChange")),
+        );
         world.start("operator", |_| {}).await.end().await;
         world.api.edit(SECRETS, "ns", "es", edit);
         let before = world.secret("es");
         let operator = world.start("operator", |_| {}).await;
+        if world.api.get(SECRETS, "ns", "es").unwrap()["metadata"]["annotations"].is_object() {
+            world.api.edit(ES, "ns", "es", |es| es["metadata"]["labels"] = json!({"chart": "2"}));
+            world.settle().await;
+        }
         assert!(world.secret("es") == before);
         assert!(message(&world, "es").contains("would be replaced"), "{}", message(&world, "es"));
         world.api.delete_object(SECRETS, "ns", "es");

@@ -265,7 +265,7 @@ async fn a_generated_value_that_was_deleted_is_replaced_only_on_request() {
     test.world.pass(seconds(3600)).await;
     test.backends.objects.lock().clear();
     test.world.pass(seconds(3600)).await;
-    test.expect_message("p", "was generated once and has been deleted");
+    test.expect_message("p", "it has been deleted");
     assert_eq!(test.backends.shown(), "");
     test.world
         .api

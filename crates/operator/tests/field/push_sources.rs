@@ -485,3 +485,29 @@ async fn a_source_that_returned_while_no_operator_ran_is_pushed_at_the_start() {
     test.start().await;
     assert_eq!(test.backends.shown(), "main/k=back");
 }
+
+#[tokio::test]
+async fn a_forced_push_that_failed_reaches_its_store_after_the_annotation_is_gone() {
+    let test = Pushing::new();
+    test.start().await;
+    test.apply("p", with(push_secret(&["a>k"]), "refreshInterval", json!("0s"))).await;
+    test.source("new");
+    test.backends.fail(|_| Fault::Unavailable);
+    for annotations in [json!({"force-sync": "1"}), json!({})] {
+        test.world.api.edit(PUSHES, "ns", "p", |p| p["metadata"]["annotations"] = annotations);
+        test.world.pass(seconds(5)).await;
+    }
+    test.backends.fail(|_| Fault::None);
+    test.world.pass(seconds(600)).await;
+    assert_eq!(test.backends.shown(), "main/k=new");
+}
+
+#[tokio::test]
+async fn a_plan_says_that_the_store_may_have_a_newer_value() {
+    let test = Pushing::new();
+    test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    test.backends.set("main/k", "", "newer");
+    let report = plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
+    assert!(report.push_secrets[0].push[0].detail.ends_with("it may be newer"));
+}

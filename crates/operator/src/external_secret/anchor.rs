@@ -12,7 +12,7 @@ use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey, SECRETS, SERVICE_ACCO
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde::de::IgnoredAny;
 
-use super::controller::{Controller, FINALIZER};
+use super::controller::Controller;
 use super::{origin, takeover, target};
 use crate::caches::{SecretMeta, is_anchor};
 use crate::shared::FIELD_MANAGER;
@@ -49,21 +49,6 @@ impl Controller {
     async fn is_alive_now(&self, object: &ExternalSecret) -> Result<bool, ApiError> {
         let found = self.shared.look_up(&EXTERNAL_SECRETS, &object.key).await?.map(|it| it.metadata);
         Ok(found.is_some_and(|it| it.uid.as_ref() == Some(&object.uid) && it.deletion_timestamp.is_none()))
-    }
-
-    /// Whether another ExternalSecret has yet to decide what becomes of the Secret of `object`.
-    pub(super) fn awaits_release(&self, object: &ExternalSecret) -> bool {
-        let (caches, key) = (&self.shared.caches, object.target());
-        let Some(meta) = caches.secrets.get(&key).filter(|meta| meta.anchored && meta.controller.is_empty())
-        else {
-            return false;
-        };
-        let holders = caches.external_secrets.select(&key.namespace, |_, other| {
-            let is_labelled = || meta.created_by == hash::owner_label(&key.namespace, &other.key.name);
-            let is_held = other.finalizers.iter().any(|finalizer| finalizer == FINALIZER);
-            (other.uid != object.uid && other.deleting && is_held && is_labelled()).then_some(())
-        });
-        object.targets_secret(&key) && !holders.is_empty()
     }
 
     /// The namespace or, for a role that is limited to it, its default ServiceAccount.

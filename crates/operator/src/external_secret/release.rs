@@ -1,5 +1,6 @@
 //! Secrets that outlast their ExternalSecret: after a change of its policy, or for a successor.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL};
@@ -11,7 +12,7 @@ use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_runtime::events::Severity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
-use super::controller::Controller;
+use super::controller::{Controller, FINALIZER};
 use super::delete::Deletion;
 use super::provenance::Provenance;
 use super::{anchor, origin, takeover, target};
@@ -65,7 +66,8 @@ impl Controller {
         }
         // `kubectl delete --cascade=orphan` asks for the values to stay, so a successor has to pass a takeover.
         if is_ours && Propagation::shown(&object.finalizers) != Some(Propagation::Orphan) {
-            let waiting = self.waiting_for(key);
+            let mut waiting = self.waiting_for(key);
+            waiting.sort_by_key(|other| Reverse(resemblance(object, other)));
             if let Some(successor) = hand_over(object, &waiting, &mut released) {
                 self.update_metadata(object, key, &released).await?;
                 let text = format!(
@@ -152,6 +154,24 @@ impl Controller {
         Ok(())
     }
 
+    /// Whether the Secret of `object` is another's, which has yet to decide what becomes of it, or to write it as the
+    /// chosen successor. Only an object whose condition says that it fails waits for the latter.
+    pub(super) fn awaits_release(&self, object: &ExternalSecret) -> bool {
+        let (caches, key) = (&self.shared.caches, object.target());
+        let unowned =
+            caches.secrets.get(&key).filter(|meta| meta.controller.is_empty() && !meta.created_by.is_empty());
+        let Some(meta) = unowned.filter(|_| object.targets_secret(&key)) else { return false };
+        let holders = caches.external_secrets.select(&key.namespace, |_, other| {
+            let holds = match other.deleting {
+                true => meta.anchored && other.finalizers.iter().any(|finalizer| finalizer == FINALIZER),
+                false => object.status.ready() == "False" && !other.is_bound() && other.targets_secret(&key),
+            };
+            let is_labelled = || meta.created_by == hash::owner_label(&key.namespace, &other.key.name);
+            (holds && other.uid != object.uid && is_labelled()).then_some(())
+        });
+        !holders.is_empty()
+    }
+
     /// The living ExternalSecrets whose target is the Secret `key`.
     fn waiting_for(&self, key: &ObjectKey) -> Vec<Arc<ExternalSecret>> {
         let living = &self.shared.caches.external_secrets;
@@ -225,23 +245,31 @@ fn hand_over<'a>(
     Some(successor)
 }
 
+fn has_same_sources(owner: &ExternalSecret, spec: &Spec) -> bool {
+    owner.spec.as_deref().is_ok_and(|old| {
+        old.store == spec.store
+            && old.data == spec.data
+            && old.data_from == spec.data_from
+            && old.target.template == spec.target.template
+    })
+}
+
+/// How well `other` continues `owner`. Any other that wants the Secret may be a copy with a forgotten `target.name`.
+fn resemblance(owner: &ExternalSecret, other: &ExternalSecret) -> Option<(bool, bool)> {
+    let spec = other.spec.as_deref().ok()?;
+    let generates_alike =
+        owner.spec.as_deref().is_ok_and(|old| old.has_generators() == spec.has_generators());
+    Some((has_same_sources(owner, spec), generates_alike))
+}
+
 /// Whether `successor` can get by an update of `secret` what it would get by creating it again.
 fn can_continue(owner: &ExternalSecret, successor: &ExternalSecret, spec: &Spec, secret: &Secret) -> bool {
     let wanted = spec.target.template.as_ref().map(|template| template.secret_type.as_str());
     let [old_type, new_type] = [secret.secret_type.as_deref(), wanted]
         .map(|name| name.filter(|name| !name.is_empty()).unwrap_or("Opaque"));
-    let has_same_sources = |old: &Spec| {
-        old.store == spec.store
-            && old.data == spec.data
-            && old.data_from == spec.data_from
-            && old.target.template == spec.target.template
-    };
     // An immutable target keeps the values that it finds, so they must be the ones that it asks for.
-    let is_updatable = if spec.target.immutable {
-        owner.spec.as_deref().is_ok_and(has_same_sources)
-    } else {
-        secret.immutable != Some(true)
-    };
+    let is_updatable =
+        if spec.target.immutable { has_same_sources(owner, spec) } else { secret.immutable != Some(true) };
     // After a reverted rename, the record may still be that of the successor's name.
     let record = Provenance::of(secret, owner).or_else(|| Provenance::of(secret, successor));
     spec.target.creation != CreationPolicy::None

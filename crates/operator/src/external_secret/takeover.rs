@@ -273,16 +273,11 @@ impl<'a> Write<'a> {
     /// Whether new values take the place of ones that were generated once, although no edit asks for that.
     fn may_replace_lasting_values(&self) -> bool {
         let (spec, record) = (self.spec, Provenance::of(self.existing, self.owner));
-        let is_unasked =
-            self.is_repair() || record.as_ref().is_some_and(|it| it.precedes_policy_edit(self.owner, spec));
+        let is_unasked = is_repair(self.owner, spec)
+            || record.as_ref().is_some_and(|it| it.precedes_policy_edit(self.owner, spec));
         let only_adds =
             record.is_some_and(|it| !it.has_spec(spec) && it.has_generated_values_in(self.existing));
         self.generates && generates_once(spec) && is_unasked && (spec.renders_random || !only_adds)
-    }
-
-    /// For a spec that generates once: whether no edit asks for this write.
-    fn is_repair(&self) -> bool {
-        self.spec.refresh != RefreshPolicy::OnChange || self.owner.status.synced == self.owner.current()
     }
 
     fn is_takeover(&self) -> bool {
@@ -305,7 +300,7 @@ impl<'a> Write<'a> {
         let mut keys: BTreeSet<String> =
             if self.is_takeover() || is_restored || owner.previous_target().is_some() {
                 existing.data.keys().cloned().collect()
-            } else if self.is_repair() && !record.is_some_and(|it| it.locates(spec)) {
+            } else if is_repair(self.owner, spec) && !record.is_some_and(|it| it.locates(spec)) {
                 // Nothing shows which key has the generated value, so any that nobody has edited may be it.
                 Owned::of(owner, existing).data
             } else {
@@ -322,6 +317,11 @@ impl<'a> Write<'a> {
         }
         keys.into_iter().collect()
     }
+}
+
+/// For a spec that generates once: whether no edit asks for a write.
+pub(super) fn is_repair(owner: &ExternalSecret, spec: &Spec) -> bool {
+    spec.refresh != RefreshPolicy::OnChange || owner.status.synced == owner.current()
 }
 
 pub(super) fn is_takeover(owner: &ExternalSecret, spec: &Spec, existing: &Secret) -> bool {

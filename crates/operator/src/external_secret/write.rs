@@ -194,13 +194,14 @@ impl Controller {
             Ok(_) => Some(End::kept(&key.name)),
             Err(_) => Some(End::kept(&key.name).saying(". Its template fails, so correct that first")),
         });
+        let generates = spec.renders_random || refresh.has_new_values();
         let write = current.as_ref().map(|existing| takeover::Write {
             owner: object,
             spec,
             existing,
             stored: &stored,
             living: &self.shared.caches.external_secrets,
-            generates: spec.renders_random || refresh.has_new_values(),
+            generates,
             lacks_entries: is_empty || is_partial,
             unmatched: &unmatched,
             refuse_foreign_keys: self.shared.settings.refuse_foreign_keys,
@@ -252,6 +253,12 @@ impl Controller {
             (memory.own, memory.has_lost_neighbour) = (Some(wanted.own), false);
         });
         writing.written = Some(version);
+        let was_lost = object.is_bound() && (current.is_none() || takeover::is_repair(object, spec));
+        if was_lost && generates && takes_values && takeover::generates_once(spec) {
+            let text =
+                format!("the generated values of secret {} were lost, so new ones were written", key.name);
+            self.event(object, Severity::Warning, "Regenerated", text);
+        }
         Ok((end, delivery))
     }
 

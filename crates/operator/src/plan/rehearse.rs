@@ -223,6 +223,12 @@ impl Case<'_> {
                 "the target does not exist and creationPolicy=Merge does not create it, so nothing is written",
             )),
             Step::Leave(_) | Step::Delete => Ok(finding(Verdict::Unchanged, "")),
+            Step::Write { .. }
+                if let Some(existing) = self.existing.as_ref().filter(|_| target.manifest.is_some())
+                    && let Some(why) = generic::blocked_takeover(self.object, self.spec, existing) =>
+            {
+                Err(unknown(why))
+            }
             Step::Write { .. } if target.immutable && self.secret.is_some() => self.judge_immutable().await,
             Step::Write { .. } if self.spec.has_generators() => {
                 self.judge_generated(out_of_date || !exists).await

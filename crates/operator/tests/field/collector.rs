@@ -5,7 +5,7 @@ use serde_json::{Value as Json, json};
 use crate::takeover::{
     FAILED, SYNCED, adopt, message, object, owners, password, reading, rotating, setting, state,
 };
-use crate::world::{ES, SECRETS, World, encode, seconds, shown};
+use crate::world::{ES, SECRETS, World, encode, external_secret, seconds, shown, with};
 
 /// Deletes an ExternalSecret with this finalizer of the garbage collector, which acts before the operator does.
 fn delete(world: &World, name: &str, target: &str, finalizer: &str) {
@@ -204,4 +204,29 @@ async fn a_password_that_was_restored_in_order_can_be_replaced_by_deleting_it() 
     world.api.delete_object(SECRETS, "ns", "es");
     world.start("operator", |_| {}).await.end().await;
     assert!(world.secret("es").is_some_and(|new| Some(new) != lost.secret("es")));
+}
+
+#[tokio::test]
+async fn the_successor_with_the_same_sources_gets_the_secret() {
+    let target = json!({"name": "t"});
+    for old in [rotating(target.clone()), reading(target.clone())] {
+        let world = setting();
+        world.api.put(ES, "ns", "old", old.clone());
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("t");
+        world.remote.set("other", "theirs");
+        world.api.put(
+            ES,
+            "ns",
+            "a-copy",
+            with(external_secret("s", "1h", &["k=other"]), "target", target.clone()),
+        );
+        world.api.put(ES, "ns", "es", old);
+        world.pass(seconds(5)).await;
+        world.api.delete_object(ES, "ns", "old");
+        world.pass_collecting(seconds(60)).await;
+        assert!(world.secret("t") == before);
+        assert_eq!([state(&world, "es"), state(&world, "a-copy")], [SYNCED, FAILED]);
+        operator.end().await;
+    }
 }

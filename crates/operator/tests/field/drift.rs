@@ -241,9 +241,28 @@ async fn a_repair_replaces_no_value_beside_or_in_place_of_one_that_was_generated
         }
         assert!(world.secret("es") == before);
         assert!(message(&world, "es").contains("would be replaced"), "{}", message(&world, "es"));
+        world.pass(seconds(1)).await;
         world.api.delete_object(SECRETS, "ns", "es");
         world.settle().await;
         assert_eq!(world.secret("es").unwrap()["password"].len(), 24);
+        assert!(world.events("es").contains("were lost, so new ones"), "{}", world.events("es"));
         operator.end().await;
     }
+}
+
+#[tokio::test]
+async fn a_generic_target_that_someone_else_made_needs_the_annotation() {
+    let mut world = setting();
+    world.options.generic_targets = true;
+    world.api.put("configmaps", "ns", "es", json!({"data": {"other": "precious"}}));
+    world.api.put(ES, "ns", "es", reading(json!({"manifest": {"apiVersion": "v1", "kind": "ConfigMap"}})));
+    let operator = world.start("operator", |_| {}).await;
+    let data = || world.api.get("configmaps", "ns", "es").unwrap()["data"].take();
+    assert_eq!(data(), json!({"other": "precious"}));
+    assert!(message(&world, "es").contains("coffer.dev/adopt"));
+    let plan = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+    assert!(plan.items[0].detail.contains("coffer.dev/adopt"));
+    crate::takeover::adopt(&world).await;
+    assert_eq!(data(), json!({"k": "v"}));
+    operator.end().await;
 }

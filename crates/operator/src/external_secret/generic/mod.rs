@@ -4,8 +4,11 @@ pub(crate) mod build;
 mod write;
 
 use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL};
-use coffer_resolver::spec::ExternalSecret;
+use coffer_resolver::spec::{ExternalSecret, Spec};
 use serde_json::Value as Json;
+
+use super::takeover;
+use crate::object::ADOPT;
 
 pub(crate) const DISABLED: &str =
     "generic targets are disabled. Enable with --unsafe-allow-generic-targets flag";
@@ -16,6 +19,18 @@ pub(crate) fn is_intact(object: &Json, stored: Option<&str>) -> bool {
     let metadata = &object["metadata"];
     let matches = |hash: String| metadata["annotations"][HASH_ANNOTATION] == hash || stored == Some(&hash);
     metadata["labels"][MANAGED_LABEL] == "true" && matches(build::content_hash(object).unwrap_or_default())
+}
+
+/// Why `owner` must not write `existing`: it would replace all of an object that no ExternalSecret has written.
+pub(crate) fn blocked_takeover(owner: &ExternalSecret, spec: &Spec, existing: &Json) -> Option<String> {
+    let is_foreign =
+        existing["metadata"]["annotations"][HASH_ANNOTATION].is_null() && !controls(owner, existing);
+    (is_foreign && !spec.target.creation.keeps_foreign_keys() && !takeover::is_adopted(owner)).then(|| {
+        format!(
+            "the target exists, and no ExternalSecret has written it. Correct target.name, use creationPolicy Merge, \
+             or annotate the ExternalSecret with {ADOPT}: \"true\" to replace it"
+        )
+    })
 }
 
 /// Whether `object` is the controller owner of a generic target.

@@ -7,7 +7,7 @@ use coffer_runtime::events::Severity;
 use serde_json::Value as Json;
 
 use super::build::{Inputs, content_hash};
-use super::controls;
+use super::{blocked_takeover, controls};
 use crate::external_secret::controller::Controller;
 use crate::external_secret::delete::{Deletion, not_ours};
 use crate::external_secret::machine::{self, Ending, Step};
@@ -81,6 +81,12 @@ impl Controller {
                     failed(Ending::DeleteFailed, format!("failed to delete target resource: {error}"))
                 }
             },
+            Step::Write { .. }
+                if let Some(why) =
+                    existing.as_ref().and_then(|it| blocked_takeover(object, inputs.spec, it)) =>
+            {
+                failed(Ending::SpecRefused, &why).saying(why)
+            }
             Step::Write { .. } => match inputs.build(existing.as_ref()).await {
                 Ok(wanted) => self.put_generic(object, &resource, &wanted, existing.is_some()).await,
                 Err(why) => failed(Ending::TemplateFailed, why),

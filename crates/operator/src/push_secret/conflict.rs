@@ -27,7 +27,7 @@ pub(super) fn obstacle(
 fn held(cache: &Informer<PushSecret>, object: &PushSecret, location: &Location) -> Option<String> {
     let other = find(cache, object, location, |_, record| record.standing.is_receipt())?;
     Some(format!(
-        "{} holds a different value from {other}; delete that one to take over the same address, use another remote key or property, or overwrite it with the annotation {ADOPT}: \"true\"",
+        "{} holds a different value from {other}; delete that one to take over within a namespace, use another remote key or property, or overwrite it with the annotation {ADOPT}: \"true\"",
         location.address
     ))
 }

@@ -205,6 +205,11 @@ impl Outlook {
         self
     }
 
+    /// Whether [`Self::rules`] fails, whatever the generator returns.
+    pub(super) fn fails_with_any_values(&self) -> bool {
+        !self.lost.is_empty()
+    }
+
     /// The rules under which all values end up from one run. `blocked` gives the error for a foreign value.
     pub(super) fn rules(
         self,

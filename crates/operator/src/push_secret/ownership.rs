@@ -29,6 +29,7 @@
 //! | A wanted record of this PushSecret takes its place | forget |
 //! | It is skipped or equal | leave |
 //! | It is a whole secret, and only properties of it are wanted | leave |
+//! | Only a blocked PushSecret in another namespace wants it | leave, or hold while the source is absent |
 //! | Its address overlaps a wanted one | keep, or hand over to the PushSecret that wants it |
 //! | A wanted address may be the same under another server name | leave |
 //! | It may be the source Secret | leave |
@@ -205,6 +206,10 @@ pub(super) enum Reason {
     OnlyCopy,
     #[error("its source Secret is no longer selected, or has not been restored")]
     Deselected,
+    #[error(
+        "a PushSecret in another namespace wants the address for another value, which needs coffer.dev/adopt"
+    )]
+    Contested,
     #[error("its marker was removed")]
     Unmarked,
     #[error("it may be a value that is still pushed under another server name")]

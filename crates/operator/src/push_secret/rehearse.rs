@@ -103,6 +103,8 @@ impl Rehearsal<'_> {
             self.note(Action::Unknown, "", "the keys of dataTo are known only when the generator runs");
         }
         let rules = object.rules(spec);
+        let mut before = self.survey.ledger.clone();
+        object.origin.iter().filter(|_| rules.leaves_values()).for_each(|origin| before.attribute(origin));
         for store in &stores {
             let id = store_id(&store.key);
             if 1 < sources.len()
@@ -125,9 +127,14 @@ impl Rehearsal<'_> {
             }
         }
         if object.may_mix(rules) {
-            let outlook =
-                std::mem::take(&mut self.outlook).among(rules, object.origin.as_ref(), self.survey.records());
+            let records = before.records().filter(|record| !self.survey.is_other_class(&record.store));
+            let outlook = std::mem::take(&mut self.outlook).among(rules, object.origin.as_ref(), records);
+            let is_certain = outlook.fails_with_any_values();
             if let Err(detail) = outlook.rules(rules, |at| blocked(view, at)) {
+                if !is_certain {
+                    // Only a run of the generator would show whether the values that stay are equal after all.
+                    return Err(detail);
+                }
                 // Such a push fails before its first write.
                 self.effects.retain(|effect| !matches!(effect.action, Action::Create | Action::Overwrite));
                 self.note(Action::Blocked, "", &detail);

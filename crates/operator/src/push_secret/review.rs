@@ -121,7 +121,13 @@ impl<'a> Review<'a> {
                 .cloned()
                 .unwrap_or_else(|| "its address is unknown".to_owned()));
         };
-        let (others, namespace) = (self.wants(survey.object, location), &survey.object.meta.namespace);
+        let (mut others, namespace) = (self.wants(survey.object, location), &survey.object.meta.namespace);
+        // With the receipt, another tenant would replace the value that it was not allowed to overwrite.
+        let is_refused = |Want { owner, .. }: &Want| {
+            let is_blocked = owner.ledger.best(location).is_some_and(|it| it.standing == Standing::Skipped);
+            is_blocked && owner.meta.namespace != *namespace && !owner.seeds()
+        };
+        others.sort_by_key(is_refused);
         let own =
             survey.ledger.near(location).filter(|other| !other.stale && !survey.is_other_class(&other.store));
         let mut wanted: Vec<(Holder, &Record)> = own.map(|other| (Holder::Itself, other)).collect();
@@ -134,6 +140,14 @@ impl<'a> Review<'a> {
             Fate::Forget => return Ok(Verdict::Forget),
             Fate::Leave(reason) => return Ok(Verdict::Leave(reason)),
             Fate::Wanted(index) if index < own => return Ok(Verdict::Keep),
+            Fate::Wanted(index) if is_refused(&others[index - own]) => {
+                let ends = survey.is_pushing || survey.object.meta.is_deleting();
+                return Ok(if ends {
+                    Verdict::Leave(Reason::Contested)
+                } else {
+                    hold(survey, record, Reason::Contested)
+                });
+            }
             Fate::Wanted(index) => return Ok(Verdict::Shared(Box::new(others[index - own].clone()))),
             Fate::Unwanted(unwanted) => unwanted,
         };

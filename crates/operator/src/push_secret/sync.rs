@@ -6,6 +6,7 @@ use std::sync::Arc;
 use coffer_model::eso::push_secret::{Spec, UpdatePolicy, store_id};
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::{Found, SourceSecret};
+use coffer_resolver::spec::calls_random_function;
 use coffer_resolver::stores::Store;
 use coffer_runtime::api::ApiError;
 use coffer_runtime::events::Severity;
@@ -261,7 +262,9 @@ impl<'a> Attempt<'a> {
     /// The time of the generator's run, which stays the same in the retries that deliver its values. A random
     /// template gives other values in each attempt.
     fn run_id(&self) -> String {
-        self.run.oldest().unwrap_or(self.started).to_string()
+        let template = self.survey.object.spec.as_ref().ok().and_then(|spec| spec.template.as_ref());
+        let is_random = template.is_some_and(|template| calls_random_function(template, None));
+        self.run.oldest().filter(|_| !is_random).unwrap_or(self.started).to_string()
     }
 
     async fn items<'s>(
@@ -369,7 +372,10 @@ impl<'a> Attempt<'a> {
                 {
                     // The record shows that the address is wanted, so the other PushSecret hands it over.
                     let standing = prior.unwrap_or(Standing::Skipped);
-                    self.survey.ledger.put(Record { standing, origin: unchanged, ..record });
+                    // For a generator, a record of an absent value would mean that it was deleted.
+                    if prior.is_some() || found != Found::Absent || object.origin.is_none() {
+                        self.survey.ledger.put(Record { standing, origin: unchanged, ..record });
+                    }
                     return Err(message);
                 }
                 let step = rules.after_reading(prior, found);

@@ -480,7 +480,7 @@ async fn an_equal_value_follows_the_source_once_the_holder_of_its_receipt_is_gon
     test.apply("p", push_secret(&["a>k"])).await;
     test.source("3");
     test.world.pass(seconds(60)).await;
-    test.expect_message("p", "delete that one to take over the same address");
+    test.expect_message("p", "delete that one to take over within a namespace");
     assert_eq!(test.backends.shown(), "main/k=1");
     assert_eq!(test.finalize("old").await, "main/k=3");
 }

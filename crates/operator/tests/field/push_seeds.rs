@@ -267,6 +267,8 @@ async fn a_generated_value_that_was_deleted_is_replaced_only_on_request() {
     test.world.pass(seconds(3600)).await;
     test.expect_message("p", "it has been deleted");
     assert_eq!(test.backends.shown(), "");
+    let plan = coffer_operator::plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
+    assert_eq!(Vec::from_iter(plan.push_secrets[0].push.iter().map(|it| json!(it.action))), ["blocked"]);
     test.world
         .api
         .edit("pushsecrets", "ns", "p", |p| p["metadata"]["annotations"] = json!({"force-sync": "1"}));

@@ -511,3 +511,23 @@ async fn a_plan_says_that_the_store_may_have_a_newer_value() {
     let report = plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
     assert!(report.push_secrets[0].push[0].detail.ends_with("it may be newer"));
 }
+
+#[tokio::test]
+async fn a_blocked_push_secret_of_another_namespace_does_not_get_the_address() {
+    let test = Pushing::new();
+    let api = &test.world.api;
+    test.world.namespace("other", json!({}));
+    test.start().await;
+    test.apply("p", push_secret(&["a>k"])).await;
+    api.put(STORES, "other", "s", json!({"spec": {"provider": {"memory": {}}}}));
+    api.put(SECRETS, "other", "source", json!({"data": {"a": encode("staging")}}));
+    api.put(PUSHES, "other", "copy", push_secret(&["a>k"]));
+    api.delete_object(SECRETS, "ns", "source");
+    test.world.pass(seconds(3700)).await;
+    assert_eq!(test.backends.shown(), "main/k=1");
+    test.source("rotated");
+    test.world.pass(seconds(60)).await;
+    assert_eq!(test.finalize("p").await, "main/k=rotated");
+    test.world.pass(seconds(3700)).await;
+    assert_eq!(test.backends.shown(), "main/k=rotated");
+}

@@ -91,9 +91,10 @@ impl KindMetrics {
     }
 
     pub(crate) fn condition(&self, name: &str, namespace: &str, condition: &Condition) {
-        let opposite = if condition.status == "True" { "False" } else { "True" };
-        self.condition.set(&[name, namespace, &condition.kind, &condition.status], 1.0);
-        self.condition.set(&[name, namespace, &condition.kind, opposite], 0.0);
+        for status in ["True", "False"] {
+            self.condition
+                .set(&[name, namespace, &condition.kind, status], f64::from(condition.status == status));
+        }
     }
 
     pub(crate) fn forget(&self, name: &str, namespace: &str) {

@@ -92,6 +92,8 @@ fn a_password_is_deleted_only_when_that_was_asked_for() {
     let orphan = cluster.get("secret/orphan");
     assert!(orphan["data"].is_object() && orphan["metadata"]["ownerReferences"].is_null());
 
+    // Within five seconds, a time from the backup could be that of a slow clock.
+    std::thread::sleep(std::time::Duration::from_secs(7));
     // The backup is restored as it is, and in the wrong order.
     cluster.restore(external);
     cluster.run("wait --for=condition=Ready=false es/background --timeout=120s");

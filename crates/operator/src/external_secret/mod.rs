@@ -9,6 +9,7 @@ mod idle;
 mod ignored;
 pub(crate) mod machine;
 pub(crate) mod origin;
+mod pending;
 pub(crate) mod provenance;
 mod refresh;
 mod release;

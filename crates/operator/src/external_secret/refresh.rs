@@ -91,7 +91,7 @@ impl Controller {
         object: &ExternalSecret,
         cancelled: &CancellationToken,
     ) -> Result<Outcome, ApiError> {
-        let now = self.shared.clock.now();
+        let (now, mut waiting) = (self.shared.clock.now(), None);
         let end = match &object.spec {
             Err(why) => End { message: why.to_string(), ..failed(Ending::SpecRefused, why.to_string()) },
             Ok(spec) if spec.target.manifest.is_some() && !self.shared.settings.generic_targets => {
@@ -112,13 +112,19 @@ impl Controller {
                     (since @ Some(_), Ok(cleared)) => {
                         Some(End { since, ..self.complete(object, spec, cleared).boxed().await })
                     }
+                    (None, Ok(cleared)) if why == Why::Changed => {
+                        let sync = self.sync(object, spec, why, cleared, cancelled).boxed();
+                        let end;
+                        (end, waiting) = self.pending(object, sync).boxed().await;
+                        end
+                    }
                     (None, Ok(cleared)) => self.sync(object, spec, why, cleared, cancelled).boxed().await,
                 };
                 let Some(end) = end else { return Ok(Outcome::Done) };
                 end
             }
         };
-        self.end(object, end, now).await
+        self.end(waiting.as_deref().unwrap_or(object), end, now).await
     }
 
     async fn decide(

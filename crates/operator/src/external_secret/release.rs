@@ -154,20 +154,15 @@ impl Controller {
         Ok(())
     }
 
-    /// Whether the Secret of `object` is another's, which has yet to decide what becomes of it, or to write it as the
-    /// chosen successor. Only an object whose condition says that it fails waits for the latter.
+    /// Whether another ExternalSecret has yet to decide what becomes of the Secret of `object`.
     pub(super) fn awaits_release(&self, object: &ExternalSecret) -> bool {
         let (caches, key) = (&self.shared.caches, object.target());
-        let unowned =
-            caches.secrets.get(&key).filter(|meta| meta.controller.is_empty() && !meta.created_by.is_empty());
-        let Some(meta) = unowned.filter(|_| object.targets_secret(&key)) else { return false };
+        let held = caches.secrets.get(&key).filter(|meta| meta.anchored && meta.controller.is_empty());
+        let Some(meta) = held.filter(|_| object.targets_secret(&key)) else { return false };
         let holders = caches.external_secrets.select(&key.namespace, |_, other| {
-            let holds = match other.deleting {
-                true => meta.anchored && other.finalizers.iter().any(|finalizer| finalizer == FINALIZER),
-                false => object.status.ready() == "False" && !other.is_bound() && other.targets_secret(&key),
-            };
+            let is_held = other.deleting && other.finalizers.iter().any(|finalizer| finalizer == FINALIZER);
             let is_labelled = || meta.created_by == hash::owner_label(&key.namespace, &other.key.name);
-            (holds && other.uid != object.uid && is_labelled()).then_some(())
+            (is_held && other.uid != object.uid && is_labelled()).then_some(())
         });
         !holders.is_empty()
     }

@@ -50,6 +50,8 @@ pub(crate) enum Blocked {
     Unmatched { index: usize, keys: Vec<String> },
     /// The Secret would be claimed and frozen, although it keeps other values.
     Immutable,
+    /// The Secret was handed over to the ExternalSecret of this name.
+    Promised(String),
     /// The takeover needs the annotation.
     NotAdopted { dropped: Vec<String>, replaced: Vec<String> },
 }
@@ -79,12 +81,33 @@ impl<'a> Replaceable<'a> {
 impl<'a> Write<'a> {
     /// Checks a write of `wanted`. `keeps_values` means that an immutable target keeps others than the fetched ones.
     pub(crate) fn check(&self, wanted: &Wanted, keeps_values: bool) -> Result<Replaceable<'a>, Blocked> {
+        if let Some(name) = self.chosen_successor() {
+            return Err(Blocked::Promised(name));
+        }
         if keeps_values {
             self.check_kept()?;
         }
         let dropped = self.check_values(wanted)?;
         self.check_lasting()?;
         Ok(Replaceable { secret: self.existing, dropped })
+    }
+
+    /// The name of another ExternalSecret that the Secret was handed over to, and that has not written it yet.
+    fn chosen_successor(&self) -> Option<String> {
+        let (owner, target) = (self.owner, self.owner.target());
+        if is_adopted(owner)
+            || is_labelled(owner, self.existing)
+            || self.existing.label(OWNER_LABEL).is_none()
+        {
+            return None;
+        }
+        let writes = |spec: &Spec| spec.target.creation != CreationPolicy::None;
+        let mut chosen = self.living.select(&target.namespace, |_, other| {
+            let waits = !other.deleting && !other.is_bound() && other.spec.as_deref().is_ok_and(writes);
+            (waits && other.targets_secret(&target) && is_labelled(other, self.existing))
+                .then(|| other.key.name.clone())
+        });
+        chosen.pop()
     }
 
     /// The keys of others that writing `wanted` drops, if the write is allowed.
@@ -273,10 +296,10 @@ impl<'a> Write<'a> {
     /// Whether new values take the place of ones that were generated once, although no edit asks for that.
     fn may_replace_lasting_values(&self) -> bool {
         let (spec, record) = (self.spec, Provenance::of(self.existing, self.owner));
-        let is_unasked = is_repair(self.owner, spec)
-            || record.as_ref().is_some_and(|it| it.precedes_policy_edit(self.owner, spec));
-        let only_adds =
-            record.is_some_and(|it| !it.has_spec(spec) && it.has_generated_values_in(self.existing));
+        let is_policy_edit = record.as_ref().is_some_and(|it| it.precedes_policy_edit(self.owner, spec));
+        let is_unasked = is_policy_edit || is_repair(self.owner, spec);
+        let only_adds = !is_policy_edit
+            && record.is_some_and(|it| !it.has_spec(spec) && it.has_generated_values_in(self.existing));
         self.generates && generates_once(spec) && is_unasked && (spec.renders_random || !only_adds)
     }
 
@@ -336,7 +359,7 @@ pub(super) fn is_labelled(owner: &ExternalSecret, existing: &Secret) -> bool {
 
 /// Whether the status shows a write to this Secret. ESO sets the binding before a write that may fail, and
 /// a sync that writes nothing sets the version.
-fn has_synced(owner: &ExternalSecret) -> bool {
+pub(super) fn has_synced(owner: &ExternalSecret) -> bool {
     owner.is_bound() && !owner.status.synced.is_empty()
 }
 
@@ -492,6 +515,11 @@ impl fmt::Display for Blocked {
                 "spec.dataFrom[{index}].find matches nothing, and {} would be dropped or shortened. Correct or \
                  remove that entry, or accept the loss with deletionPolicy Merge",
                 named(keys)
+            ),
+            Self::Promised(name) => write!(
+                formatter,
+                "it was handed over to ExternalSecret {name}. Correct target.name, delete that one, or annotate this \
+                 one with {ADOPT}: \"true\""
             ),
             Self::Immutable => write!(
                 formatter,

@@ -253,8 +253,13 @@ impl Controller {
             (memory.own, memory.has_lost_neighbour) = (Some(wanted.own), false);
         });
         writing.written = Some(version);
-        let was_lost = object.is_bound() && (current.is_none() || takeover::is_repair(object, spec));
-        if was_lost && generates && takes_values && takeover::generates_once(spec) {
+        let has_lost = |current: &Secret| {
+            let has_all =
+                Provenance::of(current, object).is_some_and(|it| it.has_generated_values_in(current));
+            !has_all && takeover::is_repair(object, spec)
+        };
+        let was_lost = || takeover::has_synced(object) && current.as_ref().is_none_or(has_lost);
+        if generates && takes_values && takeover::generates_once(spec) && was_lost() {
             let text =
                 format!("the generated values of secret {} were lost, so new ones were written", key.name);
             self.event(object, Severity::Warning, "Regenerated", text);

@@ -260,13 +260,15 @@ impl Case<'_> {
 
     /// The write to the Secret, if that exists.
     fn write(&self) -> Option<takeover::Write<'_>> {
+        let existing = self.secret.as_ref()?;
         Some(takeover::Write {
             owner: self.object,
             spec: self.spec,
-            existing: self.secret.as_ref()?,
+            existing,
             stored: &self.data,
             living: &self.view.caches.external_secrets,
-            generates: self.spec.renders_random,
+            generates: self.spec.renders_random
+                && !Provenance::of(existing, self.object).is_some_and(|it| it.is_in(existing)),
             lacks_entries: self.is_partial || (self.data.is_empty() && !self.spec.has_generators()),
             unmatched: &self.unmatched,
             refuse_foreign_keys: self.view.settings.refuse_foreign_keys,

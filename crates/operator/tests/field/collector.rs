@@ -223,6 +223,7 @@ async fn the_successor_with_the_same_sources_gets_the_secret() {
         );
         world.api.put(ES, "ns", "es", old);
         world.pass(seconds(5)).await;
+        world.api.edit(ES, "ns", "a-copy", |es| es["status"] = json!({}));
         world.api.delete_object(ES, "ns", "old");
         world.pass_collecting(seconds(60)).await;
         assert!(world.secret("t") == before);

@@ -266,3 +266,18 @@ async fn a_generic_target_that_someone_else_made_needs_the_annotation() {
     assert_eq!(data(), json!({"k": "v"}));
     operator.end().await;
 }
+
+#[tokio::test]
+async fn an_edit_that_waits_for_its_store_is_not_ready() {
+    let world = setting();
+    world.store("slow", json!({"delay": 10}));
+    world.api.put(ES, "ns", "es", reading(json!({})));
+    let operator = world.start("operator", |_| {}).await;
+    world.pass(seconds(60)).await;
+    world.api.edit(ES, "ns", "es", |es| es["spec"]["secretStoreRef"]["name"] = "slow".into());
+    for (time, expected) in [(2, "Unknown SecretSyncPending"), (20, "True SecretSynced")] {
+        world.pass(seconds(time)).await;
+        assert_eq!(crate::takeover::state(&world, "es"), expected);
+    }
+    operator.end().await;
+}

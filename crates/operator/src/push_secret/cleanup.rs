@@ -166,8 +166,8 @@ impl Attempt<'_> {
                 return Ok(Some((HANDED_OVER, want.describe(&meta.namespace))));
             }
             Verdict::Hold(reason) => {
-                let message =
-                    format!("did not delete {}: {reason}; it goes with the PushSecret", record.describe());
+                let later = if reason == Reason::Contested { "" } else { "; it goes with the PushSecret" };
+                let message = format!("did not delete {}: {reason}{later}", record.describe());
                 self.controller.event(meta, Severity::Warning, LEFT, &message);
                 return Ok(None);
             }

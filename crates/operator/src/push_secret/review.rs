@@ -123,9 +123,11 @@ impl<'a> Review<'a> {
         };
         let (mut others, namespace) = (self.wants(survey.object, location), &survey.object.meta.namespace);
         // With the receipt, another tenant would replace the value that it was not allowed to overwrite.
-        let is_refused = |Want { owner, .. }: &Want| {
-            let is_blocked = owner.ledger.best(location).is_some_and(|it| it.standing == Standing::Skipped);
-            is_blocked && owner.meta.namespace != *namespace && !owner.seeds()
+        let is_refused = |Want { owner, record }: &Want| {
+            let best = record.location.as_ref().and_then(|at| owner.ledger.best(at));
+            owner.meta.namespace != *namespace
+                && owner.has_failed()
+                && best.is_none_or(|it| it.standing < Standing::Equal)
         };
         others.sort_by_key(is_refused);
         let own =
@@ -141,7 +143,10 @@ impl<'a> Review<'a> {
             Fate::Leave(reason) => return Ok(Verdict::Leave(reason)),
             Fate::Wanted(index) if index < own => return Ok(Verdict::Keep),
             Fate::Wanted(index) if is_refused(&others[index - own]) => {
-                let ends = survey.is_pushing || survey.object.meta.is_deleting();
+                let source = record.input.as_ref().map_or("", |input| &input.secret);
+                let has_source =
+                    survey.is_pushing && (source.is_empty() || survey.versions.contains_key(source));
+                let ends = has_source || survey.object.meta.is_deleting();
                 return Ok(if ends {
                     Verdict::Leave(Reason::Contested)
                 } else {

@@ -233,7 +233,11 @@ impl<'a> Attempt<'a> {
         secrets: &[SourceSecret],
         rules: Rules,
     ) -> Result<Outlook, String> {
-        let (mut outlook, run) = (Outlook::default(), self.run_id());
+        let template = self.survey.object.spec.as_ref().ok().and_then(|spec| spec.template.as_ref());
+        // A random template gives other values in each attempt, so no earlier write belongs to this one.
+        let is_random = template.is_some_and(|template| calls_random_function(template, None));
+        let (mut outlook, run) =
+            (Outlook::default(), if is_random { self.started.to_string() } else { self.run_id() });
         if let Some(origin) = self.origin(String::new()).filter(|_| rules.leaves_values()) {
             self.survey.ledger.attribute(&origin);
         }
@@ -259,12 +263,10 @@ impl<'a> Attempt<'a> {
         Ok(outlook.among(rules, self.survey.object.origin.as_ref(), self.survey.records()))
     }
 
-    /// The time of the generator's run, which stays the same in the retries that deliver its values. A random
-    /// template gives other values in each attempt.
+    /// The time of the generator's run, which stays the same in the retries that deliver its values. Without a
+    /// generator, each attempt is a run.
     fn run_id(&self) -> String {
-        let template = self.survey.object.spec.as_ref().ok().and_then(|spec| spec.template.as_ref());
-        let is_random = template.is_some_and(|template| calls_random_function(template, None));
-        self.run.oldest().filter(|_| !is_random).unwrap_or(self.started).to_string()
+        self.run.oldest().unwrap_or(self.started).to_string()
     }
 
     async fn items<'s>(

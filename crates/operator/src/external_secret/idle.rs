@@ -55,7 +55,7 @@ impl Controller {
                 "syncWindows allows no refresh, because each schedule is invalid or never occurs. Correct the \
                  schedules, or stop refreshes with refreshPolicy OnChange",
             )
-        } else if (says_missing || (has_failed && !spec.is_periodic()))
+        } else if (says_missing || (matches!(status.ready(), "False" | "Unknown") && !spec.is_periodic()))
             && self.is_in_order(object, spec).await?
         {
             End::from(Ending::Synced).saying(if is_edited { EDITED } else { "" })

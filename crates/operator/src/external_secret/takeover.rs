@@ -95,17 +95,16 @@ impl<'a> Write<'a> {
     /// The name of another ExternalSecret that the Secret was handed over to, and that has not written it yet.
     fn chosen_successor(&self) -> Option<String> {
         let (owner, target) = (self.owner, self.owner.target());
-        if is_adopted(owner)
-            || is_labelled(owner, self.existing)
-            || self.existing.label(OWNER_LABEL).is_none()
-        {
+        let handed_to = self.existing.annotation(origin::HANDED_TO);
+        let is_chosen =
+            |it: &ExternalSecret| handed_to == Some(it.uid.as_str()) || is_labelled(it, self.existing);
+        if is_adopted(owner) || is_chosen(owner) || handed_to.or(self.existing.label(OWNER_LABEL)).is_none() {
             return None;
         }
         let writes = |spec: &Spec| spec.target.creation != CreationPolicy::None;
         let mut chosen = self.living.select(&target.namespace, |_, other| {
-            let waits = !other.deleting && !other.is_bound() && other.spec.as_deref().is_ok_and(writes);
-            (waits && other.targets_secret(&target) && is_labelled(other, self.existing))
-                .then(|| other.key.name.clone())
+            let waits = !other.deleting && !has_synced(other) && other.spec.as_deref().is_ok_and(writes);
+            (waits && other.targets_secret(&target) && is_chosen(other)).then(|| other.key.name.clone())
         });
         chosen.pop()
     }

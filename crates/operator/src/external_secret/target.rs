@@ -291,6 +291,8 @@ fn take_ownership(
             !(is_ours(reference) && is_stale || is_anchor(reference))
         });
     }
+    // Otherwise the Secret could go with a successor that never wrote it.
+    references.retain(|it| it.controller == Some(true) || !is_external_secret(it) || is_ours(it));
     if references.is_empty() {
         metadata.owner_references = None;
     }

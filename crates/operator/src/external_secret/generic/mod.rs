@@ -4,7 +4,7 @@ pub(crate) mod build;
 mod write;
 
 use coffer_model::annotations::{HASH_ANNOTATION, MANAGED_LABEL};
-use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
+use coffer_resolver::spec::{ExternalSecret, Spec};
 use serde_json::Value as Json;
 
 use super::takeover;
@@ -24,11 +24,9 @@ pub(crate) fn is_intact(object: &Json, stored: Option<&str>) -> bool {
 /// Why `owner` must not write `existing`: it would replace all of an object that no ExternalSecret has written.
 pub(crate) fn blocked_takeover(owner: &ExternalSecret, spec: &Spec, existing: &Json) -> Option<String> {
     let metadata = &existing["metadata"];
-    // `kubectl replace` removes every mark from a target.
-    let is_repair = spec.target.creation == CreationPolicy::Owner && owner.status.synced == owner.current();
     let is_foreign = metadata["annotations"][HASH_ANNOTATION].is_null()
         && metadata["labels"][MANAGED_LABEL] != "true"
-        && !(is_repair || controls(owner, existing));
+        && !controls(owner, existing);
     (is_foreign && !spec.target.creation.keeps_foreign_keys() && !takeover::is_adopted(owner)).then(|| {
         format!(
             "the target exists, and no ExternalSecret has written it. Correct target.name, use creationPolicy Merge, \

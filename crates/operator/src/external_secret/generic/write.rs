@@ -1,7 +1,7 @@
 //! Reads and writes of generic targets.
 
 use coffer_model::eso::external_secret::Manifest;
-use coffer_resolver::spec::{ExternalSecret, Spec};
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, Preconditions, Resource};
 use coffer_runtime::events::Severity;
 use serde_json::Value as Json;
@@ -65,6 +65,10 @@ impl Controller {
                 return failed(Ending::TargetUnreadable, format!("failed to get target resource: {error}"));
             }
         };
+        // `kubectl replace` removes every mark from a target that this process has written.
+        let is_repair = target.creation == CreationPolicy::Owner
+            && object.status.synced == object.current()
+            && self.remember(object, |memory| memory.generic_hash.is_some());
         match machine::fetched(inputs.data.is_empty(), target.deletion, target.creation, existing.is_some()) {
             Step::Leave(Ending::DeletionRefused) => {
                 let policy = target.creation.as_str();
@@ -76,14 +80,19 @@ impl Controller {
             Step::Leave(ending) => ending.into(),
             Step::Delete => match self.delete_generic(object, inputs.kind).await {
                 Ok(Deletion::NotOurs | Deletion::TakenOver) => not_ours(resource.kind, &object.target().name),
-                Ok(_) => Ending::Deleted.into(),
+                Ok(_) => {
+                    self.remember(object, |memory| memory.generic_hash = None);
+                    Ending::Deleted.into()
+                }
                 Err(error) => {
                     failed(Ending::DeleteFailed, format!("failed to delete target resource: {error}"))
                 }
             },
             Step::Write { .. }
-                if let Some(why) =
-                    existing.as_ref().and_then(|it| blocked_takeover(object, inputs.spec, it)) =>
+                if let Some(why) = existing
+                    .as_ref()
+                    .filter(|_| !is_repair)
+                    .and_then(|it| blocked_takeover(object, inputs.spec, it)) =>
             {
                 failed(Ending::SpecRefused, &why).saying(why)
             }

@@ -206,9 +206,7 @@ pub(super) enum Reason {
     OnlyCopy,
     #[error("its source Secret is no longer selected, or has not been restored")]
     Deselected,
-    #[error(
-        "a PushSecret in another namespace wants the address for another value, which needs coffer.dev/adopt"
-    )]
+    #[error("a PushSecret in another namespace wants the address, but has not been able to push to it")]
     Contested,
     #[error("its marker was removed")]
     Unmarked,

@@ -124,10 +124,10 @@ impl<'a> Review<'a> {
         let (mut others, namespace) = (self.wants(survey.object, location), &survey.object.meta.namespace);
         // With the receipt, another tenant would replace the value that it was not allowed to overwrite.
         let is_refused = |Want { owner, record }: &Want| {
-            let best = record.location.as_ref().and_then(|at| owner.ledger.best(at));
-            owner.meta.namespace != *namespace
-                && owner.has_failed()
-                && best.is_none_or(|it| it.standing < Standing::Equal)
+            let best = record.location.as_ref().and_then(|at| owner.ledger.best(at)).map(|it| it.standing);
+            let is_blocked = owner.has_failed() && best < Some(Standing::Equal)
+                || best == Some(Standing::Skipped) && !owner.seeds();
+            is_blocked && owner.meta.namespace != *namespace
         };
         others.sort_by_key(is_refused);
         let own =
@@ -144,8 +144,8 @@ impl<'a> Review<'a> {
             Fate::Wanted(index) if index < own => return Ok(Verdict::Keep),
             Fate::Wanted(index) if is_refused(&others[index - own]) => {
                 let source = record.input.as_ref().map_or("", |input| &input.secret);
-                let has_source =
-                    survey.is_pushing && (source.is_empty() || survey.versions.contains_key(source));
+                let is_missing = survey.object.selects_by_label() && !survey.versions.contains_key(source);
+                let has_source = survey.is_pushing && !is_missing;
                 let ends = has_source || survey.object.meta.is_deleting();
                 return Ok(if ends {
                     Verdict::Leave(Reason::Contested)

@@ -233,11 +233,7 @@ impl<'a> Attempt<'a> {
         secrets: &[SourceSecret],
         rules: Rules,
     ) -> Result<Outlook, String> {
-        let template = self.survey.object.spec.as_ref().ok().and_then(|spec| spec.template.as_ref());
-        // A random template gives other values in each attempt, so no earlier write belongs to this one.
-        let is_random = template.is_some_and(|template| calls_random_function(template, None));
-        let (mut outlook, run) =
-            (Outlook::default(), if is_random { self.started.to_string() } else { self.run_id() });
+        let (mut outlook, run) = (Outlook::default(), self.attempt_id());
         if let Some(origin) = self.origin(String::new()).filter(|_| rules.leaves_values()) {
             self.survey.ledger.attribute(&origin);
         }
@@ -267,6 +263,13 @@ impl<'a> Attempt<'a> {
     /// generator, each attempt is a run.
     fn run_id(&self) -> String {
         self.run.oldest().unwrap_or(self.started).to_string()
+    }
+
+    /// Like [`Self::run_id`], but a random template gives other values in each attempt.
+    fn attempt_id(&self) -> String {
+        let template = self.survey.object.spec.as_ref().ok().and_then(|spec| spec.template.as_ref());
+        let is_random = template.is_some_and(|template| calls_random_function(template, None));
+        if is_random { self.started.to_string() } else { self.run_id() }
     }
 
     async fn items<'s>(
@@ -331,7 +334,9 @@ impl<'a> Attempt<'a> {
         let Item { source, write, location } = item;
         let mut record = Record::new(&remote.id, &write.entry, Some(location.clone()), Standing::Intended);
         let input = self.survey.input(source);
-        (record.origin, record.input) = (self.origin(self.run_id()), Some(input.clone()));
+        // A replacement writes all values in each attempt, while the retry of a first push only completes them.
+        let run = if rules.leaves_values() { self.run_id() } else { self.attempt_id() };
+        (record.origin, record.input) = (self.origin(run), Some(input.clone()));
         self.admit(&record)?;
         write.check_key()?;
         let _guard = self.controller.locks.acquire(remote.lock_name(location)).await;

@@ -231,3 +231,26 @@ async fn the_successor_with_the_same_sources_gets_the_secret() {
         operator.end().await;
     }
 }
+
+#[tokio::test]
+async fn a_secret_that_was_adopted_does_not_go_with_the_successor_that_never_wrote_it() {
+    let world = setting();
+    world.api.put(ES, "ns", "old", reading(json!({"name": "t"})));
+    let operator = world.start("operator", |_| {}).await;
+    world.api.put(
+        ES,
+        "ns",
+        "broken",
+        with(external_secret("s", "1h", &["k=typo"]), "target", json!({"name": "t"})),
+    );
+    world.api.delete_object(ES, "ns", "old");
+    world.pass_collecting(seconds(5)).await;
+    world.api.put(ES, "ns", "es", reading(json!({"name": "t", "creationPolicy": "Orphan"})));
+    world.settle().await;
+    assert!(message(&world, "es").contains("handed over to ExternalSecret broken"));
+    adopt(&world).await;
+    world.api.delete_object(ES, "ns", "broken");
+    world.pass_collecting(seconds(5)).await;
+    assert_eq!(shown(world.secret("t")), "k=v");
+    operator.end().await;
+}

@@ -281,3 +281,27 @@ async fn an_edit_that_waits_for_its_store_is_not_ready() {
     }
     operator.end().await;
 }
+
+#[tokio::test]
+async fn a_replaced_generic_target_is_repaired_but_a_retained_one_is_not_taken_over() {
+    let mut world = setting();
+    world.options.generic_targets = true;
+    let target = json!({"manifest": {"apiVersion": "v1", "kind": "ConfigMap"}});
+    let object = with(external_secret("s", "1h", &[]), "dataFrom", json!([{"find": {"path": "k"}}]));
+    world.api.put(ES, "ns", "es", with(object, "target", target));
+    world.start("operator", |_| {}).await.end().await;
+    let operator = world.start("operator", |_| {}).await;
+    for name in ["es", "theirs"] {
+        world.api.put("configmaps", "ns", name, json!({"data": {"other": "x"}}));
+    }
+    world.pass(seconds(10)).await;
+    let data = |name| world.api.get("configmaps", "ns", name).unwrap()["data"].take();
+    assert_eq!(data("es"), json!({"k": "v"}));
+    world.remote.remove("k");
+    world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "theirs".into());
+    world.pass(seconds(10)).await;
+    world.remote.set("k", "v");
+    world.pass(seconds(3600)).await;
+    assert_eq!(data("theirs"), json!({"other": "x"}));
+    operator.end().await;
+}

@@ -37,7 +37,8 @@ impl Controller {
         let (_, Some(existing)) = self.read_generic(object, kind).await? else { return Ok(false) };
         let stored = self.remember(object, |memory| {
             // After a restart, defaulted fields look like an edit. That is no proof that a generated value was lost.
-            if memory.generic_hash.is_none() && (spec.has_generators() || spec.renders_random) {
+            let is_own = || controls(object, &existing) && super::is_intact(&existing, None);
+            if memory.generic_hash.is_none() && (spec.has_generators() || spec.renders_random || is_own()) {
                 memory.generic_hash = Some(content_hash(&existing).unwrap_or_default().into());
             }
             memory.generic_hash.clone()
@@ -65,7 +66,7 @@ impl Controller {
                 return failed(Ending::TargetUnreadable, format!("failed to get target resource: {error}"));
             }
         };
-        // `kubectl replace` removes every mark from a target that this process has written.
+        // `kubectl replace` removes every mark from a target that this process has written or found intact.
         let is_repair = target.creation == CreationPolicy::Owner
             && object.status.synced == object.current()
             && self.remember(object, |memory| memory.generic_hash.is_some());
@@ -77,7 +78,13 @@ impl Controller {
                     format!("unable to delete resource: creationPolicy={policy} is not Owner"),
                 )
             }
-            Step::Leave(ending) => ending.into(),
+            Step::Leave(ending) => {
+                // This counts as a sync, but the target may be another object than the one that was written.
+                if !existing.is_some_and(|existing| controls(object, &existing)) {
+                    self.remember(object, |memory| memory.generic_hash = None);
+                }
+                ending.into()
+            }
             Step::Delete => match self.delete_generic(object, inputs.kind).await {
                 Ok(Deletion::NotOurs | Deletion::TakenOver) => not_ours(resource.kind, &object.target().name),
                 Ok(_) => {

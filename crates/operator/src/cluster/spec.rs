@@ -1,5 +1,6 @@
 //! The common form of the specs of both kinds.
 
+use coffer_lang::label_selector::Operator;
 use coffer_model::Selector;
 use coffer_model::eso::cluster::{ChildMetadata, ClusterExternalSecretSpec, ClusterPushSecretSpec};
 use coffer_model::eso::{Name, NamespaceName};
@@ -53,7 +54,11 @@ impl Spec {
 
     pub(super) fn terms(&self) -> Vec<Term<'_>> {
         let names = self.namespaces.iter().map(|name| Term::Name(&name.0));
-        let terms: Vec<_> = self.selectors.iter().map(Term::Labels).chain(names).collect();
+        let valid = self.selectors.iter().filter_map(|selector| selector.valid().ok());
+        let lists =
+            valid.flat_map(|selector| selector.requirements()).filter(|it| it.operator == Operator::In);
+        let values = lists.flat_map(|list| list.values.iter().map(|value| Term::Value(&list.key, value)));
+        let terms: Vec<_> = self.selectors.iter().map(Term::Labels).chain(values).chain(names).collect();
         if terms.is_empty() { vec![Term::Absent] } else { terms }
     }
 }
@@ -61,6 +66,8 @@ impl Spec {
 /// One way in which a spec selects namespaces.
 pub(super) enum Term<'a> {
     Labels(&'a Selector),
+    /// The key and one of the values of an `In` requirement, whose other values would hide a typo.
+    Value(&'a str, &'a str),
     Name(&'a str),
     /// The spec has no other term.
     Absent,
@@ -73,6 +80,7 @@ impl Term<'_> {
     pub(super) fn matches(&self, namespace: &Meta) -> bool {
         match self {
             Self::Labels(selector) => selector.matches(&namespace.labels),
+            Self::Value(key, value) => namespace.labels.get(*key).is_some_and(|label| label == value),
             Self::Name(name) => *name == namespace.name,
             Self::Absent => false,
         }
@@ -82,6 +90,7 @@ impl Term<'_> {
     pub(super) fn digest(&self) -> String {
         let text = match self {
             Self::Labels(selector) => format!("labels:{}", selector_text(selector)),
+            Self::Value(key, value) => format!("value:{key}={value}"),
             Self::Name(name) => format!("name:{name}"),
             Self::Absent => String::new(),
         };
@@ -95,6 +104,7 @@ impl Term<'_> {
                 let text: String = selector_text(selector).chars().take(MAX_SELECTOR_CHARS).collect();
                 format!("selector {text:?}")
             }
+            Self::Value(key, value) => format!("value {key}={value}"),
             Self::Name(name) => format!("name {name:?}"),
             Self::Absent => return "the spec has no selector; add one".to_owned(),
         };

@@ -197,6 +197,22 @@ async fn a_new_selector_that_matches_nothing_removes_no_child() {
 }
 
 #[tokio::test]
+async fn a_misspelled_value_in_a_list_removes_no_child() {
+    let teams = |values| json!([{"matchExpressions": [{"key": "team", "operator": "In", "values": values}]}]);
+    for kind in [PULL, PUSH] {
+        let mut family = Family::running(kind, &json!({})).await;
+        family.test.world.namespace("other", json!({"team": "b"}));
+        family.edit("namespaceSelectors", teams(json!(["a", "b", "future"]))).await;
+        let before = family.state();
+        family.edit("namespaceSelectors", teams(json!(["typo", "b", "future"]))).await;
+        assert_eq!(family.state(), before);
+        assert!(family.status()["failedNamespaces"].to_string().contains("team=typo"));
+        family.edit("namespaceSelectors", teams(json!(["b", "future"]))).await;
+        assert_eq!(family.child("app"), Json::Null);
+    }
+}
+
+#[tokio::test]
 async fn a_misspelled_namespace_name_removes_no_child() {
     let mut family = Family::running(PULL, &json!({})).await;
     family.edit("namespaces", json!(["ns"])).await;

@@ -20,6 +20,7 @@ use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
 use super::cleanup::Cleared;
+use super::draws::Draws;
 use super::follow::Followed;
 use super::ledger::Location;
 use super::locks::{Claims, Locks};
@@ -76,6 +77,7 @@ pub(crate) struct Controller {
     pub(super) locks: Locks,
     pub(super) claims: Claims,
     pub(super) followed: Followed,
+    pub(super) draws: Draws,
     /// The generated values of failed pushes, for their retries.
     undelivered: Mutex<HashMap<ObjectKey, (Reference, Undelivered)>>,
     deletions: Deletions,
@@ -95,6 +97,7 @@ impl Controller {
             locks: Locks::default(),
             claims: Claims::default(),
             followed: Followed::default(),
+            draws: Draws::default(),
             undelivered: Mutex::default(),
             deletions: Deletions::default(),
         })
@@ -264,6 +267,7 @@ impl Controller {
         let Some(object) = self.cache.get(key) else {
             self.discard_undelivered(key).await;
             self.followed.forget(key);
+            self.draws.forget(key);
             self.metrics.forget(&key.name, &key.namespace);
             return Ok(Outcome::Done);
         };
@@ -378,6 +382,9 @@ impl Controller {
             }
             return Ok(wait.map_or(Outcome::Done, Outcome::After));
         }
+        if due == Some(Duration::ZERO) && !has_failed {
+            self.draws.forget(&key);
+        }
         let has_changed = self.followed.begin(&key, started);
         let earlier = self.undelivered.lock().remove(&key).map(|(_, earlier)| earlier).unwrap_or_default();
         attempt.run.resume(earlier, &object.version(), Some(interval).filter(|it| !it.is_zero())).await;
@@ -450,8 +457,8 @@ impl Controller {
         let finished = Budget::current().interruptible(cancelled.cancelled(), push).await;
         attempt.skipped |= finished.is_none();
         let finished = finished.unwrap_or(Ok(Finished::Skipped));
-        // The next push counts from the issue of a credential that had to wait.
-        let since = attempt.run.oldest().unwrap_or(now);
+        // The next push counts from the issue of a credential that had to wait, or from a random value that stayed.
+        let since = attempt.run.oldest().or(attempt.drawn).unwrap_or(now);
         let status = match finished {
             Err(message) => {
                 let cause = if attempt.only_moved.is_some() { MOVE_FAILED } else { "" };

@@ -3,6 +3,7 @@
 mod cleanup;
 mod conflict;
 pub(crate) mod controller;
+mod draws;
 mod entries;
 mod follow;
 mod generated;

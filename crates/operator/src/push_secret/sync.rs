@@ -24,7 +24,9 @@ use super::locks::Claimant;
 use super::ownership::{Rules, Standing, Step, differs};
 use super::remote::{Remote, STOPPING};
 use super::survey::Survey;
-use super::{PUSH_SECRETS, PushSecret, blocked, conflict, guards, seed, source, unverifiable};
+use super::{
+    PUSH_SECRETS, PushSecret, blocked, conflict, draws, guards, interval, seed, source, unverifiable,
+};
 use crate::generator::Run;
 use crate::generator_state::Holder;
 
@@ -61,6 +63,8 @@ pub(super) struct Attempt<'a> {
     pub(super) may_orphan: bool,
     /// The stores that lead elsewhere, if nothing else causes the push. The others keep the values that they have.
     pub(super) only_moved: Option<BTreeSet<String>>,
+    /// When the oldest of the values of a periodic random template was rendered.
+    pub(super) drawn: Option<Timestamp>,
     /// The records that still need the store's version.
     seeded: Vec<Record>,
     /// The bytes that new records may take.
@@ -110,6 +114,7 @@ impl<'a> Attempt<'a> {
             skipped: false,
             may_orphan: false,
             only_moved: None,
+            drawn: None,
             seeded: Vec::new(),
             room: 0,
             started: controller.shared.clock.now(),
@@ -151,7 +156,7 @@ impl<'a> Attempt<'a> {
             Err(error) => return Err(self.source_failed(&error)),
         };
         controller.followed.read(&meta.key(), secrets.iter().map(|secret| secret.name.clone()).collect());
-        source::render(shared, meta, spec, &mut secrets).await??;
+        self.render(spec, &mut secrets).await?;
         self.survey.locate_legacy().await;
         self.room = self.survey.ledger.room();
         let mut rules = object.rules(spec);
@@ -188,6 +193,20 @@ impl<'a> Attempt<'a> {
             self.skipped = skipped;
         }
         cleared.map(|_| Finished::Pushed).map_err(|error| deletion_failed(&error))
+    }
+
+    async fn render(&mut self, spec: &Spec, secrets: &mut [SourceSecret]) -> Result<(), String> {
+        let (controller, object) = (self.controller, self.survey.object);
+        let (shared, meta, interval) = (&controller.shared, &object.meta, interval(spec)?);
+        if interval.is_zero() || !is_random(spec) {
+            return source::render(shared, meta, spec, secrets).await?;
+        }
+        let owner = (meta.uid.as_str(), &*object.version());
+        let inputs: Vec<u64> = secrets.iter().map(|source| draws::input(owner, source)).collect();
+        source::render(shared, meta, spec, secrets).await??;
+        let rendered = inputs.into_iter().zip(secrets);
+        self.drawn = controller.draws.repeat(&meta.key(), rendered, (self.started, interval));
+        Ok(())
     }
 
     async fn push_all(
@@ -265,10 +284,9 @@ impl<'a> Attempt<'a> {
         self.run.oldest().unwrap_or(self.started).to_string()
     }
 
-    /// Like [`Self::run_id`], but a random template gives other values in each attempt.
+    /// Like [`Self::run_id`], but a random template can give other values in each attempt.
     fn attempt_id(&self) -> String {
-        let template = self.survey.object.spec.as_ref().ok().and_then(|spec| spec.template.as_ref());
-        let is_random = template.is_some_and(|template| calls_random_function(template, None));
+        let is_random = self.survey.object.spec.as_deref().is_ok_and(is_random);
         if is_random { self.started.to_string() } else { self.run_id() }
     }
 
@@ -492,6 +510,10 @@ impl<'a> Attempt<'a> {
         self.controller.event(&self.survey.object.meta, Severity::Warning, "SourceFailed", error);
         format!("could not get source secret: {error}")
     }
+}
+
+fn is_random(spec: &Spec) -> bool {
+    spec.template.as_ref().is_some_and(|template| calls_random_function(template, None))
 }
 
 fn set_failed(error: &str) -> String {

@@ -312,3 +312,30 @@ async fn a_random_value_of_a_template_is_replaced_only_on_request() {
     test.world.settle().await;
     assert!(test.backends.shown() != before);
 }
+
+#[tokio::test]
+async fn a_periodic_random_value_outlasts_retries_and_labels_of_its_source() {
+    let test = Pushing::new();
+    test.start().await;
+    let value = || test.backends.shown().split(' ').next().unwrap().to_owned();
+    test.backends.fail(|call| if call.path.ends_with("/z") { Fault::Unavailable } else { Fault::None });
+    let template = json!({"data": {"a": "{{ randAlphaNum 16 }}{{ .a }}"}});
+    let object = with(push_secret(&["a>k", "b>z"]), "template", template);
+    test.apply("p", with(object, "refreshInterval", json!("1h"))).await;
+    let first = value();
+    test.world.pass(seconds(300)).await;
+    test.backends.fail(|_| Fault::None);
+    test.world.pass(seconds(900)).await;
+    test.expect_message("p", "synced successfully");
+    assert_eq!(value(), first);
+    test.world.api.edit(SECRETS, "ns", "source", |it| it["metadata"]["labels"] = json!({"team": "a"}));
+    test.world.pass(seconds(600)).await;
+    assert_eq!(value(), first);
+    // The interval counts from the first value.
+    test.world.pass(seconds(1900)).await;
+    let second = value();
+    assert_ne!(second, first);
+    test.source("9");
+    test.world.pass(seconds(60)).await;
+    assert!(value().ends_with('9') && value()[..value().len() - 1] != second[..second.len() - 1]);
+}

@@ -81,15 +81,18 @@ impl<'a> Replaceable<'a> {
 impl<'a> Write<'a> {
     /// Checks a write of `wanted`. `keeps_values` means that an immutable target keeps others than the fetched ones.
     pub(crate) fn check(&self, wanted: &Wanted, keeps_values: bool) -> Result<Replaceable<'a>, Blocked> {
-        if let Some(name) = self.chosen_successor() {
-            return Err(Blocked::Promised(name));
-        }
+        self.check_promise()?;
         if keeps_values {
             self.check_kept()?;
         }
         let dropped = self.check_values(wanted)?;
         self.check_lasting()?;
         Ok(Replaceable { secret: self.existing, dropped })
+    }
+
+    /// Fails if the Secret waits for another successor.
+    pub(crate) fn check_promise(&self) -> Result<(), Blocked> {
+        self.chosen_successor().map_or(Ok(()), |name| Err(Blocked::Promised(name)))
     }
 
     /// The name of another ExternalSecret that the Secret was handed over to, and that has not written it yet.

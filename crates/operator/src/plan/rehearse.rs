@@ -308,7 +308,8 @@ impl Case<'_> {
         }
         if let Some(write) = self.write().filter(|_| out_of_date)
             && Provenance::of_predecessor(write.existing, self.object, self.spec, living).is_none()
-            && let Some(risk) = write.risk()
+            && let Some(risk) =
+                write.check_promise().err().map(|why| why.to_string()).or_else(|| write.risk())
         {
             return Err(unknown(risk));
         }

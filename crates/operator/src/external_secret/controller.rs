@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use coffer_model::secret::Secret;
 use coffer_resolver::EXTERNAL_SECRETS;
@@ -15,6 +16,7 @@ use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
 use super::provenance::{self, Provenance};
+use super::release::Release;
 use super::target::Own;
 use super::triggers::{Indexes, Writing, counts};
 use super::{status, takeover};
@@ -277,7 +279,10 @@ impl Controller {
         {
             return Ok(Outcome::Done);
         }
-        self.release(object).await?;
+        if self.release(object).await? == Release::Postponed {
+            // A change of the successor's status wakes nobody.
+            return Ok(Outcome::After(Duration::from_secs(30)));
+        }
         match deleting_spec(object).filter(|_| !orphans).map(|spec| &spec.target.manifest) {
             Some(None) => _ = self.delete_own(object, &object.target()).await?,
             Some(Some(kind)) if self.shared.settings.generic_targets => {

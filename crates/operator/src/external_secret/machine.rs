@@ -24,6 +24,13 @@ pub(crate) fn says_missing(status: &Status) -> bool {
     status.conditions.iter().any(|ready| ready.reason == MISSING)
 }
 
+/// Whether the Ready condition is the one that `ending` gives. Some endings share theirs.
+pub(super) fn says(status: &Status, ending: Ending) -> bool {
+    conclude(ending).ready.is_some_and(|(_, reason, message)| {
+        status.conditions.iter().any(|ready| ready.reason == reason && ready.message.starts_with(message))
+    })
+}
+
 /// Everything that [`observe`] looks at.
 #[derive(Debug, Clone)]
 pub(crate) struct Snapshot<'a> {

@@ -14,19 +14,27 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
 use super::controller::{Controller, FINALIZER};
 use super::delete::Deletion;
+use super::machine::{self, Ending};
 use super::provenance::Provenance;
 use super::{anchor, origin, takeover, target};
 use crate::cascade::Propagation;
+
+#[derive(PartialEq, Eq)]
+pub(super) enum Release {
+    Done,
+    /// The deletion has to wait for a successor.
+    Postponed,
+}
 
 impl Controller {
     /// Removes the owner reference once the policy is no longer Owner. That must not wait for a refresh, which may
     /// fail or never come, because deleting the ExternalSecret would delete the Secret. A deleted ExternalSecret
     /// also leaves its Secret to a successor that waits for it, as after a rename.
-    pub(super) async fn release(&self, object: &ExternalSecret) -> Result<(), ApiError> {
+    pub(super) async fn release(&self, object: &ExternalSecret) -> Result<Release, ApiError> {
         let spec = object.spec.as_deref().ok();
         let keeps_target = spec.is_some_and(|spec| spec.target.creation != CreationPolicy::Owner);
         if spec.is_some_and(|spec| spec.target.manifest.is_some()) || !(keeps_target || object.deleting) {
-            return Ok(());
+            return Ok(Release::Done);
         }
         if keeps_target {
             self.release_inherited(object).await?;
@@ -38,10 +46,35 @@ impl Controller {
                 meta.controller == object.uid || object.deleting && meta.created_by == label
             });
             if is_ours && let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &key).await? {
+                if !keeps_target && let Some(successor) = self.awaited(object, &key, &secret) {
+                    let text = format!(
+                        "the deletion waits until ExternalSecret {successor} has the values to create secret {} \
+                         again. Correct or delete that one",
+                        key.name
+                    );
+                    self.event(object, Severity::Warning, "DeletionWaits", text);
+                    return Ok(Release::Postponed);
+                }
                 self.let_go(object, &key, secret, keeps_target).await?;
             }
         }
-        Ok(())
+        Ok(Release::Done)
+    }
+
+    /// The name of a successor that has to create `secret` again, if the deletion would remove it and none could.
+    fn awaited(&self, object: &ExternalSecret, key: &ObjectKey, secret: &Secret) -> Option<String> {
+        let mut waiting = self.waiting_for(key);
+        let is_doomed = target::is_controlled_by(secret, object)
+            && Propagation::shown(&object.finalizers) != Some(Propagation::Orphan)
+            && !origin::must_stay(object, secret)
+            && hand_over(object, &waiting, &mut secret.clone()).is_none();
+        waiting.retain(|other| {
+            let creation = other.spec.as_deref().map(|spec| spec.target.creation);
+            self.shared.manages(other)
+                && !matches!(creation, Ok(CreationPolicy::None | CreationPolicy::Merge))
+        });
+        let is_awaited = is_doomed && waiting.iter().all(|other| lacks_values(other));
+        waiting.first().filter(|_| is_awaited).map(|other| other.key.name.clone())
     }
 
     async fn let_go(
@@ -185,6 +218,16 @@ impl Controller {
         let manager = managed::field_manager(object, Some(secret));
         self.shared.api.update::<Object>(&SECRETS, key, secret, &manager).await.map(drop)
     }
+}
+
+/// Whether the last refresh of `successor` ended before it came to the Secret, or there has been none.
+fn lacks_values(successor: &ExternalSecret) -> bool {
+    let status = &successor.status;
+    // A failed write has the same condition, but an `Owner` gets no write while the Secret has another one.
+    let is_owner = successor.spec.as_deref().is_ok_and(|spec| spec.target.creation == CreationPolicy::Owner);
+    !matches!(status.ready(), "True" | "False")
+        || machine::says(status, Ending::FetchFailed)
+        || is_owner && machine::says(status, Ending::TemplateFailed)
 }
 
 /// Also removes the references that were left for earlier successors.

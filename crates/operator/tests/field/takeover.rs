@@ -997,6 +997,36 @@ async fn a_secret_is_created_again_for_a_successor_that_could_not_update_it() {
 }
 
 #[tokio::test]
+async fn a_secret_is_not_deleted_for_a_successor_that_could_not_create_it() {
+    let (typed, frozen) =
+        (json!({"name": "t", "template": {"type": "other"}}), json!({"name": "t", "immutable": true}));
+    let broken = json!({"name": "t", "template": {"type": "other", "data": {"k": "{{ .typo }}"}}});
+    for (entry, target, ends_well) in [
+        ("k=late", typed.clone(), true),
+        ("k=late", frozen, true),
+        ("k=late", typed, false),
+        ("k=k", broken, false),
+    ] {
+        let world = setting();
+        world.api.put(ES, "ns", "old", reading(json!({"name": "t"})));
+        let operator = world.start("operator", |_| {}).await;
+        replace_old(&world, with(external_secret("s", "1h", &[entry]), "target", target.clone())).await;
+        world.pass_collecting(seconds(600)).await;
+        assert_eq!(shown(world.secret("t")), "k=v", "{target}");
+        assert!(world.events("old").contains("until ExternalSecret es"), "{}", world.events("old"));
+        if ends_well {
+            world.remote.set("late", "new");
+        } else {
+            world.api.delete_object(ES, "ns", "es");
+        }
+        world.pass(seconds(1200)).await;
+        world.pass_collecting(seconds(5)).await;
+        assert_eq!(shown(world.secret("t")), if ends_well { "k=new" } else { "-" }, "{target}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
 async fn a_secret_goes_with_a_successor_that_never_synced() {
     let world = setting();
     world.api.put(ES, "ns", "old", reading(json!({"name": "t"})));

@@ -52,9 +52,22 @@ fn apply_one(engine: &Engine, rewrite: &Rewrite, map: SecretMap) -> Result<Secre
 
 fn regexp(meter: &Meter, source: &str, target: &str, map: SecretMap) -> Result<SecretMap, String> {
     let pattern = Regexp::new(meter, source).map_err(|why| format!("failed to compile: {why}"))?;
-    rename(meter, map, &|key| {
+    let count = map.len();
+    let renamed = rename(meter, map, &|key| {
         let replaced = pattern.replace_all(meter, key.as_bytes(), target.as_bytes())?;
         replaced.and_then(|key| String::from_utf8(key).ok()).ok_or_else(too_long)
+    })?;
+    if renamed.len() < count && has_misspelled_group(target) {
+        return Err("several keys getting one name: $1_a names the group 1_a, so write ${1}_a".to_owned());
+    }
+    Ok(renamed)
+}
+
+/// Whether the number of a group runs into the text after it, which makes it the name of a group that is empty.
+fn has_misspelled_group(target: &str) -> bool {
+    target.split("$$").flat_map(|part| part.split('$').skip(1)).any(|reference| {
+        let rest = reference.trim_start_matches(|c: char| c.is_ascii_digit());
+        rest.len() < reference.len() && rest.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
     })
 }
 
@@ -159,6 +172,16 @@ mod tests {
             .iter()
             .map(|(key, value)| format!("{key}={}", String::from_utf8_lossy(value.expose())))
             .collect())
+    }
+
+    #[test]
+    fn a_misspelled_group_does_not_collapse_keys() {
+        let rewrite = |target| {
+            check(json!([{"regexp": {"source": "^(.)(.*)", "target": target}}]), &[("ab", "1"), ("ac", "2")])
+        };
+        assert!(rewrite("db_$2_v2").unwrap_err().contains("write ${1}_a"));
+        assert_eq!(rewrite("db_${2}_v2").unwrap(), ["db_b_v2=1", "db_c_v2=2"]);
+        assert_eq!(rewrite("$1-$$2a").unwrap(), ["a-$2a=2"]);
     }
 
     #[test]

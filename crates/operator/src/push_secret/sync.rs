@@ -35,6 +35,8 @@ const CONFLICT: &str = "Conflict";
 /// Keeps the condition readable, and small when thousands of entries fail.
 const LISTED_ERRORS: usize = 3;
 
+type Stores = Vec<Arc<Store>>;
+
 pub(super) enum Finished {
     Pushed,
     /// The label selector matches no Secret.
@@ -167,7 +169,11 @@ impl<'a> Attempt<'a> {
                 .and_then(|outlook| outlook.rules(rules, |at| blocked(shared, at)))
                 .map_err(|error| set_failed(&error))?;
         }
-        let pushed = self.push_all(&stores, &secrets, rules).await;
+        let (new, known) = self.split_new(spec, &stores).await?;
+        let mut pushed = self.push_all(&new, &secrets, rules).await;
+        if pushed.is_ok() {
+            pushed = self.push_all(&known, &secrets, rules).await;
+        }
         summary(unresolved.into_iter().chain(pushed.err()).collect())?;
         // As upstream, a selector that matches no Secret deletes nothing.
         if secrets.is_empty() {
@@ -193,6 +199,23 @@ impl<'a> Attempt<'a> {
             self.skipped = skipped;
         }
         cleared.map(|_| Finished::Pushed).map_err(|error| deletion_failed(&error))
+    }
+
+    /// The stores that have to succeed first, and the others. Before a rotation is due, a failure at a new place must
+    /// not leave its readers with an older generated value than the others.
+    async fn split_new(&mut self, spec: &Spec, stores: &[Arc<Store>]) -> Result<(Stores, Stores), String> {
+        let (object, interval) = (self.survey.object, interval(spec)?);
+        let is_early =
+            object.pushed().is_some_and(|last| !object.wait_after(last, interval, self.started).is_zero());
+        if object.origin.is_none() || !is_early {
+            return Ok((Vec::new(), stores.to_vec()));
+        }
+        let moved = self.survey.moved_stores().await;
+        Ok(stores.iter().cloned().partition(|store| {
+            let id = store_id(&store.key);
+            let has_value = |record: &Record| record.store == id && record.standing.is_receipt();
+            moved.contains(&id) || !object.ledger.records().any(has_value)
+        }))
     }
 
     async fn render(&mut self, spec: &Spec, secrets: &mut [SourceSecret]) -> Result<(), String> {

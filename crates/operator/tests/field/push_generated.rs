@@ -400,7 +400,7 @@ async fn a_push_that_a_shutdown_interrupted_is_not_taken_for_a_harmless_edit() {
     stop.cancel();
     test.world.pass(seconds(30)).await;
     operator.await.unwrap();
-    assert_eq!(test.backends.shown(), "main/t=2");
+    assert_eq!(test.backends.shown(), "main/t=1 second/t=2");
     test.start().await;
     test.world.pass(seconds(60)).await;
     assert_eq!(test.backends.shown(), "main/t=3 second/t=3");

@@ -339,3 +339,28 @@ async fn a_periodic_random_value_outlasts_retries_and_labels_of_its_source() {
     test.world.pass(seconds(60)).await;
     assert!(value().ends_with('9') && value()[..value().len() - 1] != second[..second.len() - 1]);
 }
+
+#[tokio::test]
+async fn a_failing_new_address_does_not_rotate_the_password_at_the_others() {
+    for is_added in [false, true] {
+        let test = Pushing::new();
+        test.world.api.put("passwords", "ns", "p", json!({"spec": {"length": 24}}));
+        test.store("t", json!({"backend": "second"}));
+        test.start().await;
+        let selector = json!({"generatorRef": {"kind": "Password", "name": "p"}});
+        let object =
+            with(with(push_secret(&["password>k"]), "selector", selector), "refreshInterval", json!("10h"));
+        let both = json!([{"name": "s"}, {"name": "t"}]);
+        test.apply("p", if is_added { object } else { with(object, "secretStoreRefs", both.clone()) }).await;
+        let before = test.backends.shown();
+        test.backends.fail(|call| if call.path.starts_with("typo/") { Fault::Rejected } else { Fault::None });
+        test.store("t", json!({"backend": "typo"}));
+        test.edit("p", "secretStoreRefs", both).await;
+        test.world.pass(seconds(3600)).await;
+        assert!(test.backends.shown() == before, "{is_added}");
+        test.expect_message("p", "set secret failed");
+        // A store that stays broken does not stop the rotation in the others.
+        test.world.pass(seconds(10 * 3600)).await;
+        assert!(test.backends.shown() != before, "{is_added}");
+    }
+}

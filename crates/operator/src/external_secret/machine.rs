@@ -18,6 +18,8 @@ pub(crate) const SYNCED: &str = "SecretSynced";
 pub(crate) const SYNC_ERROR: &str = "SecretSyncedError";
 pub(crate) const DELETED: &str = "SecretDeleted";
 pub(crate) const MISSING: &str = "SecretMissing";
+/// Ends the message of a refresh that succeeded without some entries.
+pub(crate) const LACKS_ENTRIES: &str = "entries do not exist at the provider";
 
 /// Whether the target did not exist when it was last needed.
 pub(crate) fn says_missing(status: &Status) -> bool {

@@ -280,7 +280,7 @@ impl Controller {
         }
         let mut end = self.write_target(object, spec, data, !absent.is_empty(), unmatched, run).await;
         if end.ending == Ending::Synced && !absent.is_empty() {
-            end.message = format!("; {} entries do not exist at the provider", absent.len());
+            end.message = format!("; {} {}", absent.len(), machine::LACKS_ENTRIES);
         }
         // This precedes the status, so that whoever sees the sync sees its versions. An ExternalSecret with a
         // generator gets none: a tool that removed the annotation would cause new passwords.

@@ -263,9 +263,10 @@ fn hand_over<'a>(
     let preferred = keeper(owner, waiting, secret);
     let mut waiting = waiting.iter().filter_map(|other| Some((&**other, other.spec.as_deref().ok()?)));
     let generating = waiting.clone().find(|(_, spec)| spec.has_generators() || spec.renders_random);
+    let writing = waiting.clone().find(|(_, spec)| spec.target.creation != CreationPolicy::None);
     // Lasting values get no label, so that the checks of a takeover protect them from a faulty successor.
     if takeover::has_only_copy(owner, Some(&*secret))
-        && let Some(successor) = preferred.or(generating.map(|(other, _)| other))
+        && let Some(successor) = preferred.or(generating.or(writing).map(|(other, _)| other))
     {
         let annotations = secret.metadata.annotations.get_or_insert_default();
         annotations.insert(origin::HANDED_TO.to_owned(), successor.uid.clone());

@@ -279,7 +279,7 @@ impl<'a> Write<'a> {
         // `protected_values` covers the policies that merge.
         let rotates =
             spec.has_generators() && !values_last(spec) && !spec.target.creation.keeps_foreign_keys();
-        if rotates && self.is_takeover() && !origin::is_inherited(owner, existing) {
+        if rotates && self.is_takeover() {
             Provenance::lasting_of_others(existing, owner, spec)
         } else {
             BTreeSet::new()

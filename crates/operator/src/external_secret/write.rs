@@ -108,6 +108,9 @@ impl Controller {
             }
             Step::Delete => self.delete_target(object, &key).await,
             Step::Write { create, sweep } => {
+                if sweep && let Err(end) = self.check_rename(object, &fetched).await {
+                    return end;
+                }
                 let (end, delivery) = match self.write(object, spec, fetched, version, create).await {
                     Ok(written) => written,
                     Err(end) => return end,
@@ -119,6 +122,27 @@ impl Controller {
                 end.with(delivery)
             }
         }
+    }
+
+    /// Fails if the Secret under the earlier name has keys that may be the ones that the store lacks.
+    async fn check_rename(&self, object: &ExternalSecret, fetched: &Fetched<'_>) -> Result<(), End> {
+        let lacks_entries = (fetched.is_empty || fetched.is_partial) && !takeover::is_adopted(object);
+        let (Some(key), Ok(content)) = (object.previous_target().filter(|_| lacks_entries), &fetched.content)
+        else {
+            return Ok(());
+        };
+        let earlier = self.shared.api.get::<Secret>(&SECRETS, &key).await;
+        let earlier = earlier.map_err(|error| failed(Ending::WriteFailed, error.message))?;
+        let is_whole = |earlier: &Secret| earlier.data.keys().all(|key| content.data.contains_key(key));
+        if earlier.is_none_or(|it| !target::is_controlled_by(&it, object) || is_whole(&it)) {
+            return Ok(());
+        }
+        let why = format!(
+            "the store lacks entries, and the renamed target would lack keys of secret {}. Check the remote keys, \
+             or delete that secret",
+            key.name
+        );
+        Err(failed(Ending::FetchFailed, &why).saying(format!(": {why}")))
     }
 
     /// Restores the owner reference and the labels of a Secret whose values are in order.

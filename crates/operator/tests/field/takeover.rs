@@ -967,7 +967,7 @@ async fn a_pruned_external_secret_hands_its_secret_over() {
         (rotating(target.clone()), password(target.clone()), None),
         (reading(target.clone()), reading(target.clone()), None),
         (reading(target.clone()), once(other.clone()), Some("other=v")),
-        (password(target.clone()), other.clone(), Some("other=v")),
+        (rotating(target.clone()), other.clone(), Some("other=v")),
         (reading(target.clone()), reading(json!({"name": "t", "creationPolicy": "Merge"})), None),
     ] {
         let world = setting();
@@ -1135,11 +1135,11 @@ pub(crate) fn owners(world: &World, name: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_periodic_generator_gets_a_lasting_password_only_by_a_hand_over() {
+async fn a_periodic_generator_does_not_get_a_lasting_password() {
     for (old, expected, outlasts) in [
         (password(json!({"name": "t", "creationPolicy": "Orphan"})), FAILED, true),
         (rotating(json!({"name": "t", "creationPolicy": "Orphan"})), SYNCED, true),
-        (password(json!({"name": "t"})), SYNCED, false),
+        (password(json!({"name": "t"})), FAILED, false),
     ] {
         let world = setting();
         world.api.put(ES, "ns", "old", old.clone());
@@ -1160,7 +1160,7 @@ async fn a_periodic_generator_gets_a_lasting_password_only_by_a_hand_over() {
         );
         world.api.delete_object(ES, "ns", "es");
         world.pass_collecting(seconds(5)).await;
-        assert_eq!(world.secret("t").is_some(), outlasts, "{old}");
+        assert!(world.secret("t") == before, "{old}");
         operator.end().await;
     }
 }
@@ -1360,18 +1360,21 @@ async fn a_successor_that_never_synced_hands_its_secret_on() {
         (password(target.clone()), "old", failing_password, FAILED),
     ] {
         let world = setting();
+        // A lasting password has no owner until a successor has written it.
+        let is_stored = first["spec"]["dataFrom"].is_null();
         world.api.put(ES, "ns", "old", first);
         let operator = world.start("operator", |_| {}).await;
         let (identity, before) = (uid(&world, "t"), world.secret("t"));
         replace_old(&world, failing.clone()).await;
-        assert_eq!(owners(&world, "t"), ["es"], "{name} {last}");
+        assert_eq!(owners(&world, "t") == ["es"], is_stored, "{name} {last}");
         world.api.put(ES, "ns", name, last.clone());
         world.settle().await;
         world.api.delete_object(ES, "ns", "es");
         world.pass_collecting(seconds(5)).await;
         assert_eq!((uid(&world, "t"), state(&world, name).as_str()), (identity, expected), "{name} {last}");
         assert!(world.secret("t") == before, "{name} {last}");
-        assert!(owners(&world, "t").iter().any(|owner| owner == name), "{name} {last}");
+        let is_owned = owners(&world, "t").iter().any(|owner| owner == name);
+        assert_eq!(is_owned, is_stored || expected == SYNCED, "{name} {last}");
         operator.end().await;
     }
 }
@@ -1404,4 +1407,45 @@ async fn a_refused_deletion_says_that_the_secret_existed_before() {
     let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
     assert!(report.items[0].detail.contains("existed before"), "{report:?}");
     operator.end().await;
+}
+
+#[tokio::test]
+async fn a_successor_needs_the_annotation_to_give_up_a_lasting_password() {
+    let target = json!({"name": "t"});
+    let stored = |entry| with(external_secret("s", "1h", &[entry]), "target", target.clone());
+    for new in [rotating(target.clone()), stored("password=k"), stored("other=k")] {
+        let world = setting();
+        world.api.put(ES, "ns", "old", password(target.clone()));
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("t");
+        replace_old(&world, new.clone()).await;
+        world.pass_collecting(seconds(8000)).await;
+        assert!(world.secret("t") == before && state(&world, "es") == FAILED, "{new}");
+        adopt(&world).await;
+        world.pass(seconds(4000)).await;
+        assert!(world.secret("t") != before && state(&world, "es") == SYNCED, "{new}");
+        operator.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_renamed_target_that_lacks_entries_leaves_the_earlier_secret() {
+    for entries in [&["k=k"][..], &["k=k", "other=other"]] {
+        let world = setting();
+        world.remote.set("other", "o");
+        let target = json!({"name": "t", "deletionPolicy": "Merge"});
+        world.api.put(ES, "ns", "es", with(external_secret("s", "1h", entries), "target", target));
+        let operator = world.start("operator", |_| {}).await;
+        let before = world.secret("t");
+        world.api.edit(ES, "ns", "es", |es| {
+            es["spec"]["target"]["name"] = "new".into();
+            es["spec"]["data"][0]["remoteRef"]["key"] = "typo".into();
+        });
+        world.pass(seconds(60)).await;
+        assert!(world.secret("t") == before && state(&world, "es") == FAILED);
+        world.api.edit(ES, "ns", "es", |es| es["spec"]["data"][0]["remoteRef"]["key"] = "k".into());
+        world.pass(seconds(60)).await;
+        assert!(world.secret("new") == before && world.secret("t").is_none());
+        operator.end().await;
+    }
 }

@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 
 use super::Kind;
 use super::spec::Spec;
-use crate::external_secret::machine::SYNCED;
+use crate::external_secret::machine::{LACKS_ENTRIES, SYNCED};
 use crate::object::{Meta, merge_diff};
 use crate::push_secret::generates_once;
 
@@ -32,7 +32,7 @@ pub(super) struct Child {
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Readiness {
     Ready,
-    /// Ready, although it has delivered nothing.
+    /// Ready, although it has not delivered all of its values.
     Idle,
     Failing,
     Pending,
@@ -57,7 +57,8 @@ impl Child {
         let has_delivered = if kind.is_external_secret() {
             let is_bound = object["status"]["binding"]["name"].as_str().is_some_and(|name| !name.is_empty());
             ready.is_some_and(|ready| {
-                ready["reason"] == "ResourceSynced" || ready["reason"] == SYNCED && is_bound
+                let is_whole = !ready["message"].as_str().is_some_and(|text| text.contains(LACKS_ENTRIES));
+                is_whole && (ready["reason"] == "ResourceSynced" || ready["reason"] == SYNCED && is_bound)
             })
         } else {
             object["status"]["syncedPushSecrets"].as_object().is_some_and(|stores| !stores.is_empty())
@@ -78,9 +79,10 @@ impl Child {
         }))
     }
 
-    /// Whether deleting this PushSecret would destroy the only copy of a value that is generated once.
+    /// Whether deleting this PushSecret would destroy the only copy of a value that is written once.
     pub(super) fn pushes_only_copy(&self, kind: &Kind) -> bool {
-        generates_once(&self.spec) && destroys(kind, &self.spec)
+        (generates_once(&self.spec) || self.spec["updatePolicy"] == "IfNotExists")
+            && destroys(kind, &self.spec)
     }
 
     pub(super) fn destroys(&self, kind: &Kind) -> bool {
@@ -114,7 +116,7 @@ impl Child {
                 *owner = desired["metadata"]["ownerReferences"][0].clone();
             }
         }
-        let same_spec = canonical(&self.spec, "") == desired["spec"];
+        let same_spec = self.has_spec_of(desired);
         if same_spec && metadata == self.metadata {
             return None;
         }
@@ -128,6 +130,10 @@ impl Child {
             patch["spec"] = merge_diff(&self.spec, &desired["spec"]);
         }
         Some(patch)
+    }
+
+    pub(super) fn has_spec_of(&self, desired: &Json) -> bool {
+        canonical(&self.spec, "") == desired["spec"]
     }
 
     fn has_generator(&self) -> bool {

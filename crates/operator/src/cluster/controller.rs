@@ -187,9 +187,16 @@ impl Controller {
         if !parent.has_finalizer(self.kind.finalizer) {
             return Ok(Outcome::Done);
         }
-        let mut report = Report::default();
+        let (mut report, mut children) = (Report::default(), self.children_of(object));
+        for child in &mut children {
+            if parent.has_finalizer("orphan") {
+                child.has_only_copy = false;
+            } else if self.kind.is_external_secret() {
+                child.has_only_copy = self.has_only_copy(child, &mut report).await?;
+            }
+        }
         let unwanted =
-            self.pass_on(parent, self.children_of(object), |child| &child.key, &mut report).await?;
+            self.pass_on(parent, children, |child| (&child.key, child.has_only_copy), &mut report).await?;
         if !self.kind.is_external_secret() {
             for child in unwanted.iter().filter(|child| child.is_too_destructive) {
                 self.leave_values(&child.key, &mut report).await;
@@ -277,7 +284,7 @@ impl Controller {
                 self.leave_values(key, &mut report).await;
             }
         }
-        for removal in self.pass_on(meta, decision.removals, Removal::key, &mut report).await? {
+        for removal in self.pass_on(meta, decision.removals, |it| (it.key(), false), &mut report).await? {
             self.delete_child(removal, &mut report).await;
         }
         if let Some(selectors) = decision.record {

@@ -2,6 +2,7 @@
 
 mod child;
 mod controller;
+pub(crate) mod pending;
 mod promotion;
 mod removal;
 mod report;

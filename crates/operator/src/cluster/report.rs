@@ -70,7 +70,7 @@ impl Report {
     }
 
     pub(super) fn held(&mut self, kind: &Kind, key: &ObjectKey, hold: &Hold) {
-        const ONLY_COPY: &str = "deleting it could destroy the only copy of a generated value";
+        const ONLY_COPY: &str = "deleting it could destroy the only copy of a value";
         let (name, field) = (&key.name, kind.name_field);
         let why = match hold {
             Hold::UnmatchedTerm(problem) => format!("{problem}, or delete the {} by hand", kind.noun),
@@ -86,7 +86,7 @@ impl Report {
                 kind.child.plural, key.namespace
             ),
             Hold::NoSuccessor => format!(
-                "its successor has delivered nothing yet; remove the obstacle, set {field} to {name}, or delete \
+                "its successor has not delivered its values yet; remove the obstacle, set {field} to {name}, or delete \
                  {name} by hand"
             ),
         };

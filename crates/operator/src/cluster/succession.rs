@@ -48,11 +48,12 @@ impl Controller {
     }
 
     /// Passes the `children` that `parent` gives up to their successors, and returns those that have none.
+    /// `describe` gives a child's key, and whether it has the only copy of a value.
     pub(super) async fn pass_on<T>(
         &self,
         parent: &Meta,
         children: Vec<T>,
-        key: fn(&T) -> &ObjectKey,
+        describe: fn(&T) -> (&ObjectKey, bool),
         report: &mut Report,
     ) -> Result<Vec<T>, ApiError> {
         let mut unwanted = Vec::new();
@@ -62,10 +63,12 @@ impl Controller {
         let mut living = all_parents(&self.shared.api, self.kind).await?;
         living.retain(|parent| !parent.meta.is_deleting());
         for child in children {
-            match living.iter().find(|other| self.wants(other, key(&child))) {
+            let (key, has_only_copy) = describe(&child);
+            let misspelled = || living.iter().find(|other| has_only_copy && self.may_want(other, key));
+            match living.iter().find(|other| self.wants(other, key)).or_else(misspelled) {
                 Some(successor) => {
                     let change = Owners::Passed { from: &parent.name, to: &successor.meta };
-                    self.change_owners(key(&child), change, report).await;
+                    self.change_owners(key, change, report).await;
                 }
                 None => unwanted.push(child),
             }
@@ -86,6 +89,14 @@ impl Controller {
                 .namespaces
                 .get(&ObjectKey::new("", &key.namespace))
                 .is_some_and(|namespace| !namespace.is_deleting() && spec.selects(&namespace))
+    }
+
+    /// Whether `parent` has that name for its children but selects no namespace, as after a typo.
+    fn may_want(&self, parent: &Parent, key: &ObjectKey) -> bool {
+        parent.spec.as_ref().is_ok_and(|(spec, _)| {
+            spec.child_name(&parent.meta) == key.name
+                && self.namespaces.select("", |_, namespace| spec.selects(namespace).then_some(())).is_empty()
+        })
     }
 
     async fn change_owners(&self, key: &ObjectKey, change: Owners<'_>, report: &mut Report) {

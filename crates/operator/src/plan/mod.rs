@@ -3,6 +3,7 @@
 //!
 //! It reads the cluster and the stores. It changes no object, runs no generator and reports no value.
 
+mod children;
 mod difference;
 mod push;
 mod rehearse;
@@ -22,8 +23,9 @@ use crate::caches::{keep_namespace, keep_secret, keep_store};
 use crate::metrics::Metrics;
 use crate::view::View;
 use crate::wire::{self, Detail};
-use crate::{OperatorConfig, Options, options};
+use crate::{OperatorConfig, Options, cluster, options};
 
+pub use self::children::{ChildChange, ChildEntry};
 pub use self::push::{Action, Effect, PushEntry};
 
 /// What the operator would do to one target.
@@ -86,12 +88,19 @@ pub struct Report {
     /// Why the PushSecrets are unknown, if they or their stores could not be listed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub push_secrets_unknown: Option<String>,
+    /// What ClusterExternalSecrets and ClusterPushSecrets would change. A plan of one namespace omits them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub children: Vec<ChildEntry>,
+    /// Why those changes are unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub children_unknown: Option<String>,
 }
 
 impl Report {
     /// Whether the target of every ExternalSecret stays as it is.
     pub fn is_unchanged(&self) -> bool {
         self.items.iter().all(|entry| entry.verdict == Verdict::Unchanged)
+            && self.children.iter().all(|child| child.kind != EXTERNAL_SECRETS.kind)
     }
 }
 
@@ -115,7 +124,15 @@ pub fn run(mut config: OperatorConfig, options: Options) -> BoxFuture<'static, R
         let pushes = push::run(&view, &namespace, config.concurrent.max(1)).await;
         view.resolver.connections.close().await;
         let push_secrets_unknown = pushes.as_ref().err().map(|error| error.message.clone());
-        Ok(Report { items, push_secrets: pushes.unwrap_or_default(), push_secrets_unknown })
+        let children =
+            if namespace.is_empty() { cluster::pending::changes(&view).await } else { Ok(Vec::new()) };
+        Ok(Report {
+            items,
+            push_secrets: pushes.unwrap_or_default(),
+            push_secrets_unknown,
+            children_unknown: children.as_ref().err().map(|error| error.message.clone()),
+            children: children.unwrap_or_default(),
+        })
     }
     .boxed()
 }
@@ -142,7 +159,7 @@ async fn list_all(view: &View, namespace: &str) -> Result<(), ApiError> {
 }
 
 /// Fills `cache` once, without retrying or watching.
-async fn list<T>(
+pub(crate) async fn list<T>(
     view: &View,
     resource: &Resource,
     namespace: &str,

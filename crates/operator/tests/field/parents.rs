@@ -391,7 +391,7 @@ async fn a_rename_keeps_the_old_secret_while_the_new_one_cannot_be_made() {
     family.expect_ready(&["ns"]);
 
     let family = renamed(json!({})).await;
-    family.expect_listed("its successor has delivered nothing yet");
+    family.expect_listed("its successor has not delivered its values yet");
 }
 
 #[tokio::test]
@@ -403,7 +403,7 @@ async fn a_rename_keeps_a_pushed_value_while_the_new_child_cannot_push() {
     });
     family.restart().await;
     assert_eq!(family.test.backends.shown(), "main/k=1");
-    family.expect_listed("its successor has delivered nothing yet");
+    family.expect_listed("its successor has not delivered its values yet");
 }
 
 #[tokio::test]
@@ -415,7 +415,7 @@ async fn a_successor_that_is_ready_without_a_secret_replaces_no_child() {
     });
     family.restart().await;
     assert_eq!(shown(family.test.world.secret("app")), "token=1");
-    family.expect_listed("its successor has delivered nothing yet");
+    family.expect_listed("its successor has not delivered its values yet");
 }
 
 #[tokio::test]
@@ -604,6 +604,7 @@ async fn a_parent_that_no_longer_wants_a_child_does_not_keep_it_alive() {
             family.restart().await;
         }
         assert_eq!(family.owners(), "app* next third");
+        family.test.world.namespace("other", json!({"team": "b"}));
         family.test.world.api.edit(kind.parents, "", "next", |parent| {
             parent["spec"]["namespaceSelectors"] = json!([team("b")]);
         });
@@ -850,4 +851,79 @@ async fn the_last_policy_of_a_parent_applies_to_a_child_that_the_collector_delet
     family.test.world.pass_collecting(seconds(600)).await;
     assert!(before.is_some() && family.test.world.secret("app") == before);
     assert!(api.get(ES, "ns", "app").is_none());
+}
+
+#[tokio::test]
+async fn a_value_that_is_generated_once_passes_to_a_parent_with_a_misspelled_selector() {
+    for (kind, fields) in generated_once() {
+        let mut family = Family::running(kind, &fields).await;
+        let (api, before) = (&family.test.world.api, family.state());
+        let mut spec = api.get(kind.parents, "", "app").unwrap()["spec"].take();
+        spec["namespaceSelectors"] = json!([team("typo")]);
+        spec[if kind.children == ES { "externalSecretName" } else { "pushSecretName" }] = "app".into();
+        api.put(kind.parents, "", "new", json!({"spec": spec}));
+        family.test.world.settle().await;
+        family.test.world.api.delete_object(kind.parents, "", "app");
+        family.restart().await;
+        assert_eq!(family.state(), before, "{fields}");
+        let status = family.test.world.api.get(kind.parents, "", "new").unwrap()["status"].take();
+        assert!(status["failedNamespaces"].to_string().contains("is kept"), "{status}");
+    }
+}
+
+#[tokio::test]
+async fn a_renamed_child_that_lacks_its_entries_replaces_nothing() {
+    let fields = json!({"dataFrom": null, "target": {"deletionPolicy": "Merge"}, "secretStoreRef": {"name": "r"},
+        "data": [{"secretKey": "k", "remoteRef": {"key": "k"}}]});
+    let family = Family::new(PULL, &fields);
+    let world = &family.test.world;
+    world.store("r", json!({}));
+    world.remote.set("k", "v");
+    let operator = world.start("operator", |_| {}).await;
+    world.pass(seconds(30)).await;
+    world.api.edit(PULL.parents, "", "app", |parent| {
+        parent["spec"]["externalSecretName"] = "new".into();
+        parent["spec"]["externalSecretSpec"]["data"][0]["remoteRef"]["key"] = "typo".into();
+    });
+    world.pass(seconds(30)).await;
+    world.pass_collecting(seconds(30)).await;
+    assert_eq!(shown(world.secret("app")), "k=v");
+    operator.end().await;
+    family.expect_listed("has not delivered");
+}
+
+#[tokio::test]
+async fn a_value_that_is_pushed_once_from_a_secret_holds_its_child_back() {
+    let fields = json!({"updatePolicy": "IfNotExists", "selector": {"secret": {"name": "source"}},
+        "data": [{"match": {"secretKey": "a", "remoteRef": {"remoteKey": "k"}}}]});
+    let mut family = Family::running(PUSH, &fields).await;
+    family.test.source("newer");
+    family.label("none").await;
+    assert_eq!(family.test.backends.shown(), "main/k=1");
+    family.expect_listed("only copy");
+}
+
+#[tokio::test]
+async fn a_plan_lists_what_parents_have_yet_to_do() {
+    for kind in [PULL, PUSH] {
+        let mut family = Family::running(kind, &json!({})).await;
+        let (stop, task) = family.operator.take().unwrap();
+        stop.cancel();
+        task.await.unwrap();
+        let (test, api) = (&family.test, &family.test.world.api);
+        let pending = async || {
+            let report =
+                coffer_operator::plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
+            let rows = report.children.iter().map(|it| format!("{}/{} {}", it.namespace, it.name, it.change));
+            let rows = rows.collect::<Vec<_>>().join(", ");
+            assert!(rows.is_empty() || report.is_unchanged() == (kind.children != ES));
+            rows
+        };
+        assert_eq!(pending().await, "");
+        api.edit(kind.parents, "", "app", |it| it["spec"][kind.spec_field]["refreshInterval"] = "5h".into());
+        assert_eq!(pending().await, "ns/app update");
+        test.world.namespace("other", json!({"team": "a"}));
+        api.edit("namespaces", "", "ns", |it| it["metadata"]["labels"]["team"] = "b".into());
+        assert_eq!(pending().await, "ns/app remove, other/app create");
+    }
 }

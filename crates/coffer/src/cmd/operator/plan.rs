@@ -45,7 +45,7 @@ pub(super) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
         say(&format!("Warning: the namespace {:?} does not exist.", namespace.name));
     }
     put(&match global.output {
-        Output::Table => table(&report) + &push_table(&report),
+        Output::Table => table(&report) + &push_table(&report) + &child_table(&report),
         Output::Json | Output::Yaml => document(&report, global.output)?,
         Output::Name => {
             let affected = report.items.iter().filter(|entry| entry.verdict != Verdict::Unchanged);
@@ -101,6 +101,25 @@ fn push_table(report: &Report) -> String {
         }
     }
     format!("\n{}", columns(&rows, ""))
+}
+
+/// Empty if every child is as its parent asks.
+fn child_table(report: &Report) -> String {
+    if let Some(why) = &report.children_unknown {
+        let why = why.replace(char::is_control, " ");
+        return format!(
+            "\nThe changes of ClusterExternalSecrets and ClusterPushSecrets are unknown: {why}\n"
+        );
+    }
+    if report.children.is_empty() {
+        return String::new();
+    }
+    let mut rows = vec![["NAMESPACE", "CHILD", "PARENT", "PENDING"].map(str::to_owned).to_vec()];
+    rows.extend(report.children.iter().map(|child| {
+        let name = format!("{}/{}", child.kind, child.name);
+        vec![child.namespace.clone(), name, child.parent.clone(), child.change.to_string()]
+    }));
+    format!("\n{}\nThe effects of these changes are not in the plan above.\n", columns(&rows, ""))
 }
 
 /// One line without control characters: it contains text from manifests and stores.

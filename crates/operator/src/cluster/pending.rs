@@ -1,0 +1,79 @@
+//! What the parents have yet to do to their children, for the plan.
+
+use std::collections::BTreeMap;
+
+use coffer_model::Object;
+use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey};
+use coffer_runtime::informer::Informer;
+
+use super::child::{self, Child};
+use super::succession::all_parents;
+use super::{CLUSTER_EXTERNAL_SECRET, CLUSTER_PUSH_SECRET, Kind};
+use crate::object::{Meta, kept};
+use crate::plan::{ChildChange, ChildEntry, list};
+use crate::view::View;
+
+/// The changes of both kinds, sorted by kind, namespace and name.
+pub(crate) async fn changes(view: &View) -> Result<Vec<ChildEntry>, ApiError> {
+    let mut entries = Vec::new();
+    if view.settings.cluster_external_secrets {
+        entries.extend(of_kind(view, &CLUSTER_EXTERNAL_SECRET).await?);
+    }
+    if view.settings.cluster_push_secrets {
+        entries.extend(of_kind(view, &CLUSTER_PUSH_SECRET).await?);
+    }
+    Ok(entries)
+}
+
+async fn of_kind(view: &View, kind: &'static Kind) -> Result<Vec<ChildEntry>, ApiError> {
+    let parents = match all_parents(&view.api, kind).await {
+        // The CRD is optional.
+        Err(error) if error.is_not_found() => Vec::new(),
+        result => result?,
+    };
+    if parents.is_empty() {
+        return Ok(Vec::new());
+    }
+    let (children, namespaces) = (Informer::default(), Informer::<Meta>::default());
+    let keep = |object: Object| kept(&object.into_json(), |meta, object| Child::parse(kind, meta, object));
+    list(view, &kind.child, "", &children, keep).await?;
+    list(view, &NAMESPACES, "", &namespaces, |object| kept(&object.into_json(), |meta, _| meta)).await?;
+
+    let mut entries = Vec::new();
+    for parent in &parents {
+        let meta = &parent.meta;
+        let own = children.select("", |key, child| {
+            let is_own = child.as_deref().is_some_and(|it| it.parent == meta.name && !it.deleting);
+            is_own.then(|| (key.clone(), ChildChange::Remove))
+        });
+        let mut changes = BTreeMap::from_iter(own);
+        if !meta.is_deleting() {
+            // An invalid spec changes nothing.
+            let Ok((spec, _)) = &parent.spec else { continue };
+            let name = spec.child_name(meta);
+            let desired = child::desired(kind, meta, spec, name);
+            let wanted = namespaces.select("", |_, namespace| {
+                (spec.selects(namespace) && !namespace.is_deleting())
+                    .then(|| ObjectKey::new(&namespace.name, name))
+            });
+            for key in wanted {
+                let is_own = changes.remove(&key).is_some();
+                let change = match children.get(&key).as_deref() {
+                    None => ChildChange::Create,
+                    Some(Some(child)) if is_own && !child.has_spec_of(&desired) => ChildChange::Update,
+                    Some(_) => continue,
+                };
+                changes.insert(key, change);
+            }
+        }
+        entries.extend(changes.into_iter().map(|(key, change)| ChildEntry {
+            kind: kind.child.kind,
+            namespace: key.namespace,
+            name: key.name,
+            parent: meta.name.clone(),
+            change,
+        }));
+    }
+    entries.sort_by(|one, other| (&one.namespace, &one.name).cmp(&(&other.namespace, &other.name)));
+    Ok(entries)
+}

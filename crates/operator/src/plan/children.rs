@@ -1,0 +1,42 @@
+//! The part of the plan that covers ClusterExternalSecrets and ClusterPushSecrets.
+
+use serde::Serialize;
+
+/// What a parent would do to a child.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum ChildChange {
+    /// It would be created.
+    Create,
+    /// It would get another spec.
+    Update,
+    /// It would be deleted, unless its parent holds it back or passes it on.
+    Remove,
+}
+
+impl std::fmt::Display for ChildChange {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(match self {
+            Self::Create => "create",
+            Self::Update => "update",
+            Self::Remove => "remove",
+        })
+    }
+}
+
+/// A child that is not as its parent asks. The rest of the plan covers it only as it is now.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct ChildEntry {
+    /// `ExternalSecret` or `PushSecret`.
+    pub kind: &'static str,
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// The name of its parent.
+    pub parent: String,
+    /// What would happen.
+    pub change: ChildChange,
+}

@@ -223,11 +223,13 @@ impl Controller {
 /// Whether the last refresh of `successor` ended before it came to the Secret, or there has been none.
 fn lacks_values(successor: &ExternalSecret) -> bool {
     let status = &successor.status;
-    // A failed write has the same condition, but an `Owner` gets no write while the Secret has another one.
-    let is_owner = successor.spec.as_deref().is_ok_and(|spec| spec.target.creation == CreationPolicy::Owner);
+    if successor.spec.as_deref().is_ok_and(|spec| spec.target.creation == CreationPolicy::Owner) {
+        return !machine::says(status, Ending::OwnedByExternalSecret)
+            && !machine::says(status, Ending::Immutable);
+    }
+    // The other policies may write to the Secret as it is, and a failed template has the condition of a failed write.
     !matches!(status.ready(), "True" | "False")
-        || machine::says(status, Ending::FetchFailed)
-        || is_owner && machine::says(status, Ending::TemplateFailed)
+        || [Ending::FetchFailed, Ending::Retained].into_iter().any(|ending| machine::says(status, ending))
 }
 
 /// Also removes the references that were left for earlier successors.

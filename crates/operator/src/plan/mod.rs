@@ -100,6 +100,7 @@ impl Report {
     /// Whether the target of every ExternalSecret stays as it is.
     pub fn is_unchanged(&self) -> bool {
         self.items.iter().all(|entry| entry.verdict == Verdict::Unchanged)
+            && self.children_unknown.is_none()
             && self.children.iter().all(|child| child.kind != EXTERNAL_SECRETS.kind)
     }
 }

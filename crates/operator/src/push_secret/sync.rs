@@ -170,7 +170,10 @@ impl<'a> Attempt<'a> {
                 .map_err(|error| set_failed(&error))?;
         }
         let (new, known) = self.split_new(spec, &stores).await?;
-        let mut pushed = self.push_all(&new, &secrets, rules).await;
+        if new.is_some() {
+            summary(unresolved.clone())?;
+        }
+        let mut pushed = self.push_all(&new.unwrap_or_default(), &secrets, rules).await;
         if pushed.is_ok() {
             pushed = self.push_all(&known, &secrets, rules).await;
         }
@@ -201,21 +204,26 @@ impl<'a> Attempt<'a> {
         cleared.map(|_| Finished::Pushed).map_err(|error| deletion_failed(&error))
     }
 
-    /// The stores that have to succeed first, and the others. Before a rotation is due, a failure at a new place must
+    /// The stores that have to succeed first, if the push is an early one, and the others. Before a rotation is due, a failure at a new place must
     /// not leave its readers with an older generated value than the others.
-    async fn split_new(&mut self, spec: &Spec, stores: &[Arc<Store>]) -> Result<(Stores, Stores), String> {
+    async fn split_new(
+        &mut self,
+        spec: &Spec,
+        stores: &[Arc<Store>],
+    ) -> Result<(Option<Stores>, Stores), String> {
         let (object, interval) = (self.survey.object, interval(spec)?);
         let is_early =
             object.pushed().is_some_and(|last| !object.wait_after(last, interval, self.started).is_zero());
         if object.origin.is_none() || !is_early {
-            return Ok((Vec::new(), stores.to_vec()));
+            return Ok((None, stores.to_vec()));
         }
         let moved = self.survey.moved_stores().await;
-        Ok(stores.iter().cloned().partition(|store| {
+        let (new, known) = stores.iter().cloned().partition(|store| {
             let id = store_id(&store.key);
             let has_value = |record: &Record| record.store == id && record.standing.is_receipt();
             moved.contains(&id) || !object.ledger.records().any(has_value)
-        }))
+        });
+        Ok((Some(new), known))
     }
 
     async fn render(&mut self, spec: &Spec, secrets: &mut [SourceSecret]) -> Result<(), String> {
@@ -224,8 +232,10 @@ impl<'a> Attempt<'a> {
         if interval.is_zero() || !is_random(spec) {
             return source::render(shared, meta, spec, secrets).await?;
         }
-        let owner = (meta.uid.as_str(), &*object.version());
-        let inputs: Vec<u64> = secrets.iter().map(|source| draws::input(owner, source)).collect();
+        let template = spec.template.as_ref();
+        let texts = shared.resolver.template_sources(&meta.namespace, template).await?;
+        let owner = (&meta.uid, object.version(), template.map(|template| texts.digest(template)));
+        let inputs: Vec<u64> = secrets.iter().map(|source| draws::input(&owner, source)).collect();
         source::render(shared, meta, spec, secrets).await??;
         let rendered = inputs.into_iter().zip(secrets);
         self.drawn = controller.draws.repeat(&meta.key(), rendered, (self.started, interval));

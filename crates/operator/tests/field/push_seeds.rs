@@ -353,6 +353,8 @@ async fn a_failing_new_address_does_not_rotate_the_password_at_the_others() {
         let both = json!([{"name": "s"}, {"name": "t"}]);
         test.apply("p", if is_added { object } else { with(object, "secretStoreRefs", both.clone()) }).await;
         let before = test.backends.shown();
+        test.edit("p", "secretStoreRefs", json!([{"name": "s"}, {"name": "absent"}])).await;
+        assert!(test.backends.shown() == before, "{is_added}");
         test.backends.fail(|call| if call.path.starts_with("typo/") { Fault::Rejected } else { Fault::None });
         test.store("t", json!({"backend": "typo"}));
         test.edit("p", "secretStoreRefs", both).await;

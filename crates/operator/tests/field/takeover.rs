@@ -1004,6 +1004,7 @@ async fn a_secret_is_not_deleted_for_a_successor_that_could_not_create_it() {
     for (entry, target, ends_well) in [
         ("k=late", typed.clone(), true),
         ("k=late", frozen, true),
+        ("k=late", json!({"name": "t", "deletionPolicy": "Delete", "template": {"type": "other"}}), false),
         ("k=late", typed, false),
         ("k=k", broken, false),
     ] {
